@@ -228,6 +228,11 @@ class Home:
         return self.root / "data" / "bans.json"
 
     @property
+    def decisions(self) -> Path:
+        """Folder of the decision files that are pending at this member."""
+        return self.root / "data" / "decisions"
+
+    @property
     def network_key_file(self) -> Path:
         """Default place of a private network's key."""
         return self.root / "config" / "network.key"

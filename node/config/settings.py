@@ -3,12 +3,23 @@
 Only what a node may choose by itself; what all nodes must agree on is in the genesis.
 """
 
+import re
 from collections.abc import Mapping
+from ipaddress import ip_network
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, Self
 
 import tomli_w
-from pydantic import AfterValidator, ByteSize, ConfigDict, Field, ValidationError, ValidationInfo, field_validator
+from pydantic import (
+    AfterValidator,
+    ByteSize,
+    ConfigDict,
+    Field,
+    ValidationError,
+    ValidationInfo,
+    field_validator,
+    model_validator,
+)
 from pydantic.fields import FieldInfo
 from pydantic_settings import (
     BaseSettings,
@@ -48,6 +59,16 @@ def _checked_host_name(text: str) -> str:
     if not HOST.fullmatch(text) or ":" in text:
         raise ValueError('expected a host name without scheme, port or path, such as "node.example.org"')
     return text.lower().rstrip(".")
+
+
+def _checked_public_url(text: str) -> str:
+    if text and not re.fullmatch(r"https?://([\w.-]+|\[[0-9a-f:]+\])(:\d{1,5})?(/[\w.~-]*)*", text, re.ASCII):
+        raise ValueError('expected a URL without password or query, such as "https://node.example.org/bflnode"')
+    return text.rstrip("/")
+
+
+def _checked_network(text: str) -> str:
+    return str(ip_network(text))
 
 
 class _Section(Table):
@@ -94,6 +115,27 @@ class RemoteProcedureCalls(_Section):
     port: Port = 26657
     host_names: tuple[Annotated[str, AfterValidator(_checked_host_name)], ...] = ()
     """DNS names that are accepted in the Host header, besides localhost and IP addresses."""
+
+
+class Dashboard(_Section):
+    """The dashboard behind a reverse proxy, and logins by the site's single sign-on."""
+
+    public_url: Annotated[str, AfterValidator(_checked_public_url)] = ""
+    """The dashboard's URL in a browser, with any path prefix. Login links and notifications use it."""
+    stewards: tuple[Annotated[str, Field(min_length=1)], ...] = ()
+    """Users of the single sign-on who may see the steward's pages and act; when empty, only `bflnode page` logs in."""
+    user_header: Annotated[str, Field(pattern="^[A-Za-z0-9-]+$")] = "X-Forwarded-User"
+    """The header in which the proxy names the user that it has authenticated."""
+    proxy_addresses: tuple[Annotated[str, AfterValidator(_checked_network)], ...] = ("127.0.0.1/32", "::1/128")
+    """IP addresses and CIDR ranges from which the proxy connects."""
+    proxy_secret_file: str = ""
+    """File with the secret that the proxy sends in X-Bflnode-Proxy-Secret; a relative path starts at the home."""
+
+    @model_validator(mode="after")
+    def _require_proxy(self) -> Self:
+        if self.stewards and not (self.proxy_secret_file and self.public_url):
+            raise ValueError("stewards need a proxy: set dashboard.public_url and dashboard.proxy_secret_file")
+        return self
 
 
 class Signing(_Section):
@@ -212,6 +254,7 @@ class Configuration(Table, BaseSettings):
     tasks: Tasks = Tasks()
     storage: Storage = Storage()
     sync: Synchronisation = Synchronisation()
+    dashboard: Dashboard = Dashboard()
 
     @field_validator("sync")
     @classmethod

@@ -36,6 +36,10 @@ class DecisionFile(Record):
         """64 bits of a hash of the signed content, for approvers to compare by phone."""
         return tagged_hash("decision", self.chain_id, decision_payload(self.decision))[:8].hex(" ", 2)
 
+    def has_content_of(self, other: "DecisionFile") -> bool:
+        """Whether two files are copies of one decision, whichever approvals they have."""
+        return (self.chain_id, decision_payload(self.decision)) == (other.chain_id, decision_payload(other.decision))
+
     def approved_by(self, key: AccountKey) -> Self:
         """The file with this key's signature."""
         signature = key.sign("decide", self.chain_id, decision_payload(self.decision))

@@ -302,7 +302,7 @@ class Follower:
             self._sources.delivered(peer, max(height, response.height))
         link.terms, link.is_supported = terms, True
         self._parts.synchroniser.notice(peer, response.height)
-        if self._peers.accounts().get(peer) in current_validators(self._chain.tree):
+        if self._peers.accounts().get(peer) in current_validators(self._chain.tree).accounts:
             if is_probe:
                 self._absent.append(sites.intersection(accounts).difference(response.connected))
             self._note_report(response)

@@ -23,7 +23,7 @@ def test_the_reference_shows_the_present_conflicts_and_defaults() -> None:
 
 
 def test_every_message_can_be_written_and_names_only_settings_that_exist() -> None:
-    known = {*setting_schemas(), "times", "split"}
+    known = {*setting_schemas(), "times", "links", "split"}
     for conflict in (conflict for conflicts in CONFLICTS.values() for conflict in conflicts):
         for setting in conflict.settings:
             for other in conflict.others:

@@ -42,9 +42,19 @@ FURTHER = {
     "phoneme": _headless("phoneme.csv", 5),
     "mammography": _headless("mammography.csv", 6),
     "wine-quality": _headless("winequality-white.csv", 11, is_numeric=True),
+    "wine-3-classes": _headless("winequality-white.csv", 11, cuts=(6, 7)),
+    "diabetes-3-classes": replace(SOURCES["diabetes-130"], classes=()),
 }
 TUNED = ("adult", "housing-2-classes", "stroke-countries", "lending-club", "diabetes-130", "magic")
-UNTUNED = ("phoneme", "mammography", "housing-4-classes", "housing-value", "wine-quality")
+UNTUNED = (
+    "phoneme",
+    "mammography",
+    "housing-4-classes",
+    "wine-3-classes",
+    "diabetes-3-classes",
+    "housing-value",
+    "wine-quality",
+)
 
 BOOSTING = {"max_iter": 300, "l2_regularization": 10, "max_features": 0.5, "early_stopping": True, "random_state": 0}
 """scikit-learn's settings, with its default learning rate of 0.1 and 31 leaves."""

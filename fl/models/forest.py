@@ -19,7 +19,6 @@ Any finite tensors give a prediction: column numbers are clipped, and edges are 
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import TypeAlias
 
 import numpy as np
@@ -170,7 +169,7 @@ def column_values(inputs: Inputs, columns: NDArray[np.int64], weights: NDArray[n
 def _binner(edges: NDArray[np.float32], rows: int) -> Callable[[NDArray[np.float32]], NDArray[np.intp]]:
     """A function from values to bins. For many rows, a table gives the bin to start from: bisection is much slower."""
     if rows < BLOCK_ROWS:
-        return partial(edges.searchsorted, side="right")
+        return lambda values: np.asarray(edges.searchsorted(values, side="right"), np.intp)
     reach = BINS * _STEPS_PER_UNIT
     starts = edges.searchsorted((np.arange(2 * reach + 1, dtype=np.float32) - reach) / _STEPS_PER_UNIT, side="right")
     starts[0], ends = 0, np.append(edges, np.float32("nan"))
@@ -217,7 +216,7 @@ class Importance:
 def importances(model: Tensors, columns: Sequence[str]) -> list[Importance]:
     """The importance of each of the schema's columns in the finished trees, the most important first."""
     forest = Forest.of(model)
-    counts = (model["splits.gain"] > 0) & forest.leaves.any(axis=(1, 2))[:, None]
+    counts = (model["splits.gain"] > 0) & np.reshape(forest.leaves.any(axis=(1, 2)), (-1, 1))
     used = forest.split_columns[counts]
     gains, splits = np.bincount(used, model["splits.gain"][counts], len(columns)), np.bincount(used, None, len(columns))
     total = float(gains.sum()) or 1.0

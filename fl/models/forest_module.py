@@ -35,7 +35,7 @@ class SummedLeaves(nn.Module):
         if torch.compiler.is_exporting():
             return self._summed(inputs)
         rows = max(1, _BLOCK_VALUES // (len(self.trees) * self.leaves.shape[1] + len(self.first_edges)))
-        return torch.cat([self._summed(block) for block in inputs.split(rows)])
+        return torch.cat([self._summed(block) for block in torch.split(inputs, rows)])
 
     def _summed(self, inputs: torch.Tensor) -> torch.Tensor:
         values = inputs.flatten(1) @ self.mixing

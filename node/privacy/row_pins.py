@@ -5,8 +5,6 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any, TypeVar
 
-import numpy as np
-
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.sums.analyses.differencing.columns import Columns
 from bflnode.fl.sums.analyses.differencing.pins import Comparison, Pin, compare
@@ -111,8 +109,7 @@ def pin_conflicts(
 
 def _other_split(pin: Pin, found: Comparison, use: Use) -> tuple[str, ...]:
     """Two models of the same rows still differ by the rows that only one of them held out for testing."""
-    before, is_found = np.unpackbits(pin.chosen[0], count=len(pin.keys)).astype(np.bool_), found.positions >= 0
-    moved = np.count_nonzero(before[is_found] != use.sets[0, found.positions[is_found]])
+    moved = use.moved_rows(pin, found.positions)
     return (f"it trains on other rows ({moved} have moved between the training and the test split)",) * bool(moved)
 
 

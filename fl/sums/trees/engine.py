@@ -63,7 +63,9 @@ class TreesEngine:
         """The model with its bins, or with one more level of each growing tree."""
         step, model = _step(start), dict[str, Tensor]()
         for spec in self.network.table.tensors:
-            model[spec.name] = np.array(start.model[spec.name]) if step else np.zeros(spec.shape, spec.dtype.numpy)
+            model[spec.name] = np.zeros(spec.shape, spec.dtype.numpy)
+            if step:
+                model[spec.name][...] = start.model[spec.name]
         with np.errstate(all="ignore"):
             if step:
                 self._grow(model, step, total)

@@ -12,7 +12,7 @@ from bflnode.fl.sums.analyses.rows import persons_of
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.schema import Schema
 
-from .columns import Columns, Keys, numbered, positions_in
+from .columns import Columns, Keys, Positions, numbered, positions_in
 from .leverage import Mask
 from .overlaps import Overlaps
 from .pins import Pin
@@ -52,6 +52,11 @@ class Use:
             if column.name in self.overlaps.columns
             and np.isnan(np.concatenate([table[:, position] for table in tables])[is_moved]).any()
         ]
+
+    def moved_rows(self, pin: Pin, positions: Positions) -> int:
+        """For two tasks that train a model, the rows that only one trains on; `positions` are a `Comparison`'s."""
+        before, is_found = np.unpackbits(pin.chosen[0], count=len(pin.keys)).astype(np.bool_), positions >= 0
+        return int(np.count_nonzero(before[is_found] != self.sets[0, positions[is_found]]))
 
     @cached_property
     def pin(self) -> Pin:

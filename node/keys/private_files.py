@@ -52,13 +52,28 @@ def rights_of_others(path: Path) -> int:
     A service's credentials lie in a folder that systemd makes for that service. It lets the service in by an access
     list, which a mode shows as rights of the group.
 
+    At each mount, Kubernetes lets the pod's group (`fsGroup`) read and write a volume's files, and read secrets. So for
+    a group of this process, an own file with mode 660 is closed again, and one that cannot be closed may be readable.
+
     Raises:
         OSError: there is no such file.
     """
-    mode = stat.S_IMODE(path.stat().st_mode)
+    status = path.stat()
+    mode = stat.S_IMODE(status.st_mode)
     credentials = os.environ.get(CREDENTIALS_VARIABLE, "")
     is_credential = credentials != "" and Path(credentials).resolve() in path.resolve().parents
-    return mode if mode & (_OF_EVERYBODY if is_credential else _OF_GROUP_AND_EVERYBODY) else 0
+    if not mode & (_OF_EVERYBODY if is_credential else _OF_GROUP_AND_EVERYBODY):
+        return 0
+    if mode & _OF_EVERYBODY or status.st_gid not in (os.getegid(), *os.getgroups()):
+        return mode
+    if status.st_uid != os.geteuid() or os.statvfs(path).f_flag & os.ST_RDONLY:
+        return mode if mode & stat.S_IWGRP else 0
+    if mode & stat.S_IWGRP:
+        with contextlib.suppress(OSError):
+            path.chmod(mode & ~_OF_GROUP_AND_EVERYBODY)
+            _log.info("the group could open %s (mode %o): now only the owner can", path, mode)
+            return 0
+    return mode
 
 
 def is_open_to_all(path: Path) -> bool:

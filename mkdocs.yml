@@ -61,6 +61,7 @@ nav:
   - Operating:
       - how-to/operations.md
       - how-to/networking.md
+      - how-to/notifications.md
       - how-to/troubleshooting.md
       - how-to/upgrading.md
       - security-advisories.md

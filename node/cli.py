@@ -29,6 +29,7 @@ from .commands.operations.founding import found, join
 from .commands.operations.init import init
 from .commands.operations.keys import keys_new, keys_protect, keys_switch, keys_unprotect
 from .commands.operations.node import health, journal, start, status, stop
+from .commands.operations.notifications import notifications
 from .commands.operations.page import page
 from .commands.operations.peers import peers
 from .commands.operations.signer import signer
@@ -71,7 +72,7 @@ def bflnode() -> None:
 
 
 bflnode.add_section("Getting started", testnet, init, found, join, completion)
-bflnode.add_section("Node", start, stop, status, health, page, peers, doctor, debug)
+bflnode.add_section("Node", start, stop, status, health, page, peers, notifications, doctor, debug)
 bflnode.add_section(
     "Training", data, encoder, recipe, task, model, learning_round, learning_rounds, clusters, journal, experiment
 )

@@ -18,7 +18,9 @@ from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Configuration, load_configuration
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.signer_messages import SignerError
+from bflnode.node.notifications.service import run_notifications
 from bflnode.node.p2p.network import TransportError
+from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import serve
 from bflnode.node.runtime.node import Node, open_node
 from bflnode.node.sync.state_sync import sync_state
@@ -64,6 +66,7 @@ async def run_node(home: Home, configuration: Configuration, announce: Callable[
             try:
                 announce(started)
                 nursery.start_soon(node.run)
+                nursery.start_soon(run_notifications, node, RpcMethods(node, address).call, address)
                 async for number in signals:
                     _log.info("%s: stopping", signal.Signals(number).name)
                     break

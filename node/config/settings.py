@@ -34,6 +34,7 @@ from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.storage.durable import write_durably
 
 from .home import Home, HomeError, expanded
+from .notification_settings import Notifications
 from .proxy import DISABLED, HOST, parse_proxy
 from .toml_file import MAX_SHOWN as MAX_NAME_SHOWN  # noqa: F401 - as released, importable from here
 from .toml_file import Table, first_fault, parse_table, read_bytes
@@ -82,6 +83,8 @@ class PeerToPeer(_Section):
     port: Port = 26656
     external_host: str = ""
     """Address that peers dial when it is not `host` (behind NAT, or when listening on 0.0.0.0)."""
+    external_port: Port = 0
+    """Port that peers dial when it is not `port` (port forwarding, a NodePort); 0 for `port`."""
     persistent_peers: tuple[str, ...] = ()
     """Full multiaddrs of peers to which a connection is kept."""
     bootstrap: tuple[str, ...] = ()
@@ -255,6 +258,7 @@ class Configuration(Table, BaseSettings):
     storage: Storage = Storage()
     sync: Synchronisation = Synchronisation()
     dashboard: Dashboard = Dashboard()
+    notifications: Notifications = Notifications()
 
     @field_validator("sync")
     @classmethod

@@ -27,7 +27,7 @@ REMOVED = "[removed]"
 ENVIRONMENT_PREFIX = "BFLNODE_"
 """Start of the environment variables that are settings."""
 
-SECRET_NAME = re.compile(r"secret|password|passphrase|token|psk|seed|private|credential|key", re.IGNORECASE)
+SECRET_NAME = re.compile(r"secret|password|passphrase|token|psk|seed|private|credential|key|webhook_url", re.IGNORECASE)
 """Names of settings that hold secrets, today's and tomorrow's: a path too much removed is no loss."""
 
 TOKEN = re.compile(rb"[A-Za-z0-9+/=_\-]{16,}")
@@ -90,28 +90,29 @@ def _secrets(home: Home) -> Iterator[bytes]:
     if home.configuration_file.is_file():
         # Where it can't be read, nobody has read secrets from it either.
         with suppress(tomllib.TOMLDecodeError, TextFileError, RecursionError):
-            yield from _named(parse_toml_text(read_text(home.configuration_file, MAX_FILE_BYTES)))
+            yield from _named(parse_toml_text(read_text(home.configuration_file, MAX_FILE_BYTES)), home)
     named = {name: value for name, value in os.environ.items() if name.startswith((ENVIRONMENT_PREFIX, *VARIABLES))}
-    yield from _named(named)
+    yield from _named(named, home)
 
 
-def _named(settings: Mapping[str, Any]) -> Iterator[bytes]:
-    """Values of settings that are named like a secret."""
+def _named(settings: Mapping[str, Any], home: Home) -> Iterator[bytes]:
+    """Values of settings that are named like a secret, and the files that they name, from here or from the home."""
     for name, value in settings.items():
         if isinstance(value, Mapping):
-            yield from _named(value)
+            yield from _named(value, home)
         elif credentials := _proxy_credentials(name, value):
             for secret in (credentials, credentials.partition(":")[2]):
                 yield from (secret.encode(), unquote_to_bytes(secret))
         elif isinstance(value, str) and SECRET_NAME.search(name):
             yield value.encode()
             with suppress(HomeError):  # `~name` of nobody: no file, or no path at all
-                yield from _content(expanded(value))
+                for path in {expanded(value), home.root / expanded(value)}:
+                    yield from _content(path)
 
 
 def _content(path: Path) -> Iterator[bytes]:
     """What is in a file of secrets, as a whole and word by word; nothing where there is no such file."""
-    if path.is_file():
+    if os.path.isfile(path):  # noqa: PTH113 - unlike Path's, it takes a URL that is too long for a file name
         with path.open("rb") as file:
             data = file.read(MAX_SECRET_FILE_BYTES)
         contents = {data}

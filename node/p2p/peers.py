@@ -7,6 +7,7 @@ who has said hello is dialled again when it is gone; how peers are found is `dis
 
 import logging
 import random
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
@@ -113,6 +114,7 @@ class OwnSide:
         external_host: where peers dial it, if not at the addresses that its machine has.
         refusal: the reason why an account cannot be a peer now, if any.
         max_followers: members without a vote that it takes in addition to `max_peers` while it is a validator.
+        external_port: the port that peers dial; 0 for the one on which it listens.
     """
 
     key: AccountKey
@@ -126,6 +128,7 @@ class OwnSide:
     external_host: str = ""
     refusal: Callable[[AccountId], str | None] = lambda _account: None
     max_followers: int = 0
+    external_port: int = 0
 
 
 class Peers:
@@ -169,6 +172,8 @@ class Peers:
         if self._advertised is not None:
             return self._advertised
         addresses, external_host = self._network.addresses, self._own.external_host
+        if self._own.external_port:
+            addresses = tuple(re.sub(r"/tcp/\d+", f"/tcp/{self._own.external_port}", one) for one in addresses)
         if not external_host:
             return addresses
         return tuple(f"{host_part(external_host)}/tcp/{address.split('/tcp/')[1]}" for address in addresses[:1])
@@ -593,6 +598,7 @@ def make_peers(network: Network, own: OwnSide, home: Home, configuration: Config
     Raises:
         HomeError: a configured address is malformed.
     """
+    own = replace(own, external_port=configuration.p2p.external_port)
     book = AddressBook(now_ms, home.address_book_file)
     settings = DiscoverySettings(configuration.p2p.bootstrap)
     try:

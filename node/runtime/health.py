@@ -52,6 +52,7 @@ class Cause(StrEnum):
     SITE_MISSING = "site-missing"
     RESULT_EVICTED = "result-evicted"
     PEER_ABSENT = "peer-absent"
+    NOTIFICATIONS = "notifications"
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ import logging
 import math
 import random
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from statistics import median_low
 from typing import Protocol
 
@@ -114,6 +114,8 @@ class Watch:
         self._clocks_ms: dict[AccountId, int] = {}
         self._task_findings: tuple[int, tuple[Rated, ...]] = (-1, ())
         self._known_names: Names | None = None
+        self.warning_sources: list[Callable[[bool], Iterable[Finding]]] = []
+        """Services beside the node add theirs; each is told whether the owner asks."""
 
     def look(self, *, is_owner: bool = True) -> tuple[Finding, ...]:
         """The problems that make the node not ready now. Only the owner gets error messages, which may quote data."""
@@ -121,7 +123,8 @@ class Watch:
 
     def warnings(self, *, is_owner: bool = True) -> tuple[Finding, ...]:
         """The findings that leave the node ready."""
-        return tuple(one.finding for one in self._rated(is_owner) if not one.is_problem)
+        own = (one.finding for one in self._rated(is_owner) if not one.is_problem)
+        return (*own, *(finding for source in self.warning_sources for finding in source(is_owner)))
 
     def can_vote(self) -> bool:
         """Whether nothing is known that would keep this node's votes out of blocks."""

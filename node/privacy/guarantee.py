@@ -254,7 +254,7 @@ def exposure(
             if summary
             else (PARTICIPANTS.get(reader, participant_key(task.id, key)) for key in keys)
         )
-        participant = next(filter(None, records), None)
+        participant = next((record for record in records if record is not None), None)
         samples = joining.get(task.id, participant.samples if participant else 0)
         if epsilon_asked(task.terms) and samples:
             whole = _loss(task.terms, samples, 1)

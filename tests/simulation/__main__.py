@@ -14,6 +14,7 @@ from . import cost, hunt
 from .consortium import simulate_consortium
 from .mutants import MUTANTS
 from .ordinary import draw_story, simulate_ordinary
+from .scale import simulate_scale
 from .schedule import Report, simulate
 from .scripts import SCRIPTS
 
@@ -37,6 +38,7 @@ def main() -> int:
     parser.add_argument("--replay", type=int, metavar="SEED", help="run one schedule and print what happens")
     parser.add_argument("--ordinary", action="store_true", help="ordinary people's networks: see ordinary.py")
     parser.add_argument("--consortium", action="store_true", help="decisions and concurrent tasks: see consortium.py")
+    parser.add_argument("--scale", action="store_true", help="followers, members' votes and archiving: see scale.py")
     parser.add_argument("--mutants", action="store_true", help="look for what notices each planted defect")
     parser.add_argument("--cost", type=int, nargs="+", metavar="NODES", help="count what rounds of such networks cost")
     options = parser.parse_args()
@@ -46,7 +48,7 @@ def main() -> int:
     if options.ordinary:
         seeds = range(options.first, options.first + options.seeds)
         return replay_ordinary(options.replay) if options.replay is not None else run_ordinary(seeds, options.processes)
-    run = simulate_consortium if options.consortium else simulate
+    run = simulate_scale if options.scale else simulate_consortium if options.consortium else simulate
     if options.replay is not None:
         return replay(options.replay, run)
     if options.mutants:
@@ -103,7 +105,7 @@ def run_many(seeds: range, processes: int, run=simulate) -> int:
     for done, result in _results(seeds, processes, run):
         if isinstance(result, Failure):
             failures.append(result)
-            flag = " --consortium" if run is simulate_consortium else ""
+            flag = {simulate_consortium: " --consortium", simulate_scale: " --scale"}.get(run, "")
             print(f"{result.error}\n  python -m tests.simulation{flag} --replay {result.seed}", flush=True)
         else:
             reports.append(result)
@@ -135,7 +137,7 @@ def run_batch(seeds: range, run=simulate) -> list[Report | Failure]:
 def _run(seed: int, run) -> Report | Failure:
     try:
         return run(seed)
-    except AssertionError as error:
+    except Exception as error:  # a crash of the product fails one schedule, and must not lose the others
         return Failure(seed, f"seed {seed}: {type(error).__name__}: {error}")
 
 

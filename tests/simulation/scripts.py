@@ -16,6 +16,7 @@ from bflnode.consensus.codec.types import BlockId, Signature
 
 from .byzantine import LIES, Traitor, Vice
 from .disk import simulated_system
+from .following import simulated_followers
 from .network import Message, Pending, Weather
 from .simulated_chain import Decided
 from .simulated_node import WAL
@@ -40,7 +41,8 @@ def played(setting: Setting, mutation: Mutation = nullcontext) -> Iterator[World
     with simulated_system() as system:
         with mutation():
             world = World(setting, system=system, random=Random(1))
-            yield world
+            with simulated_followers(world):
+                yield world
         world.oracle.judge()
 
 

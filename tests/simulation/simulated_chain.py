@@ -79,6 +79,8 @@ class Cast:
         parameters: of the chain.
         deadlines: of the task.
         tasks: further ones.
+        members: the accounts with one vote each in decisions.
+        has_fixed_validators: whether bonding is closed.
     """
 
     validators: tuple[tuple[AccountId, int], ...]
@@ -91,6 +93,8 @@ class Cast:
     deadlines: Deadlines = DEADLINES
     payers: tuple[AccountId, ...] = ()
     tasks: tuple[GenesisTask, ...] = ()
+    members: tuple[AccountId, ...] = ()
+    has_fixed_validators: bool = False
 
 
 def genesis_of(cast: Cast) -> Genesis:
@@ -110,6 +114,8 @@ def genesis_of(cast: Cast) -> Genesis:
         tasks=tuple(_task(cast, validators[0].account) for _ in range(min(1, cast.rounds))) + cast.tasks,
         beacon=Hash(bytes(32)),
         edition=LATEST_EDITION,
+        members=tuple(sorted(cast.members)),
+        has_fixed_validators=cast.has_fixed_validators,
     )
 
 

@@ -303,12 +303,12 @@ class SimulatedNode:
 
     # Transactions
 
-    def submit(self, transaction: Transaction) -> None:
+    def submit(self, *transactions: Transaction) -> None:
         """Take in what a client hands over; a process that is down misses it."""
 
         def take() -> None:
-            self._take_transactions((transaction,))
-            self._broadcast(Pending((transaction,)))
+            self._take_transactions(transactions)
+            self._broadcast(Pending(transactions))
 
         self._guarded(take)
 

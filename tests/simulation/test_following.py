@@ -30,7 +30,7 @@ def test_a_follower_gets_each_block_from_two_validators_and_no_votes() -> None:
         for nonce in range(3):
             decide(world, nonce)
         assert world.nodes[FOLLOWER].chain.height == 3
-        assert [one.decided.block.height for one in got if isinstance(one, Pushed)] == [1, 1, 2, 2, 3, 3]
+        assert [one.height for one in got if isinstance(one, Pushed)] == [1, 1, 2, 2, 3, 3]
         assert not any(isinstance(one, Vote | ProposalMessage) for one in got)
 
 
@@ -41,7 +41,7 @@ def test_a_follower_replaces_sources_that_send_no_blocks(fault: str, count: int)
         world.boot()
         world.run(500)
         follower = world.nodes[FOLLOWER]
-        faulty = set(follower.sources.current[:count])
+        faulty = set(follower.follower.sources[:count])
         if fault == "silent":
             world.network.adversary = Filter(lambda sender, receiver, _: sender in faulty and receiver == FOLLOWER)
         for number in faulty:
@@ -50,7 +50,7 @@ def test_a_follower_replaces_sources_that_send_no_blocks(fault: str, count: int)
         assert follower.chain.height == (count == 1), "only a second source hides the fault"
         world.run(3_000)
         assert follower.chain.height == 1
-        assert len(set(follower.sources.current) - faulty) == 2
+        assert len(set(follower.follower.sources) - faulty) == 2
         decide(world, 1)
         assert follower.chain.height == 2, "pushed, without waiting for a probe"
 
@@ -59,17 +59,17 @@ def test_an_idle_chain_changes_no_source() -> None:
     with played(four(clients=CLIENTS, follows=True)) as world:
         world.boot()
         world.run(500)
-        chosen = world.nodes[FOLLOWER].sources.current
+        chosen = world.nodes[FOLLOWER].follower.sources
         decide(world, 0)
         world.run(15_000)
-        assert world.nodes[FOLLOWER].sources.current == chosen
+        assert world.nodes[FOLLOWER].follower.sources == chosen
 
 
 def test_a_transaction_that_both_sources_drop_is_included() -> None:
     with played(four(clients=CLIENTS, follows=True)) as world:
         world.boot()
         world.run(500)
-        faulty = world.nodes[FOLLOWER].sources.current
+        faulty = world.nodes[FOLLOWER].follower.sources
         world.network.adversary = Filter(lambda _, to, message: to in faulty and isinstance(message, Pending))
         transfer = sign_transaction(CLIENTS[0], world.oracle.chain_id, Transfer(KEYS[0].account, 1), nonce=0, fee=1)
         world.submit(FOLLOWER, transfer)

@@ -39,3 +39,19 @@ class SlanderError(ViolationError):
 
 class HonestRefusedError(ViolationError):
     """A machine refused what an honest node sent."""
+
+
+class FollowerError(ViolationError):
+    """A follower got votes or too many copies of a block, kept a withholding source, or punished an honest peer."""
+
+
+class MembershipError(ViolationError):
+    """A decision applied without the members' quorum, or members or validators changed without a decision."""
+
+
+class JailError(ViolationError):
+    """A validator was jailed that was not absent, or without a gain in tolerated outages."""
+
+
+class ArchiveError(ViolationError):
+    """Archiving lost or changed a record, left one in the state, or exceeded a block's allowance."""

@@ -10,11 +10,11 @@ from bflnode.consensus.chain.genesis import GenesisTask, Parameters
 from bflnode.consensus.chain.specification import Deadlines, ProbeMode, Rule
 from bflnode.consensus.chain.transaction import Transaction
 from bflnode.consensus.codec.keys import SecretKey
-from bflnode.consensus.codec.types import TransactionId
+from bflnode.consensus.codec.types import AccountId, TransactionId
 
 from .byzantine import Careless, SilentLeader, Traitor, Vice
 from .disk import SimulatedDisk, System
-from .following import with_following
+from .following import Connections, with_following
 from .learner import Client, Habit
 from .network import CALM, Network, Weather
 from .oracle import Bookkeeper, Oracle
@@ -65,6 +65,9 @@ class Setting:
         tasks: further tasks of the genesis.
         newcomers: how many of the last clients have no account in the genesis.
         follows: whether nodes without a stake are followers; otherwise they get all votes, as released nodes do.
+            Such a world runs inside `simulated_followers`.
+        members: the accounts with one vote each in decisions; none if stake votes.
+        has_fixed_validators: whether bonding is closed from the start.
     """
 
     keys: tuple[SecretKey, ...]
@@ -89,6 +92,8 @@ class Setting:
     tasks: tuple[GenesisTask, ...] = ()
     newcomers: int = 0
     follows: bool = False
+    members: tuple[AccountId, ...] = ()
+    has_fixed_validators: bool = False
 
     @property
     def cast(self) -> Cast:
@@ -104,6 +109,8 @@ class Setting:
             parameters=self.parameters,
             deadlines=self.deadlines,
             payers=tuple(key.account for key in self.payers),
+            members=self.members,
+            has_fixed_validators=self.has_fixed_validators,
         )
 
 
@@ -207,6 +214,8 @@ class World:
     def boot(self) -> None:
         for node in self.nodes.values():
             node.boot()
+        if self.setting.follows:
+            Connections(self.around, self.nodes).review()
 
     def _deliver(self, sender: int, receiver: int, message: object) -> None:
         self.nodes[receiver].receive(sender, message)

@@ -65,9 +65,10 @@ bench: $(VENV)/.installed-dev  ## run the benchmarks (minutes)
 	$(BIN)/python benchmarks/flood.py
 	$(BIN)/python benchmarks/experiment_rounds.py
 
-simulate: $(VENV)/.installed-dev  ## run the simulator over 12,000 seeded schedules, on all cores
+simulate: $(VENV)/.installed-dev  ## run the simulator over 14,000 seeded schedules, on all cores
 	PYTHONPATH=. $(BIN)/python -m tests.simulation --seeds 10000
 	PYTHONPATH=. $(BIN)/python -m tests.simulation --consortium --seeds 2000
+	PYTHONPATH=. $(BIN)/python -m tests.simulation --scale --seeds 2000
 
 reliability: $(VENV)/.installed-dev  ## inject faults into real nodes: crashes, disk errors, damaged files (half an hour)
 	for verb in kill failpoints disk damage; do PYTHONPATH=. $(BIN)/python -m tests.reliability $$verb; done

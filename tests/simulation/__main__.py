@@ -137,7 +137,7 @@ def run_batch(seeds: range, run=simulate) -> list[Report | Failure]:
 def _run(seed: int, run) -> Report | Failure:
     try:
         return run(seed)
-    except Exception as error:  # a crash of the product fails one schedule, and must not lose the others
+    except Exception as error:  # noqa: BLE001 - a crash of the product fails one schedule, not all
         return Failure(seed, f"seed {seed}: {type(error).__name__}: {error}")
 
 

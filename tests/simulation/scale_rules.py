@@ -1,4 +1,4 @@
-"""Checks of members' votes, jailing and archiving, block by block, against models that share no rule with the ledger."""
+"""Checks of members' votes, jailing and archiving, block by block, against independent models."""
 
 from collections import Counter
 from contextlib import nullcontext

@@ -81,7 +81,8 @@ class Sender:
         except trio.TooSlowError:
             raise DeliveryError(f"{who} did not answer in {ATTEMPT_TIMEOUT_S:g} s", advice) from None
         except ProxyError as error:
-            raise DeliveryError(error.text, f"{error.advice}; p2p.no_proxy lists hosts to reach directly") from None
+            advice = "check p2p.proxy and the proxy's rules, or add the host to p2p.no_proxy to reach it directly"
+            raise DeliveryError(error.text, advice) from None
         except ssl.SSLCertVerificationError as error:
             advice = "use the host name in its certificate, and set notifications.ca_file for a private CA"
             raise DeliveryError(f"the certificate of {who} is not valid ({error.verify_message})", advice) from None

@@ -260,6 +260,9 @@ RETIRED = {
     "node.p2p.transport.streams": {
         "GOSSIP": "node.p2p.transport.rate_limits",
     },
+    "node.p2p.transport.tunnel": {
+        "STATUS_LINE": "_compat.names.transport_tunnel",
+    },
     "node.pages.analysis_plots": {
         "BOTTOM": "_compat.names.pages_analysis_plots",
         "Bar": "_compat.names.pages_analysis_plots",

@@ -7,8 +7,10 @@ import base64
 import logging
 import re
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from http import HTTPStatus
 
+import h11
 import trio
 
 from bflnode.node.config.proxy import HOST, Proxy, authority, choose_proxy
@@ -27,7 +29,8 @@ DIRECT_HEAD_START_S = 2.0
 MAX_HEADER_BYTES = 8192
 """Limit of the proxy's response header, as in common HTTP servers."""
 
-STATUS_LINE = re.compile(rb"HTTP/1\.[01] (\d{3})\b")
+_OTHER_SCHEMES = ("Negotiate", "NTLM", "Kerberos", "Digest", "Bearer")
+"""Authentication schemes that a message may name, since it never quotes the proxy."""
 
 
 class ProxyError(Exception):
@@ -66,15 +69,18 @@ async def open_tunnel(proxy: Proxy, host: str, port: int) -> trio.SocketStream:
     if not HOST.fullmatch(host):
         raise ProxyError(proxy, f"cannot be asked for the host {host!r}", "correct the peer's address")
     target = authority(host, port)
-    lines = [f"CONNECT {target} HTTP/1.1", f"Host: {target}"]
+    headers = [(b"Host", target.encode())]
     if proxy.credentials:
-        lines.append(f"Proxy-Authorization: Basic {base64.b64encode(proxy.credentials).decode()}")
+        headers.append((b"Proxy-Authorization", b"Basic " + base64.b64encode(proxy.credentials)))
+    http = h11.Connection(h11.CLIENT)
+    request = http.send(h11.Request(method="CONNECT", target=target, headers=headers)) or b""
+    http.send(h11.EndOfMessage())
     try:
         with trio.fail_after(TUNNEL_TIMEOUT_S):
             stream = await trio.open_tcp_stream(proxy.host, proxy.port)
             try:
-                await stream.send_all("\r\n".join([*lines, "", ""]).encode())
-                _require_success(proxy, target, await _read_status(stream))
+                await stream.send_all(request)
+                _require_success(proxy, target, await _read_response(stream, http))
             except BaseException:
                 stream.socket.close()
                 raise
@@ -86,26 +92,43 @@ async def open_tunnel(proxy: Proxy, host: str, port: int) -> trio.SocketStream:
     return stream
 
 
-async def _read_status(stream: trio.SocketStream) -> int | None:
-    """The response's status, or None if it is not HTTP. Reads single bytes, since the peer's data follows directly."""
-    header = bytearray()
-    while not header.endswith((b"\n\r\n", b"\n\n")):
-        byte = await stream.receive_some(1)
-        if not byte or len(header) >= MAX_HEADER_BYTES:
-            return None
-        header += byte
-    found = STATUS_LINE.match(header)
-    return int(found[1]) if found else None
+async def _read_response(stream: trio.SocketStream, http: h11.Connection) -> h11.Response | None:
+    """The final response, after any 1xx; None if it is not HTTP. Reads single bytes: the peer's data follows."""
+    with suppress(h11.RemoteProtocolError):
+        for _ in range(MAX_HEADER_BYTES):
+            if not (byte := await stream.receive_some(1)):
+                break
+            http.receive_data(bytes(byte))
+            if isinstance(event := http.next_event(), h11.Response):
+                return event
+    return None
 
 
-def _require_success(proxy: Proxy, target: str, status: int | None) -> None:
-    if status is None:
+def _offered_schemes(response: h11.Response) -> set[str]:
+    """The authentication schemes in the response's challenges (RFC 9110 section 11.6.1), in lower case."""
+    challenges = b",".join(value for name, value in response.headers if name.endswith(b"-authenticate"))
+    unquoted = re.sub(r'"(\\.|[^"\\])*"', "", challenges.decode("latin-1").lower())
+    return set(re.findall(r"(?:^|,)\s*([\w-]+)(?=\s*(?:,|$)|\s+[^\s=])", unquoted))
+
+
+def _require_success(proxy: Proxy, target: str, response: h11.Response | None) -> None:
+    if response is None:
         raise ProxyError(proxy, "sent no valid HTTP response", f"check the port in {proxy.source}")
-    if HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
+    status = response.status_code
+    if status < HTTPStatus.MULTIPLE_CHOICES:
         return
-    if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.PROXY_AUTHENTICATION_REQUIRED):
+    needs_login = status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.PROXY_AUTHENTICATION_REQUIRED)
+    exemption = "ask its administrator to allow Basic authentication, or to exempt this machine from the login"
+    if needs_login and (schemes := _offered_schemes(response)) and "basic" not in schemes:
+        names = " or ".join(name for name in _OTHER_SCHEMES if name.lower() in schemes) or "another kind of"
+        cause = f"requires {names} authentication, and the node supports only Basic"
+        advice = f"{exemption}; or set {proxy.source} to a local relay that logs in, such as Px or Cntlm"
+    elif needs_login:
         cause = "rejects the credentials" if proxy.credentials else "requires credentials"
         advice = f"set {proxy.source} to http://USER:PASSWORD@{proxy} (Basic authentication)"
+    elif status < HTTPStatus.BAD_REQUEST or status == HTTPStatus.NETWORK_AUTHENTICATION_REQUIRED:
+        cause = "sends the node to a login or block page instead of opening a tunnel"
+        advice = f"{exemption}, and to allow CONNECT to {target}"
     elif status in (HTTPStatus.FORBIDDEN, HTTPStatus.METHOD_NOT_ALLOWED):
         cause = f"forbids connections to {target}"
         advice = "ask its administrator to allow CONNECT to that host and port, or have the peer listen on port 443"

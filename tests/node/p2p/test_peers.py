@@ -165,6 +165,13 @@ async def test_a_node_behind_another_address_tells_that_one_to_its_peers(tmp_pat
             assert node.peers.advertised == answer.addresses
 
 
+async def test_a_forwarded_port_is_advertised(tmp_path: Path) -> None:
+    homes = small_network(tmp_path).homes[:1]
+    for host, start in (("node.example.org", "/dns/node.example.org"), ("", "/ip4/127.0.0.1")):
+        async with opened(homes, p2p={"external_host": host, "external_port": 443}) as [node]:
+            assert node.peers.advertised == (f"{start}/tcp/443/p2p/{node.network.peer_id}",)
+
+
 async def test_a_node_listens_on_ipv6(tmp_path: Path) -> None:
     homes = small_network(tmp_path).homes[:1]
     async with opened(homes, p2p={"host": "::1"}) as [node]:

@@ -14,6 +14,10 @@ from bflnode.node.p2p.transport.tunnel import ProxyError, connect_with_fallback,
 OPEN = b"HTTP/1.0 200 Connection established\r\nVia: test\r\n\r\n"
 
 
+def challenge(*values: bytes) -> bytes:
+    return b"HTTP/1.1 407 No\r\n" + b"".join(b"Proxy-Authenticate: %s\r\n" % value for value in values) + b"\r\n"
+
+
 @asynccontextmanager
 async def scripted(response: bytes) -> AsyncIterator[tuple[Proxy, list[bytes]]]:
     requests: list[bytes] = []
@@ -41,6 +45,12 @@ async def test_data_that_arrives_with_the_response_is_kept() -> None:
         ("peer.test", b"HTTP/1.1 407 user:secret\r\n\r\n", "rejects the credentials"),
         ("peer.test", b"HTTP/1.1 502 Bad Gateway\r\n\r\n", "cannot connect to peer.test:7"),
         ("peer.test", b"SSH-2.0\r\n", "sent no valid HTTP response"),
+        ("peer.test", challenge(b"Negotiate", b"NTLM"), "requires Negotiate or NTLM authentication"),
+        ("peer.test", challenge(b'NTLM, Digest realm="a, Basic b", basic=1'), "requires NTLM or Digest"),
+        ("peer.test", challenge(b"secret"), "requires another kind of authentication"),
+        ("peer.test", challenge(b'Negotiate, basic realm="a"'), "rejects the credentials"),
+        ("peer.test", b"HTTP/1.1 302 Found\r\nLocation: /secret\r\n\r\n", "login or block page"),
+        ("peer.test", b"HTTP/1.1 100 Continue\r\n\r\n", "sent no valid HTTP response"),
         ("peer.test HTTP", OPEN, "cannot be asked for the host"),
     ],
 )
@@ -61,3 +71,12 @@ async def test_a_fallback_proxy_is_used_only_without_a_direct_connection(
         stream, is_tunnel = await connect_with_fallback(direct, proxy, "peer.test", 7)
         await stream.aclose()
     assert (is_tunnel, len(requests)) == (is_blocked, int(is_blocked))
+
+
+@pytest.mark.parametrize(
+    "response",
+    [b"HTTP/1.1 100 Continue\r\n\r\n" + OPEN, b"HTTP/1.1 200\n\n", b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n"],
+)
+async def test_interim_responses_and_a_content_length_are_ignored(response: bytes) -> None:
+    async with scripted(response + b"hello") as (proxy, _), await open_tunnel(proxy, "peer.test", 7) as stream:
+        assert await stream.receive_some() == b"hello"

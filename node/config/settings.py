@@ -9,7 +9,6 @@ from ipaddress import ip_network
 from pathlib import Path
 from typing import Annotated, Any, Literal, Self
 
-import tomli_w
 from pydantic import (
     AfterValidator,
     ByteSize,
@@ -36,6 +35,7 @@ from bflnode.storage.durable import write_durably
 from .home import Home, HomeError, expanded
 from .notification_settings import Notifications
 from .proxy import DISABLED, HOST, parse_proxy
+from .toml_editing import edited_toml
 from .toml_file import MAX_SHOWN as MAX_NAME_SHOWN  # noqa: F401 - as released, importable from here
 from .toml_file import Table, first_fault, parse_table, read_bytes
 
@@ -43,6 +43,11 @@ Port = Annotated[int, Field(ge=0, le=65_535)]
 
 FOLLOWER_SLOTS = 256
 """The clients of the largest task."""
+
+_SET_BY_INIT = {
+    "p2p": ("host", "port", "external_host", "persistent_peers", "bootstrap", "mdns", "private_key_file"),
+    "rpc": ("port",),
+}
 
 
 def _checked_account(text: str) -> str:
@@ -306,18 +311,26 @@ def load_configuration(home: Home, flags: dict[str, Any] | None = None) -> Confi
         raise HomeError(f"{error}: write lists as JSON, or with commas between their items") from error
 
 
-def change_settings(home: Home, changes: Mapping[str, Mapping[str, Any]]) -> None:
-    """Write settings into a home's file, by section. Comments are lost, so it is for files that a program wrote.
+def change_settings(home: Home, changes: Mapping[str, Any]) -> None:
+    """Write settings into a home's file, by section; None removes one. Comments, layout and the file's mode stay.
 
     Raises:
         OSError: it can't be written.
         TomlFileError: it isn't TOML.
     """
     file = home.configuration_file
-    settings = parse_table(read_bytes(file, "node"), file, "node")
-    for section, values in changes.items():
-        settings[section] = {**settings.get(section, {}), **values}
-    write_durably(file, tomli_w.dumps(settings).encode(), mode=file.stat().st_mode & 0o777)  # it may hold a password
+    content = edited_toml(read_bytes(file, "node"), changes, file, "node")
+    write_durably(file, content, mode=file.stat().st_mode & 0o777)  # it may hold a password
+
+
+def initialise_settings(home: Home, settings: Mapping[str, Any]) -> None:
+    """Write the settings of `init`. In an existing file they replace those of an earlier `init`, and the rest stays."""
+    file = home.configuration_file
+    if not file.exists():
+        write_durably(file, edited_toml(b"", settings, file, "node"))
+        return
+    replaced = {name: dict.fromkeys(keys) | settings.get(name, {}) for name, keys in _SET_BY_INIT.items()}
+    change_settings(home, {**settings, **replaced})
 
 
 def shard_path(home: Home, configuration: Configuration) -> Path:

@@ -11,8 +11,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-import tomli_w
-
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.quorum import is_quorum
@@ -29,6 +27,7 @@ from bflnode.fl.tables.loading import UNKNOWN, TableOptions
 from bflnode.fl.tables.views.derivation import NotDerivableError, derivation
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import KEY_MODE, Home, HomeError, make_home, read_account_key, read_genesis, write_seed
+from bflnode.node.config.settings import initialise_settings
 from bflnode.node.data.ingest import (
     FOR_LATER_TASKS,
     Learnt,
@@ -187,7 +186,7 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
         if network_key is not None:
             write_seed(home.network_key_file, network_key)
         settings = _settings(wanted, home, own.account, founding)
-        write_durably(home.configuration_file, tomli_w.dumps(settings).encode())
+        initialise_settings(home, settings)
         if wanted.approval is not None:
             set_approval(home, Approval(wanted.approval))
         if wanted.approval == Approval.MANUAL:

@@ -10,8 +10,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-import tomli_w
-
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.consensus.codec.types import Hash
@@ -20,7 +18,7 @@ from bflnode.fl.data.samples import Shard, numbered_classes
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError, make_home, read_secret_key
-from bflnode.node.config.settings import PeerToPeer
+from bflnode.node.config.settings import PeerToPeer, initialise_settings
 from bflnode.node.data.datasets import TABLE, shown
 from bflnode.node.data.ingest import Learnt, Source, fitting_task, learnt_by, own_folder, read_own_data, read_shard
 from bflnode.node.data.label_mapping import own_names
@@ -148,7 +146,7 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
         settings: dict[str, Any] = {"name": wanted.name, "p2p": listening}
         if wanted.rpc_port is not None:
             settings["rpc"] = {"port": wanted.rpc_port}
-        write_durably(home.configuration_file, tomli_w.dumps(settings).encode())
+        initialise_settings(home, settings)
         if wanted.approval is not None:
             set_approval(home, Approval(wanted.approval))
         write_durably(home.network_file, kept_copy(wanted.network, agreement, home))

@@ -27,6 +27,7 @@ from bflnode.node.config.settings import load_configuration
 from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.queries.reader import LiveReader, Reader, RunningNode, find_running, open_reader
 from bflnode.node.runtime.disk_use import disk_use, files_below
+from bflnode.node.runtime.memory import memory_limits
 from bflnode.node.runtime.task_dump import task_dump_text
 from bflnode.node.state.journal import Journal
 from bflnode.storage.home_lock import find_holder
@@ -187,6 +188,7 @@ def _machine(home: Home) -> dict[str, Any]:
         "usable_processors": len(os.sched_getaffinity(0)),
         "load": os.getloadavg(),
         "memory_bytes": os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
+        "memory_limits": [asdict(limit) for limit in memory_limits()],
         "disk": {"total_bytes": usage.total, "free_bytes": usage.free},
         "settings_in_environment": sorted(name for name in os.environ if name.startswith(ENVIRONMENT_PREFIX)),
     }

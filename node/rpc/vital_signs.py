@@ -25,6 +25,7 @@ from bflnode.node.duties.failures import is_enrolled, is_learning
 from bflnode.node.queries.validators import validators_away
 from bflnode.node.runtime.duty_health import was_expelled
 from bflnode.node.runtime.health import Cause
+from bflnode.node.runtime.memory import memory_limits
 
 if TYPE_CHECKING:
     from bflnode.node.runtime.node import Node
@@ -130,15 +131,11 @@ def _stake(node: "Node") -> Iterator[Metric]:
 
 
 def _memory() -> Iterator[Metric]:
-    """Of the machine; that of the process is in Prometheus' own metrics."""
-    if not MEMORY.exists():
-        return
-    entries = dict(line.split(":") for line in MEMORY.read_text(encoding="ascii").splitlines())
-    for key, name, text in (
-        ("MemAvailable", "memory_available_bytes", "Available memory of the machine"),
-        ("MemTotal", "memory_size_bytes", "Total memory of the machine"),
-    ):
-        yield _gauge(name, text, int(entries[key].split()[0]) * 1024)
+    """Of the machine or of a cgroup, whichever runs out first; that of the process is in Prometheus' own metrics."""
+    if limits := memory_limits(MEMORY):
+        memory = min(limits, key=lambda limit: limit.available_bytes)
+        yield _gauge("memory_available_bytes", "Available memory of the machine or container", memory.available_bytes)
+        yield _gauge("memory_size_bytes", "Total memory of the machine, or the container's limit", memory.size_bytes)
 
 
 def recent_rounds(state: StateReader, account: AccountId) -> dict[str, int]:

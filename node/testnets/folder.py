@@ -20,6 +20,7 @@ from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
 from bflnode.fl.support.text_file import read_text
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import PeerToPeer
+from bflnode.node.runtime.memory import memory_limits
 from bflnode.node.tasks.builder import default_minimum
 from bflnode.node.tasks.task_file import DEFAULTS, STANDARD_TASK
 from bflnode.node.tasks.venues import TESTNET
@@ -209,6 +210,7 @@ def settings_to_look_at(options: TestnetOptions) -> dict[str, dict[str, Any]]:
 def warn_of_memory(nodes: int) -> None:
     """Say so if this machine is too small to run a testnet's nodes."""
     needed, installed = nodes * NODE_MEMORY_BYTES, os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    installed = min([installed, *(limit.size_bytes for limit in memory_limits())])
     if needed > installed:
         text = "%d nodes need about %.0f GiB of memory, and this machine has %.0f: run fewer"
         _log.warning(text, nodes, needed / 2**30, installed / 2**30)

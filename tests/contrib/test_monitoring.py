@@ -43,6 +43,8 @@ def test_each_alert_leads_to_what_to_do() -> None:
     targets = re.findall(r"runbook: (\S+)", text)
     assert len(targets) == text.count("- alert:")
     assert [fault for target in targets if (fault := _link_fault(ROOT / "README.md", target))] == []
+    pages = [target.removeprefix("docs").replace(".md", ".html") for target in targets]
+    assert re.findall(r"runbook_url: '{{.*}}(\S+)'", text) == pages
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool (Debian's package prometheus) isn't installed")

@@ -1,0 +1,66 @@
+import tarfile
+from contextlib import asynccontextmanager
+
+import trio
+
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.node.config.settings import change_settings
+from bflnode.node.diagnosis.debug_dump import write_dump
+from bflnode.node.notifications import service
+from bflnode.node.notifications.outbox import read_outbox
+from bflnode.node.rpc.methods import RpcMethods
+from tests.node.command_line import complaint, run
+from tests.node.networks import eventually
+from tests.node.nodes import by_command, running, until_done
+from tests.node.notifications.receivers import webhook
+from tests.node.privacy.sites import SCHEMA, founded
+
+
+@asynccontextmanager
+async def notifying(home):
+    async with running([home], training={"control": False}) as [node], trio.open_nursery() as nursery:
+        nursery.start_soon(service.run_notifications, node, RpcMethods(node, "").call, "http://127.0.0.1:1")
+        yield node
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_task_is_reported_once_when_it_waits_and_once_when_it_ends(tmp_path, monkeypatch, caplog):
+    for name in ("LOOK_S", "PAUSE_S", "FIRST_RETRY_S", "LAST_RETRY_S"):
+        monkeypatch.setattr(service, name, 0.2)
+    [home] = founded(tmp_path, settings="rounds = 1", init=("--approval", "manual"))
+    assert "notifications are off" in complaint(run("notifications", "test", "--home", home.root), 1)
+    async with webhook(status=503) as hook:
+        (home.root / "token").write_text("the-bearer-token")
+        settings = {"webhook_url": f"http://127.0.0.1:{hook.port}/hidden-path", "webhook_token_file": "token"}
+        change_settings(home, {"notifications": settings | {"events": ["task-waiting", "task-ended"]}})
+        async with running([home], training={"control": False}) as [node]:
+            await until_done([node])  # history, which is not reported
+        order = tmp_path / "study.toml"
+        order.write_text(f'name = "study"\nreward = 0.1\nrounds = 1\nparticipants = 1\nepsilon = 1{SCHEMA}')
+        async with notifying(home) as node:
+            assert (await by_command(node, "task", "publish", order, "--yes")).exit_code == 0
+            await eventually(lambda: bool(read_outbox(home).faults))
+            assert "HTTP 503" in (await by_command(node, "health")).output
+            assert (await by_command(node, "notifications", "test")).exit_code == 1
+        hook.status = 204
+        async with notifying(home) as node:
+            await eventually(lambda: not read_outbox(home).queues["webhook"])
+            assert "notifications" not in [finding.cause for finding in node.watch.warnings()]
+        async with notifying(home) as node:
+            assert (await by_command(node, "task", "approve", "study")).exit_code == 0
+            await eventually(lambda: hook.received[-1]["event"] == "task-ended")
+            assert (await by_command(node, "notifications", "test")).exit_code == 0
+    page = f"http://127.0.0.1:1/steward/tasks/{all_tasks(node.chain.tree)[1].id.hex()}"
+    received = list({one["id"]: one for one in hook.received}.values())  # a stop during an attempt may repeat it
+    assert [(one["event"], one["outcome"]) for one in received] == [
+        ("task-waiting", None),
+        ("task-ended", "done"),
+        ("test", None),
+    ]
+    assert [one["url"] for one in received[:2]] == [page, page]
+
+    assert "hidden-path" not in caplog.text
+    home.log_file.write_text(f"{settings['webhook_url']} the-bearer-token")
+    with tarfile.open(write_dump(home, tmp_path / "dump.tar.gz").file) as archive:
+        content = b"".join(archive.extractfile(one).read() for one in archive)
+    assert (b"hidden-path" in content, b"the-bearer-token" in content) == (False, False)

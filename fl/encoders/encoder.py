@@ -1,6 +1,7 @@
 """Running an encoder: resizing, tokenisation and batching, which training and prediction share."""
 
 import json
+import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from functools import cached_property
 from itertools import chain, islice
@@ -13,6 +14,7 @@ from numpy.typing import NDArray
 from bflnode.fl.data.manifest import EncoderSpec
 from bflnode.fl.data.samples import as_float, printable
 from bflnode.fl.data.text_flags import MAX_UNKNOWN_SHARE, TRUNCATED, UNREADABLE, TextFlags
+from bflnode.fl.support.devices import DeviceSetting, current_device_setting, gpu_error
 from bflnode.fl.support.progress import Progress, silent
 
 from .checkpoint import TOKENIZER, Checkpoint, EncoderError, require_packages
@@ -22,6 +24,8 @@ from .store import installed_checkpoint
 if TYPE_CHECKING:
     from tokenizers import Encoding, Tokenizer
     from torch import nn
+
+_log = logging.getLogger(__name__)
 
 Embeddings = NDArray[np.float32]
 """(n, 1, 1, dimension). The last bits depend on the machine and on the rest of the batch, so never hash them."""
@@ -49,11 +53,17 @@ TOKENIZED_TEXTS = 32
 
 
 class Encoder:
-    """A verified encoder. Its weights are loaded on first use, and it runs on the GPU if there is one."""
+    """A verified encoder. Its weights are loaded on first use, onto the device of `current_device_setting`.
+
+    With "auto", the CPU takes over if the GPU fails or runs out of memory.
+    """
 
     def __init__(self, spec: EncoderSpec, checkpoint: Checkpoint) -> None:
         self.spec = spec
         self._checkpoint = checkpoint
+        self._setting: DeviceSetting = "auto"
+        self._device = "cpu"
+        self._loaded: nn.Module | None = None
 
     @cached_property
     def module(self) -> "nn.Module":
@@ -172,7 +182,8 @@ class Encoder:
         source = iter(records)
         if not (first := list(islice(source, 1))):
             return
-        is_on_cpu = next(self._device_module.parameters()).device.type == "cpu"
+        self._load()
+        is_on_cpu = self._device == "cpu"
         size = BATCH_SIZES[self._checkpoint.family] * (1 if is_on_cpu else GPU_BATCH_FACTOR)
         batched = self._text_batches if self.spec.modality == "text" else self._image_batches
         run_batches(
@@ -204,24 +215,57 @@ class Encoder:
     def _empty(self, count: int) -> Embeddings:
         return np.empty((count, 1, 1, self.spec.dimension), dtype=np.float32)
 
-    @cached_property
-    def _device_module(self) -> "nn.Module":
-        from bflnode.fl.train.local import choose_device
+    def _load(self) -> "nn.Module":
+        if self._loaded is not None:
+            return self._loaded
+        from bflnode.fl.train.local import NoGpuError, choose_device
 
         from .modules import build_fast_module
 
-        return build_fast_module(self._checkpoint, self.spec).to(choose_device("auto"))
+        try:
+            self._setting = current_device_setting()
+            self._device = choose_device(self._setting).type
+        except NoGpuError as error:
+            raise _gpu_refusal(error.gpu_fault) from error
+        except ValueError as error:
+            raise EncoderError(str(error)) from error
+        try:
+            self._loaded = build_fast_module(self._checkpoint, self.spec).to(self._device)
+        except RuntimeError as error:
+            return self._fall_back(error)
+        return self._loaded
+
+    def _fall_back(self, error: RuntimeError) -> "nn.Module":
+        """Load the weights again for the CPU, since a failed GPU cannot return them. Other errors are raised again."""
+        from .modules import build_fast_module
+
+        if self._device == "cpu" or not (fault := gpu_error(str(error))):
+            raise error
+        if self._setting == "cuda":
+            raise _gpu_refusal(fault) from error
+        _log.warning("encoding continues on the CPU: %s", fault)
+        self._device, self._loaded = "cpu", build_fast_module(self._checkpoint, self.spec)
+        return self._loaded
 
     def _run(self, *inputs: NDArray[Any]) -> Embeddings:
         import torch
 
-        module = self._device_module
-        device = next(module.parameters()).device
-        with torch.no_grad():
-            embeddings: Embeddings = module(*(torch.from_numpy(array).to(device) for array in inputs)).cpu().numpy()
+        def forward(module: "nn.Module") -> Embeddings:
+            with torch.no_grad():
+                found: Embeddings = module(*(torch.from_numpy(own).to(self._device) for own in inputs)).cpu().numpy()
+            return found
+
+        try:
+            embeddings = forward(self._load())
+        except RuntimeError as error:
+            embeddings = forward(self._fall_back(error))
         if not np.isfinite(embeddings).all():
             raise EncoderError(f"encoder {self.spec.name} returns NaN or infinity: use another checkpoint")
         return embeddings
+
+
+def _gpu_refusal(fault: str) -> EncoderError:
+    return EncoderError(f'cannot encode with training.device = "cuda": {fault}. Set it to "auto" or "cpu"')
 
 
 def _padded(tokens: Sequence[NDArray[np.int64]], width: int) -> tuple[NDArray[np.int64], NDArray[np.int64]]:

@@ -11,6 +11,8 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 
+from bflnode.fl.support.devices import DeviceUse
+
 from .installation import Installation, RecipeConfig, RecipeError
 from .process import RecipeProcess
 from .runner.channel import Arrays, Failure, Fault
@@ -31,6 +33,15 @@ _processes: dict[tuple[object, ...], RecipeProcess] = {}
 """The least recently used one first. A process is taken out while it works."""
 
 _lock = threading.Lock()
+
+_GPU_TESTS = {
+    "passed": DeviceUse("cuda", "used by a recipe"),
+    "failed": DeviceUse("cpu", "the recipe's torch cannot compute on the GPU", has_gpu_failed=True),
+    "absent": DeviceUse("cpu", "the recipe's torch finds no usable GPU"),
+    "untested": DeviceUse("recipe", "the recipe does not import torch, and chooses its own device"),
+}
+
+_last_gpu_test = "untested"
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +84,11 @@ def call(installation: Installation, request: Request, parse: Callable[[dict[str
         raise RecipeError(f"cannot run the recipe: {error}: check permissions and free space") from error
 
 
+def last_device() -> DeviceUse:
+    """Where the recipe of the last call ran, if it was offered a GPU."""
+    return _GPU_TESTS.get(_last_gpu_test, _GPU_TESTS["untested"])
+
+
 def stop_processes(log: str | None = None) -> None:
     """End the idle recipe processes, or only those that write to one log, and so free their memory."""
     with _lock:
@@ -83,6 +99,7 @@ def stop_processes(log: str | None = None) -> None:
 def _exchange(
     installation: Installation, request: Request, parse: Callable[[dict[str, Any], Arrays], Result], log: BinaryIO
 ) -> Result:
+    global _last_gpu_test
     config = request.config
     header = {
         "action": request.action,
@@ -99,6 +116,7 @@ def _exchange(
     process = _take(key) or RecipeProcess(installation, config, log)
     try:
         response, arrays = process.request(header, request.tensors, config.timeout_s)
+        _last_gpu_test = str(response.pop("gpu", ""))
         if "fault" in response:
             raise Failure(Fault.__members__.get(str(response["fault"]), Fault.PROTOCOL))
         result = parse(response, arrays)

@@ -7,9 +7,10 @@ imports torch.
 
 import copy
 import logging
-from collections.abc import Sequence
+import os
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import cache, partial
+from functools import partial, wraps
 from math import prod
 from time import perf_counter
 from typing import Literal
@@ -24,6 +25,7 @@ from bflnode.fl.models.inference import INFERENCE_BATCH, finite, logits, repeata
 from bflnode.fl.models.networks import Classifier, interpolated, load_classifier
 from bflnode.fl.scoring.decision_rule import Prediction, prediction_of
 from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluate_outputs, evaluations_of
+from bflnode.fl.support.devices import DeviceUse, gpu_error
 from bflnode.fl.tensors.weights import InvalidWeights, Tensor, Tensors, parse, serialize
 
 from .fine_tuning import own_model
@@ -32,6 +34,11 @@ from .prior import WithPrior, with_prior
 from .stacked import Stack, dense_parameters
 
 _log = logging.getLogger(__name__)
+
+_NO_GPU = "torch finds no usable GPU"
+
+_last_fault: str | None = _NO_GPU
+"""The result of the last GPU test in this process."""
 
 LARGEST_RECEIVED = 2.0**20
 """Largest number of a received model that training starts from: far above honest ones, and passes over batches stay
@@ -223,28 +230,71 @@ def predict(
         return prediction_of(partial(logits, module), inputs, parts)
 
 
+class NoGpuError(TrainingError):
+    """The device is "cuda", and no GPU works; `gpu_fault` is the reason."""
+
+    def __init__(self, gpu_fault: str) -> None:
+        super().__init__(gpu_fault)
+        self.gpu_fault = gpu_fault
+
+    def __str__(self) -> str:
+        return f"device is cuda, but {self.gpu_fault}: use auto or cpu"
+
+
 def choose_device(wanted: Literal["auto", "cpu", "cuda"]) -> torch.device:
-    """The device to train on.
+    """The device to train or encode on.
 
     Raises:
         TrainingError: a GPU is wanted, and there is none that works.
     """
-    fault = None if wanted == "cpu" else _fault_of_gpu()
+    global _last_fault
+    if wanted == "cpu":
+        return torch.device("cpu")
+    _last_fault = fault = _fault_of_gpu()
     if wanted == "cuda" and fault is not None:
-        raise TrainingError(f"device is cuda, but {fault}: use auto or cpu")
-    return torch.device("cpu" if wanted == "cpu" or fault is not None else "cuda")
+        raise NoGpuError(fault)
+    return torch.device("cuda" if fault is None else "cpu")
 
 
-@cache
+def last_gpu_test() -> DeviceUse:
+    """What the last `choose_device` found that looked for a GPU."""
+    if _last_fault is None:
+        return DeviceUse("cuda", torch.cuda.get_device_name())
+    if _last_fault != _NO_GPU:
+        return DeviceUse("cpu", _last_fault, has_gpu_failed=True)
+    if not (torch.version.cuda or torch.version.hip):
+        return DeviceUse("cpu", f"torch {torch.__version__} is built without GPU support")
+    if os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1"):
+        return DeviceUse("cpu", "CUDA_VISIBLE_DEVICES hides all GPUs")
+    return DeviceUse("cpu", f"{_NO_GPU}: there is none, its driver is too old, or this process may not open it")
+
+
+def _until_passed(test: Callable[[], str | None]) -> Callable[[], str | None]:
+    """Cache only a success: a GPU that was full a moment ago may be free now."""
+    has_passed = False
+
+    @wraps(test)
+    def cached() -> str | None:
+        nonlocal has_passed
+        fault = None if has_passed else test()
+        has_passed = fault is None
+        return fault
+
+    return cached
+
+
+@_until_passed
 def _fault_of_gpu() -> str | None:
     """Why this process can't train on a GPU. Torch also finds cards that its build has no kernels for."""
     if not torch.cuda.is_available():
-        return "torch finds no usable GPU"
+        return _NO_GPU
     try:
         torch.ones(1, device="cuda").add(1).item()
     except RuntimeError as error:
-        fault = f"torch cannot compute on the GPU ({str(error).partition(chr(10))[0]})"
-        _log.warning("the GPU isn't used: %s", fault)
+        cause = gpu_error(str(error)) or str(error).partition("\n")[0]
+        fault = f"torch cannot compute on the GPU ({cause})"
+        if fault != _last_fault:
+            _log.warning("the GPU isn't used: %s", fault)
         return fault
     return None
 

@@ -37,13 +37,23 @@ class Traffic(TypedDict):
 
 
 class Trainer(TypedDict):
-    """What a node's trainer does; `fraction` is how far it is, from 0 to 1."""
+    """What a node's trainer does; `fraction` is how far it is, from 0 to 1.
+
+    Attributes:
+        device_setting: the node's `training.device`.
+        device: of the last training: "cpu", "cuda", "recipe" if a recipe chose it, "none" if "cuda" failed, and empty
+            before the first.
+        device_reason: the GPU's name, or why no GPU trains.
+    """
 
     job: str | None
     fraction: float
     note: str
     waiting: int
     process_id: int | None
+    device_setting: NotRequired[str]
+    device: NotRequired[str]
+    device_reason: NotRequired[str]
 
 
 class PrivacyTold(TypedDict):

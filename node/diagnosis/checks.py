@@ -60,6 +60,7 @@ class Patient:
         network_key: of its private network, if it is in one.
         running: what `net_info` of the running node says; None where it is stopped.
         findings: what the running node finds wrong with itself: the `findings` of `health`; None where it isn't known.
+        trainer: the running node's trainer status; None where it isn't known.
     """
 
     home: Home
@@ -72,6 +73,7 @@ class Patient:
     network_key: str | None
     running: chain_types.Network | None
     findings: Sequence[chain_types.Finding] | None = None
+    trainer: chain_types.Trainer | None = None
 
     @property
     def proxy(self) -> Proxy | None:

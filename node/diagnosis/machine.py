@@ -19,6 +19,7 @@ from bflnode.storage.home_lock import find_holder, running_pid
 
 from .checks import THIS_NODE, Check, CheckResult, Patient, failed, ok, warning
 from .data_faults import data_faults
+from .devices import device_checks
 from .packages import torch_checks
 
 FREE_DISK_WARNING_BYTES = 2 * 1024**3
@@ -40,6 +41,7 @@ def machine_checks(patient: Patient) -> list[Check]:
         _disk_check(patient.home),
         private_data_check(patient.home, patient.configuration),
         *torch_checks(patient),
+        *device_checks(patient),
         *(warning(fault.kind, THIS_NODE, fault.text, fault.advice) for fault in data_faults(patient.home)),
         *(_signer_checks(patient.home) if patient.running is None else ()),
     ]

@@ -157,6 +157,8 @@ def _may_recur(state: StateReader, account: AccountId, failure: Failure) -> bool
 
 
 def _remedy(error: BaseException | None) -> str:
+    if isinstance(error, JobError) and error.gpu_fault:
+        return 'check the GPU with `nvidia-smi`, lower training.parallel_jobs, or set training.device to "auto"'
     if isinstance(error, JobError) and error.reason is not RefusalReason.OUT_OF_MEMORY:
         return "correct the cause in the error; trainer.log in the home's run folder has the traceback"
     if isinstance(error, TrainerError):

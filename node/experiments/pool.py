@@ -22,10 +22,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
 from bflnode.fl import runtime
+from bflnode.fl.support.devices import VISIBLE_VARIABLE, visible_gpus
 
 from .file import ExperimentError
+from .gpu_child import has_used_gpu
 
 if TYPE_CHECKING:
+    from multiprocessing.sharedctypes import Synchronized
+
     from bflnode.fl.simulation.client_round import ClientJob, ClientResult, Player
     from bflnode.fl.simulation.population import Cohort
     from bflnode.fl.simulation.recipe_round import RecipePlayer
@@ -83,15 +87,20 @@ class SamePool(_Closing):
 
 
 class ProcessPool(_Closing):
-    """Processes forked from this one: torch and the data are there once, in memory that all of them share."""
+    """Processes forked from this one: torch and the data are there once, in memory that all of them share.
 
-    def __init__(self, population: "Cohort", workers: int) -> None:
+    The processes take the machine's GPUs in turn.
+    """
+
+    def __init__(self, population: "Cohort", workers: int, device: str = "auto") -> None:
         os.environ.setdefault("PYTORCH_NVML_BASED_CUDA_CHECK", "1")  # asking for a GPU must not spoil the fork
         runtime.preload()
         self._workers = workers
         self._others = set(multiprocessing.active_children())
+        context, gpus = multiprocessing.get_context("fork"), () if device == "cpu" else visible_gpus()
+        started = context.Value("i", 0) if len(gpus) > 1 else None
         self._executor = ProcessPoolExecutor(
-            workers, multiprocessing.get_context("fork"), initializer=_start_worker, initargs=(population,)
+            workers, context, initializer=_start_worker, initargs=(population, gpus, started)
         )
 
     def play(self, jobs: "Iterable[ClientJob]") -> "Iterator[ClientResult]":
@@ -198,9 +207,11 @@ def make_pool(population: "Cohort", workers: int, ray_address: str | None, devic
     """
     if ray_address is not None:
         return RayPool(population, workers, ray_address, device)
-    if workers > 1:
+    if workers > 1 and device != "cpu" and has_used_gpu():
+        _log.warning("continuing with --jobs 1: this process has used the GPU, so processes forked from it cannot")
+    elif workers > 1:
         try:
-            return ProcessPool(population, workers)
+            return ProcessPool(population, workers, device)
         except (OSError, NotImplementedError) as error:
             _log.warning("continuing with --jobs 1: worker processes need a writable /dev/shm and pipes (%s)", error)
     return SamePool(population)
@@ -267,9 +278,13 @@ _player: "Player | RecipePlayer | None" = None
 """In a forked worker: plays the jobs it is given."""
 
 
-def _start_worker(population: "Cohort") -> None:
+def _start_worker(population: "Cohort", gpus: Sequence[str] = (), started: "Synchronized[int] | None" = None) -> None:
     """Begin as a forked worker: leave Ctrl-C to the parent, end at SIGTERM, and with the parent, however it dies."""
     global _player
+    if started is not None:
+        with started.get_lock():
+            os.environ[VISIBLE_VARIABLE] = gpus[started.value % len(gpus)]
+            started.value += 1
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     threading.Thread(target=_end_with_parent, daemon=True).start()

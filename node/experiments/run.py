@@ -33,6 +33,7 @@ from bflnode.fl.simulation.population import (
     make_population,
     population_of_sites,
 )
+from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY, device_setting, gpu_error
 from bflnode.fl.support.progress import Progress as ReadingProgress
 from bflnode.fl.support.progress import silent
 from bflnode.fl.tables.loading import TableOptions
@@ -45,6 +46,7 @@ from bflnode.storage.errors import InUseError, StorageError
 from bflnode.storage.home_lock import HomeLock
 
 from .file import Experiment, ExperimentError, MethodEntry, RunPlan
+from .gpu_child import has_unused_gpu, in_child
 from .pool import Pool, make_pool
 from .results import combine_tables
 from .round import RoundRecord, Run, Simulation, training_config
@@ -125,8 +127,8 @@ def _run_all(
     warn_of_other_solver(experiment.task_settings)
     if experiment.model.needs_code_approval and workers.ray_address is not None:
         raise ExperimentError("a recipe is never sent to other machines: use --jobs without --ray")
-    with _refusals(experiment.name):
-        make_cohort = _read_cohorts(folder, on_reading)
+    with _refusals(experiment.name), device_setting(lambda: experiment.training.device):
+        make_cohort = _read_cohorts(folder, on_reading, will_fork=workers.count > 1 and workers.ray_address is None)
     folder.save_metadata(machine=platform.machine(), python=platform.python_version(), packages=_versions())
     clock = _Clock(sum(experiment.rounds - _round_of(folder, plan) for plan in todo))
     for (alpha, seed), group in _by_data(todo):
@@ -148,7 +150,7 @@ def _run_all(
 
 
 def _read_cohorts(
-    folder: ExperimentFolder, progress: ReadingProgress
+    folder: ExperimentFolder, progress: ReadingProgress, *, will_fork: bool = False
 ) -> "Callable[[PopulationOptions], AbstractContextManager[Population | RecipeCohort]]":
     """Read the data once, and return a function that makes the clients for an alpha and a seed."""
     from .recipe_run import recipe_cohort
@@ -163,12 +165,13 @@ def _read_cohorts(
         folder.pin("recipe", digest := recipe_digest(recipe))
         if experiment.has_sites:
             return partial(recipe_cohort, folder, digest, data=None)
-    if experiment.has_sites:
-        shards = read_sites(folder, progress)
-        population = partial(population_of_sites, shards)
-    else:
-        shards = (read_data(folder, progress),)
-        population = partial(make_population, shards[0])
+
+    def read(report: ReadingProgress) -> tuple[Shard, ...]:
+        return read_sites(folder, report) if experiment.has_sites else (read_data(folder, report),)
+
+    encodes_apart = will_fork and experiment.encoder and experiment.training.device != "cpu" and has_unused_gpu()
+    shards = in_child(read, progress) if encodes_apart else read(progress)
+    population = partial(population_of_sites, shards) if experiment.has_sites else partial(make_population, shards[0])
     if any(shard.train.targets is not None for shard in shards):
         raise DatasetError(NUMERIC_TARGET)
     if experiment.model.needs_code_approval:
@@ -343,6 +346,11 @@ def _refusals(name: str, method: "Method | None" = None) -> Iterator[None]:
     except OSError as error:
         raise ExperimentError(f"{name}: {error.strerror or error}: {error.filename or 'no file named'}") from error
     except Exception as error:  # whatever another package does
+        if isinstance(error, RuntimeError) and (fault := gpu_error(str(error))) and fault != GPU_OUT_OF_MEMORY:
+            raise ExperimentError(
+                f"{name}: the GPU failed ({fault}): continue with `bflnode experiment resume`, or start again with "
+                'training.device = "cpu"'
+            ) from error
         if runtime.is_out_of_memory(error):
             said = str(error).partition("\n")[0] or type(error).__name__
             raise ExperimentError(

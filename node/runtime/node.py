@@ -73,6 +73,7 @@ from bflnode.node.sync.peer_access import PeerAccess
 from bflnode.node.sync.snapshots import Snapshots
 from bflnode.node.sync.state_sync import parse_trust
 from bflnode.node.sync.synchroniser import Synchroniser
+from bflnode.node.workers.gpus import Gpus
 from bflnode.node.workers.pool import TrainerPool
 from bflnode.node.workers.trainer import make_trainer
 from bflnode.node.workers.worker_start import worker_starter
@@ -129,7 +130,9 @@ class Node:
 
         self.network = Network(self._network_config(), self, LateNursery(), Bans(now_ms, home.bans_file))
         training = configuration.training
-        self.trainer = TrainerPool(home.run, worker_starter(training.threads), stack, training.parallel_jobs)
+        self.trainer = TrainerPool(
+            home.run, worker_starter(training.threads), stack, training.parallel_jobs, Gpus(training.device)
+        )
         self.peers = make_peers(self.network, self._own_side(), home, configuration)
         is_private, credential = bool(configuration.p2p.private_key_file), home.load_credential()
         self.access: PeerAccess = PeerAccess(
@@ -296,7 +299,7 @@ class Node:
         if training.enabled and training.control:
             starter = worker_starter(training.threads, CONTROL_NICENESS)
             test_set = self.home.test_set if self.home.test_set.exists() else None
-            background = make_trainer(self.home.run / "control", starter, stack)
+            background = make_trainer(self.home.run / "control", starter, stack, self.trainer.gpus)
             controls = Controls(tools, background, test_set)
         self._controls = controls
         self.scorer = Scorer(self.chain, tools, background, test_set)
@@ -369,6 +372,7 @@ class Node:
             nursery.start_soon(self._follow_edition)
             nursery.start_soon(self.watch.run)
             nursery.start_soon(self.trainer.stop_idle_workers)
+            nursery.start_soon(self.trainer.gpus.free_when_idle)
             nursery.start_soon(self.unjailer.run, self.watch.can_vote, lambda: self.agreement.moment.chain_ms)
             if self.configuration.p2p.mdns:
                 nursery.start_soon(

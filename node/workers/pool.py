@@ -12,6 +12,7 @@ from pathlib import Path
 
 import trio
 
+from .gpus import Gpus
 from .trainer import JobRunner, OnProgress, StartWorker, Trainer, TrainerError, TrainerStatus, make_trainer
 from .worker_protocol import (
     CoalitionsJob,
@@ -77,13 +78,22 @@ class TrainerPool(JobRunner):
         start: starts a process.
         stack: ends all processes.
         parallel_jobs: the limit of each lane.
+        gpus: shared with the node's other trainers.
     """
 
-    def __init__(self, run_directory: Path, start: StartWorker, stack: AsyncExitStack, parallel_jobs: int) -> None:
+    def __init__(
+        self,
+        run_directory: Path,
+        start: StartWorker,
+        stack: AsyncExitStack,
+        parallel_jobs: int,
+        gpus: Gpus | None = None,
+    ) -> None:
+        self.gpus = gpus or Gpus()
         self._directory = run_directory
         self._start = start
         self._stack = stack
-        self._members = [_Member(make_trainer(run_directory, start, stack))]
+        self._members = [_Member(make_trainer(run_directory, start, stack, self.gpus))]
         self._lanes = {lane: trio.Semaphore(parallel_jobs) for lane in Lane}
         self._released = trio.Event()
         self._jobs = 0
@@ -144,7 +154,7 @@ class TrainerPool(JobRunner):
     def _add_member(self) -> _Member:
         directory = self._directory / f"worker-{len(self._members)}"
         try:
-            self._members.append(_Member(make_trainer(directory, self._start, self._stack)))
+            self._members.append(_Member(make_trainer(directory, self._start, self._stack, self.gpus)))
         except OSError as error:
             raise TrainerError(f"cannot start another trainer process in {directory}: {error}") from error
         return self._members[-1]

@@ -1,23 +1,28 @@
 """A node's side of its trainer process: starts it with the first job, queues jobs, kills and restarts it.
 
 The process is expendable. A job that is cancelled kills it, a crash fails one job, and the next job gets a fresh one;
-nothing is lost, since jobs read and write files that appear whole or not at all.
+a GPU error replaces it too, and the job runs again (see `gpus`). Nothing is lost, since jobs read and write files
+that appear whole or not at all.
 How processes are started is passed in: `worker_start.start_worker` forks from a testnet's launcher or spawns.
 """
 
 import logging
+import math
 import os
 import socket
 import tempfile
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Protocol, TypeVar, overload
 
 import trio
 
+from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY
+
+from .gpus import GPU_ATTEMPTS, GPU_IDLE_S, Gpu, Gpus
 from .process_messages import MAX_SOCKET_PATH_BYTES, RECEIVE_BYTES, FrameReader, ProcessMessageError
 from .worker_protocol import (
     WORKER_MESSAGES,
@@ -61,6 +66,7 @@ from .worker_protocol import (
     WarmUpJob,
     WarmUpResult,
     WorkerMessage,
+    may_use_gpu,
 )
 
 START_DEADLINE_S = 60
@@ -88,12 +94,14 @@ class JobError(TrainerError):
     Attributes:
         reason: whose fault it is.
         explanation: what is wrong with which file.
+        gpu_fault: the GPU error that caused it, if any.
     """
 
-    def __init__(self, job: Job, reason: RefusalReason, explanation: str) -> None:
+    def __init__(self, job: Job, reason: RefusalReason, explanation: str, gpu_fault: str = "") -> None:
         super().__init__(f"{type(job).__name__} refused ({reason}): {explanation}")
         self.reason = reason
         self.explanation = explanation
+        self.gpu_fault = gpu_fault
 
 
 class WorkerProcess(Protocol):
@@ -132,6 +140,9 @@ class TrainerStatus:
         note: the same in words.
         waiting: number of jobs queued behind it.
         process_id: of the worker, None when there is none.
+        device_setting: `training.device`.
+        device: see `Gpus.device`.
+        device_reason: see `Gpus.reason`.
     """
 
     job: str | None
@@ -139,16 +150,20 @@ class TrainerStatus:
     note: str
     waiting: int
     process_id: int | None
+    device_setting: str = ""
+    device: str = ""
+    device_reason: str = ""
 
 
 @dataclass(slots=True)
 class _LiveWorker:
-    """A worker that said hello."""
+    """A worker that said hello; `gpu_used_s` is the end of its last job on a GPU, and infinite before the first."""
 
     process: WorkerProcess
     stream: trio.SocketStream
     reader: FrameReader[WorkerMessage]
     log_start: int
+    gpu_used_s: float = math.inf
 
 
 class JobRunner(ABC):
@@ -211,7 +226,18 @@ class JobRunner(ABC):
 class Trainer(JobRunner):
     """Runs jobs in one worker process, one at a time, in the order in which they were asked for."""
 
-    def __init__(self, listener: trio.SocketListener, socket_path: Path, log_path: Path, start: StartWorker) -> None:
+    def __init__(
+        self,
+        listener: trio.SocketListener,
+        socket_path: Path,
+        log_path: Path,
+        start: StartWorker,
+        gpus: Gpus | None = None,
+    ) -> None:
+        self._gpus = gpus or Gpus()
+        self._gpus.idle_checks.append(self._free_idle_gpu)
+        self._gpu: Gpu | None = None
+        self._is_kept_warm = False
         self._listener = listener
         self._socket_path = socket_path
         self._log_path = log_path
@@ -231,36 +257,107 @@ class Trainer(JobRunner):
             note=self._note,
             waiting=self._turn.statistics().tasks_waiting,
             process_id=self._worker.process.pid if self._worker else None,
+            device_setting=self._gpus.setting,
+            device=self._gpus.device,
+            device_reason=self._gpus.reason,
         )
 
     async def _execute(self, job: Job, on_progress: OnProgress | None) -> Result:
         async with self._turn:
             self._job, self._fraction, self._note = job, 0.0, "starting"
-            is_answered = False
+            self._is_kept_warm |= isinstance(job, WarmUpJob)
             try:
-                worker = await self._ready_worker()
-                answer = await self._converse(worker, job, on_progress)
-                is_answered = True
+                await self._gpus.discover()
+                if isinstance(job, (TrainJob, ScoreJob)) and may_use_gpu(job):
+                    answer = await self._run_on_gpu(job, on_progress)
+                else:
+                    answer = await self._run_once(job, self._gpu or self._gpus.choose(None), on_progress)
             finally:
                 self._job, self._fraction, self._note = None, 0.0, ""
-                if not is_answered:
-                    await self.stop()
         if isinstance(answer, JobRefused):
-            raise JobError(job, RefusalReason(answer.reason), answer.explanation)
+            raise JobError(job, RefusalReason(answer.reason), answer.explanation, answer.gpu_fault)
         return answer.result
+
+    async def _run_on_gpu(self, job: TrainJob | ScoreJob, on_progress: OnProgress | None) -> JobDone | JobRefused:
+        """Try `GPU_ATTEMPTS` processes, and then the CPU if the job's device is "auto"."""
+        failed, fault = None, ""
+        for _ in range(GPU_ATTEMPTS):
+            gpu = self._gpus.choose(self._gpu, failed)
+            if gpu.is_suspended and job.device == "auto":
+                fault = fault or gpu.error
+                break
+            gpu.jobs += 1
+            try:
+                answer = await self._run_once(job, gpu, on_progress)
+            finally:
+                gpu.jobs -= 1
+            if isinstance(answer, JobDone) or not answer.gpu_fault:
+                return answer
+            failed, fault = gpu, answer.gpu_fault
+            _log.warning("%s failed on %s, and its process is replaced: %s", type(job).__name__, gpu.label, fault)
+            if fault != GPU_OUT_OF_MEMORY and job.recipe is None:
+                self._gpus.note_error(gpu, fault)
+        if job.device != "auto":
+            self._gpus.show("none", fault, is_fault=True)
+            return answer
+        self._gpus.show("cpu", f"{fault}; the GPU is tried again later", is_fault=True)
+        return await self._run_once(replace(job, device="cpu"), self._gpu or gpu, on_progress)
+
+    async def _run_once(self, job: Job, gpu: Gpu, on_progress: OnProgress | None) -> JobDone | JobRefused:
+        """Run a job in a process that is assigned to the GPU, and stop a process that cannot be used again."""
+        is_usable = False
+        try:
+            worker = await self._ready_worker(gpu)
+            answer = await self._converse(worker, job, on_progress)
+            use = answer.device if isinstance(answer, JobDone) else None
+            if use is not None:
+                self._gpus.note_use(gpu, use, is_warm_up=isinstance(job, WarmUpJob))
+            # A job that failed, or a recipe without torch, may have used the GPU without reporting it.
+            is_unknown = use is None or use.device == "recipe"
+            if may_use_gpu(job) and (bool(gpu.selector) if is_unknown else use is not None and use.device == "cuda"):
+                worker.gpu_used_s = trio.current_time()
+            is_usable = not (answer.gpu_fault if isinstance(answer, JobRefused) else use and use.has_gpu_failed)
+            return answer
+        finally:
+            if not is_usable:
+                await self.stop()
+
+    async def _free_idle_gpu(self) -> None:
+        """Stop the process if it has not used its GPU for `GPU_IDLE_S`. Its successor has no CUDA context."""
+        worker = self._worker
+        if worker is None or self._turn.locked() or trio.current_time() < worker.gpu_used_s + GPU_IDLE_S:
+            return
+        _log.info("stopping trainer process %d to free the GPU", worker.process.pid)
+        await self.stop()
+        if self._is_kept_warm:
+            try:
+                await self.run(WarmUpJob())
+            except TrainerError as error:
+                _log.warning("the trainer process was not warmed up again: %s", error)
 
     async def stop(self) -> None:
         """End the worker, if there is one; the next job starts another."""
         worker, self._worker = self._worker, None
+        self._assign(None)
         if worker is not None:
             await _end(worker)
 
-    async def _ready_worker(self) -> _LiveWorker:
+    def _assign(self, gpu: Gpu | None) -> None:
+        if self._gpu is not None:
+            self._gpu.processes -= 1
+        if gpu is not None:
+            gpu.processes += 1
+        self._gpu = gpu
+
+    async def _ready_worker(self, gpu: Gpu) -> _LiveWorker:
+        if gpu is not self._gpu:
+            await self.stop()
         if self._worker is not None and self._worker.process.has_ended():
             how = await self._worker.process.wait()
             _log.warning("the trainer process ended while idle (%s), starting another", how)
             await self.stop()
         if self._worker is None:
+            self._assign(gpu)
             self._worker = await self._start_worker()
         return self._worker
 
@@ -314,8 +411,9 @@ class Trainer(JobRunner):
 
     async def _converse(self, worker: _LiveWorker, job: Job, on_progress: OnProgress | None) -> JobDone | JobRefused:
         number, self._next_number = self._next_number, self._next_number + 1
+        run = RunJob(number, job, self._gpu.selector if self._gpu else None)
         try:
-            await worker.stream.send_all(WORKER_MESSAGES.encode(RunJob(number, job)))
+            await worker.stream.send_all(WORKER_MESSAGES.encode(run))
             while (message := await _receive(worker.stream, worker.reader)) is not None:
                 if isinstance(message, (JobDone, JobRefused)) and message.number == number:
                     return message
@@ -341,7 +439,7 @@ class Trainer(JobRunner):
         return f" Its log {self._log_path} ends with:\n" + "\n".join(lines) if lines else f" Its log: {self._log_path}"
 
 
-def make_trainer(run_directory: Path, start: StartWorker, stack: AsyncExitStack) -> Trainer:
+def make_trainer(run_directory: Path, start: StartWorker, stack: AsyncExitStack, gpus: Gpus | None = None) -> Trainer:
     """A trainer whose socket and log are in `run_directory`; its process ends with the stack.
 
     Raises:
@@ -352,7 +450,7 @@ def make_trainer(run_directory: Path, start: StartWorker, stack: AsyncExitStack)
     listening = stack.enter_context(trio.socket.from_stdlib_socket(bound))
     bound.bind(os.fspath(socket_path))
     bound.listen(4)
-    trainer = Trainer(trio.SocketListener(listening), socket_path, run_directory / "trainer.log", start)
+    trainer = Trainer(trio.SocketListener(listening), socket_path, run_directory / "trainer.log", start, gpus)
     stack.push_async_callback(trainer.stop)
     return trainer
 

@@ -19,8 +19,10 @@ from pathlib import Path
 
 from bflnode.fl.runtime import is_out_of_memory, set_threads
 from bflnode.fl.support.dependencies import unmet_dependency
+from bflnode.fl.support.devices import VISIBLE_VARIABLE
 from bflnode.storage.errors import StorageError
 
+from .device_jobs import device_used, free_cached_gpu_memory, gpu_failure
 from .process_messages import RECEIVE_BYTES, FrameReader, ProcessMessageError
 from .worker_jobs import run_job
 from .worker_protocol import (
@@ -32,6 +34,7 @@ from .worker_protocol import (
     RefusalReason,
     RunJob,
     WorkerMessage,
+    may_use_gpu,
 )
 
 PROGRESS_INTERVAL_S = 0.2
@@ -54,6 +57,8 @@ class _Worker:
         self._send(Hello(os.getpid()))
         while True:
             run = self._jobs.get()
+            if run.visible_gpu is not None:
+                os.environ[VISIBLE_VARIABLE] = run.visible_gpu
             self._send(self._answer(run))
 
     def _watch(self) -> None:
@@ -85,21 +90,12 @@ class _Worker:
                 self._send(Progress(run.number, fraction, note))
 
         try:
-            answer: WorkerMessage = JobDone(run.number, run_job(run.job, report, self._threads))
-        except (OSError, ValueError) as error:
-            _log.info("job %d refused", run.number, exc_info=True)
-            answer = JobRefused(run.number, RefusalReason.BAD_INPUT, str(error))
-        except StorageError as error:
-            answer = JobRefused(run.number, RefusalReason.DISK, str(error))
+            result = run_job(run.job, report, self._threads)
+            answer: WorkerMessage = JobDone(run.number, result, device_used(run.job))
+            if may_use_gpu(run.job):
+                free_cached_gpu_memory()
         except Exception as error:  # noqa: BLE001  # the process' edge: a defect in one job must not end the worker
-            needed = unmet_dependency(error)
-            _log.error("job %d failed: %s", run.number, error, exc_info=not needed)
-            if needed:  # not BAD_INPUT, for which a validator would blame the aggregator's probe
-                answer = JobRefused(run.number, RefusalReason.DEFECT, f"this job needs {needed}")
-            elif is_out_of_memory(error):
-                answer = JobRefused(run.number, RefusalReason.OUT_OF_MEMORY, f"not enough memory for {name}: {error}")
-            else:
-                answer = JobRefused(run.number, RefusalReason.DEFECT, f"{type(error).__name__}: {error}")
+            answer = JobRefused(run.number, *_refusal(run, error), gpu_failure(run.job, error))
         _log.info("job %d: %.2f s", run.number, time.monotonic() - started)
         return answer
 
@@ -109,6 +105,22 @@ class _Worker:
         except ConnectionError:
             _log.info("lost the node: ending")
             os._exit(0)
+
+
+def _refusal(run: RunJob, error: Exception) -> tuple[RefusalReason, str]:
+    """Log a job's error, and return its kind and explanation."""
+    if isinstance(error, (OSError, ValueError)):
+        _log.info("job %d refused", run.number, exc_info=error)
+        return RefusalReason.BAD_INPUT, str(error)
+    if isinstance(error, StorageError):
+        return RefusalReason.DISK, str(error)
+    needed = unmet_dependency(error)
+    _log.error("job %d failed: %s", run.number, error, exc_info=None if needed else error)
+    if needed:  # not BAD_INPUT, for which a validator would blame the aggregator's probe
+        return RefusalReason.DEFECT, f"this job needs {needed}"
+    if is_out_of_memory(error):
+        return RefusalReason.OUT_OF_MEMORY, f"not enough memory for {type(run.job).__name__}: {error}"
+    return RefusalReason.DEFECT, f"{type(error).__name__}: {error}"
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -24,6 +24,7 @@ from bflnode.fl.scoring.comparison import BestAlone, CalibrationBin, Comparison,
 from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.task import SumTask
+from bflnode.fl.support.devices import DeviceUse
 
 from .process_messages import ProcessMessages
 
@@ -578,6 +579,13 @@ Result = (
 )
 
 
+def may_use_gpu(job: Job) -> bool:
+    """Whether a job asks for a GPU. DP-SGD, and everything that other nodes recompute, runs on the CPU."""
+    if isinstance(job, TrainJob):
+        return job.device != "cpu" and job.noise is None
+    return isinstance(job, ScoreJob) and job.device != "cpu" and job.recipe is not None
+
+
 class RefusalReason(StrEnum):
     """Why a worker couldn't do a job."""
 
@@ -603,10 +611,14 @@ class Hello:
 
 @dataclass(frozen=True, slots=True)
 class RunJob:
-    """A job for the worker; the number comes back in its answers."""
+    """A job for the worker; the number comes back in its answers.
+
+    `visible_gpu` is the worker's `CUDA_VISIBLE_DEVICES`, the same for all its jobs; None keeps the inherited value.
+    """
 
     number: int
     job: Job
+    visible_gpu: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -620,19 +632,21 @@ class Progress:
 
 @dataclass(frozen=True, slots=True)
 class JobDone:
-    """A job's result."""
+    """A job's result, and its device if it had a choice."""
 
     number: int
     result: Result
+    device: DeviceUse | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class JobRefused:
-    """A job that can't be done; the worker lives on."""
+    """A job that can't be done; the worker lives on, unless the node replaces it because of a `gpu_fault`."""
 
     number: int
     reason: str
     explanation: str
+    gpu_fault: str = ""
 
 
 WorkerMessage = Hello | RunJob | Progress | JobDone | JobRefused
@@ -645,6 +659,6 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(CompareJob, CompareResult, Comparison, Score, CalibrationBin, BestAlone),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation),
-    SiteRules,
+    *(SiteRules, DeviceUse),
     *(SumTask, SumRound, SumJob, SumResult, StatisticJob, StatisticResult, CompressJob, CompressResult),
 )

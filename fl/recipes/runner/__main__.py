@@ -18,6 +18,9 @@ from .apps import is_nvflare
 from .channel import Arrays, Channel, Failure, Fault, NoEvaluation, OwnedArrays
 from .native import NativeRecipe
 
+_gpu_test = "untested"
+"""The result of this process's GPU test: `passed`, `failed`, `absent` or `untested`."""
+
 
 def main(idle_s: float) -> None:
     """Answer requests until the socket closes, or none arrives for `idle_s` after a response."""
@@ -45,6 +48,7 @@ def main(idle_s: float) -> None:
                 print("The app imports a name that flwr 1.42 lacks: update the app's imports.", file=sys.stderr)
             response = {"fault": _fault(error).name}, {}
         faulthandler.unregister(signal.SIGUSR1)
+        response[0]["gpu"] = _gpu_test
         channel.send(*response)
         del tensors, response  # each may hold a model, which would stay in memory beside the next one
         if not select.select([connection], [], [], idle_s)[0]:
@@ -102,15 +106,18 @@ def _adapter() -> Adapter:
 
 @cache
 def _device(wanted: str) -> str:
+    global _gpu_test
     torch = sys.modules.get("torch")
     if wanted == "cpu" or torch is None:
         return "cpu" if wanted == "auto" else wanted
     try:
         torch.ones(1, device="cuda").add(1).item()  # a visible GPU may be too old for this build
     except (RuntimeError, AssertionError) as error:
+        _gpu_test = "failed" if torch.cuda.is_available() else "absent"
         if wanted == "cuda":
             raise Failure(Fault.DEVICE, f"{error}\nSet the device to auto or cpu.") from error
         return "cpu"
+    _gpu_test = "passed"
     return "cuda"
 
 

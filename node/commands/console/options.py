@@ -136,9 +136,16 @@ class OwnPath(click.Path):
 
 
 def _as_home(context: click.Context, parameter: click.Parameter, value: Path) -> "Home":
+    from bflnode.fl.support.devices import DeviceSetting, device_setting
     from bflnode.node.config.home import Home
 
+    def configured_device() -> DeviceSetting:
+        from bflnode.node.config.settings import load_configuration
+
+        return load_configuration(Home(value)).training.device
+
     remember_home(context, parameter, value)
+    context.with_resource(device_setting(configured_device))
     return Home(value)
 
 

@@ -92,7 +92,12 @@ def recipe_new(folder: Path, as_json: bool) -> None:
 @click.option("--batch-size", type=click.IntRange(1), default=32, help="Samples per training step.")
 @click.option("--learning-rate", type=FiniteRange(0, min_open=True), default=0.001, help="Local learning rate.")
 @click.option("--seed", type=click.IntRange(0), default=0, help="Random seed for the initial weights and training.")
-@click.option("--device", type=click.Choice(["auto", "cpu", "cuda"]), default="auto", help="The device to train on.")
+@click.option(
+    "--device",
+    type=click.Choice(["auto", "cpu", "cuda"]),
+    default="auto",
+    help="The device to train on; default: the home's training.device.",
+)
 @click.option("--threads", type=click.IntRange(1), default=1, help="CPU threads for training.")
 @click.option(
     "--timeout", "timeout_s", type=FiniteRange(0, 1e7, min_open=True), default=3600, help="Seconds for each step."
@@ -118,7 +123,10 @@ def recipe_check(
     from bflnode.fl.data.recipe_settings import values_text
     from bflnode.fl.recipes.check import check_recipe
     from bflnode.fl.recipes.learner import RecipeConfig, trial
+    from bflnode.fl.support.devices import current_device_setting
 
+    if click.get_current_context().get_parameter_source("device") is click.core.ParameterSource.DEFAULT:
+        settings["device"] = current_device_setting()
     with recipe_errors(), _trial_data(home, source) as data, trial(folder, python, node_config) as plain:
         installation = replace(plain, settings=json.dumps(recipe_settings or {}))
         report = check_recipe(installation, data, RecipeConfig(**settings), lambda step: click.echo(step, err=True))

@@ -31,14 +31,17 @@ def doctor(addresses: tuple[str, ...], home: "Home", as_json: bool) -> None:
     running node is queried, and dialled from a temporary identity; for a stopped node the command connects in its
     place. Changes nothing. Exit code 1 if a check failed.
     """
+    from dataclasses import replace
+
     import trio
 
     from bflnode.node.diagnosis.checks import CheckResult
     from bflnode.node.diagnosis.doctor import examine, patient_of, warning_checks
 
-    information, health = _ask_running(home.require())
+    information, health, trainer = _ask_running(home.require())
     findings, warnings = (None, []) if health is None else (health.get("findings"), health.get("warnings", []))
-    checks = [*trio.run(examine, patient_of(home, information, findings), addresses), *warning_checks(warnings)]
+    patient = replace(patient_of(home, information, findings), trainer=trainer)
+    checks = [*trio.run(examine, patient, addresses), *warning_checks(warnings)]
     is_well = all(check.verdict is not CheckResult.FAILED for check in checks)
     answer = {
         "ok": is_well,
@@ -58,8 +61,10 @@ def doctor(addresses: tuple[str, ...], home: "Home", as_json: bool) -> None:
         click.get_current_context().exit(FAILURE)
 
 
-def _ask_running(home: "Home") -> "tuple[chain_types.Network | None, chain_types.Health | None]":
-    """What the running node says of its peers, and finds wrong with itself; None where it is stopped.
+def _ask_running(
+    home: "Home",
+) -> "tuple[chain_types.Network | None, chain_types.Health | None, chain_types.Trainer | None]":
+    """What the running node says of its peers, its health and its trainer; None where it is stopped.
 
     One that was started before this version was installed doesn't look at itself.
     """
@@ -68,9 +73,9 @@ def _ask_running(home: "Home") -> "tuple[chain_types.Network | None, chain_types
 
     running = find_running(home)
     if running is None:
-        return None, None
+        return None, None, None
     with RpcClient(running.rpc) as client:
-        return client.net_info(), client.health()
+        return client.net_info(), client.health(), client.status()["trainer"]
 
 
 def _render(answer: dict[str, Any]) -> None:

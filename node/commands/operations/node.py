@@ -364,6 +364,7 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
             ("peers", answer["peers"]),
             ("activity", ", ".join(answer["activity"]) or _idle_text(answer)),
             ("trainer", f"{trainer['job']} {percent(trainer['fraction'])}" if trainer and trainer["job"] else "idle"),
+            *_device_lines(trainer),
             ("mempool", f"{answer['mempool']} transactions"),
             ("RPC", answer["rpc"]),
             *(("listening", address) for address in answer["addresses"]),
@@ -388,6 +389,13 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
     if "approval" in answer:
         lines.append(("approval", APPROVALS[answer["approval"]]))
     facts([*lines, *pending_facts(home, answer)])
+
+
+def _device_lines(trainer: dict[str, Any] | None) -> list[tuple[str, object]]:
+    """Older nodes report no device."""
+    if not trainer or not trainer.get("device_setting"):
+        return []
+    return [("device", f"{trainer['device'] or trainer['device_setting']} ({trainer['device_reason']})")]
 
 
 def _idle_text(answer: "chain_types.Status") -> str:

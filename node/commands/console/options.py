@@ -145,7 +145,7 @@ def _as_home(context: click.Context, parameter: click.Parameter, value: Path) ->
         return load_configuration(Home(value)).training.device
 
     remember_home(context, parameter, value)
-    context.with_resource(device_setting(configured_device))
+    context.find_root().with_resource(device_setting(configured_device))  # which a usage error closes too
     return Home(value)
 
 

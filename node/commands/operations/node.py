@@ -391,7 +391,7 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
     facts([*lines, *pending_facts(home, answer)])
 
 
-def _device_lines(trainer: dict[str, Any] | None) -> list[tuple[str, object]]:
+def _device_lines(trainer: "chain_types.Trainer | None") -> list[tuple[str, object]]:
     """Older nodes report no device."""
     if not trainer or not trainer.get("device_setting"):
         return []

@@ -60,6 +60,7 @@ nav:
       - how-to/proofs.md
   - Operating:
       - how-to/operations.md
+      - how-to/gpu.md
       - how-to/networking.md
       - how-to/notifications.md
       - how-to/troubleshooting.md

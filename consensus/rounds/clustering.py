@@ -15,6 +15,7 @@ rows is at most 2^60 * (1 + 2^-11) < 2^63, for any number of clients.
 
 import hashlib
 from collections.abc import Sequence
+from functools import lru_cache
 from math import isqrt
 from typing import TypeAlias
 
@@ -314,49 +315,59 @@ def _eigen(matrix: Integers) -> tuple[Integers, Integers]:
     are applied together (Golub and Van Loan, Matrix Computations, 2013, section 8.5).
     """
     size = len(matrix)
-    values = matrix.copy()
-    vectors = np.eye(size, dtype=np.int64) * FRACTION_ONE
+    both = np.stack((matrix, np.eye(size, dtype=np.int64) * FRACTION_ONE))
     rounds = _tournament(size)
     for _ in range(SWEEP_LIMIT):
-        rotated = False
-        for first, second in rounds:
-            active = np.abs(values[first, second]) > ROTATION_TOLERANCE
-            if active.any():
-                _rotate(values, vectors, first[active], second[active])
-                rotated = True
-        if not rotated:
+        if not sum(_rotate(both, *pairs) for pairs in rounds):
             break
-    eigenvalues = np.diagonal(values)
+    eigenvalues = np.diagonal(both[0])
     order = np.argsort(-eigenvalues, kind="stable")
-    return eigenvalues[order], vectors[order]
+    return eigenvalues[order], both[1][order]
 
 
-def _tournament(size: int) -> list[tuple[Integers, Integers]]:
-    """Rounds of disjoint pairs that together hold each pair of `size` indices once (the circle method)."""
+@lru_cache(maxsize=4)
+def _tournament(size: int) -> list[tuple[list[tuple[int, int]], Integers, Integers]]:
+    """Rounds of disjoint pairs that together hold each pair of `size` indices once (the circle method).
+
+    Returns:
+        For each round: its pairs, their positions in a flattened matrix, and each index's partner (itself if none).
+    """
     seats = list(range(size + size % 2))
     rounds = []
     for _ in range(len(seats) - 1):
         half = len(seats) // 2
-        pairs = [pair for pair in zip(seats[:half], reversed(seats[half:]), strict=True) if max(pair) < size]
-        rounds.append((np.array([min(pair) for pair in pairs]), np.array([max(pair) for pair in pairs])))
+        seated = zip(seats[:half], reversed(seats[half:]), strict=True)
+        pairs = [(min(pair), max(pair)) for pair in seated if max(pair) < size]
+        partners = np.arange(size)
+        for first, second in pairs:
+            partners[first], partners[second] = second, first
+        rounds.append((pairs, np.array([first * size + second for first, second in pairs]), partners))
         seats = [seats[0], seats[-1], *seats[1:-1]]
     return rounds
 
 
-def _rotate(values: Integers, vectors: Integers, first: Integers, second: Integers) -> None:
-    """Applies in place, for disjoint pairs, the rotations that make values[first, second] zero."""
-    angles = [
-        _rotation(upper, lower, off)
-        for upper, lower, off in zip(
-            values[first, first].tolist(), values[second, second].tolist(), values[first, second].tolist(), strict=True
-        )
-    ]
-    cosine, sine = np.array(angles, dtype=np.int64).T[:, :, np.newaxis]
-    for target in (values, vectors, values.T):
-        # cosine * a + sine * b <= sqrt(2) * 2^60, as |a| and |b| are at most 2^30 and (cosine, sine) has norm 2^30.
-        one, other = target[first], target[second]
-        target[first] = _rescaled(cosine * one + sine * other)
-        target[second] = _rescaled(cosine * other - sine * one)
+def _rotate(both: Integers, pairs: list[tuple[int, int]], positions: Integers, partners: Integers) -> bool:
+    """Applies in place, to the stacked values and vectors, the rotations that make the pairs' values zero.
+
+    Whole matrices take fewer NumPy calls than selected rows. A cosine of 1 leaves a row exactly as it is.
+
+    Returns:
+        Whether any pair needed a rotation.
+    """
+    values = both[0]
+    offs = values.take(positions).tolist()
+    active = [(pair, off) for pair, off in zip(pairs, offs, strict=True) if abs(off) > ROTATION_TOLERANCE]
+    if not active:
+        return False
+    diagonal, cosines, sines = values.diagonal().tolist(), [FRACTION_ONE] * len(values), [0] * len(values)
+    for (first, second), off in active:
+        cosines[first], sines[first] = _rotation(diagonal[first], diagonal[second], off)
+        cosines[second], sines[second] = cosines[first], -sines[first]
+    cosine, sine = np.array((cosines, sines), dtype=np.int64)
+    # cosine * a + sine * b <= sqrt(2) * 2^60, as |a| and |b| are at most 2^30 and (cosine, sine) has norm 2^30.
+    both[:] = _rescaled(cosine[:, np.newaxis] * both + sine[:, np.newaxis] * both.take(partners, axis=1))
+    values[:] = _rescaled(cosine * values + sine * values.take(partners, axis=1))
+    return True
 
 
 def _rotation(upper: int, lower: int, off: int) -> tuple[int, int]:

@@ -15,7 +15,7 @@ from copy import copy
 from dataclasses import dataclass, field
 from functools import lru_cache
 from hashlib import sha256
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, Protocol, TypeVar, cast
 
 from bflnode.consensus.codec.encoding import encode
 from bflnode.consensus.codec.merkle import StandingTree, leaf_hash, parent_level, root_of_hashes
@@ -369,7 +369,13 @@ def _find_all(reader: StateReader, prefix: bytes) -> Iterator[tuple[bytes, Found
 
 
 def _encoded(found: Found) -> bytes:
-    return found.to_bytes() if isinstance(found, Record) else found
+    """The bytes of a value. A large record is remembered, so that the next block need not decode it."""
+    if not isinstance(found, Record):
+        return found
+    data, key = found.to_bytes(), cast(Any, type(found))
+    if len(data) > SMALL_RECORD_BYTES:
+        _large_record(key, data)[:] = [found]
+    return data
 
 
 def _decoded(record_type: type[RecordType], found: Found) -> RecordType:
@@ -390,4 +396,15 @@ def _decode(record_type: Any, data: bytes) -> Any:
 
 
 _decode_small = lru_cache(maxsize=SMALL_RECORDS_KEPT)(_decode)
-_decode_large = lru_cache(maxsize=LARGE_RECORDS_KEPT)(_decode)
+
+
+def _decode_large(record_type: Any, data: bytes) -> Any:
+    if not (known := _large_record(record_type, data)):
+        known.append(_decode(record_type, data))
+    return known[0]
+
+
+@lru_cache(maxsize=LARGE_RECORDS_KEPT)
+def _large_record(_record_type: Any, _data: bytes) -> list[Record]:
+    """The cache entry of these bytes: empty until their record has been encoded or decoded."""
+    return []

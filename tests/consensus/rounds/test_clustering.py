@@ -269,6 +269,21 @@ def test_labels_are_the_golden_ones(clients: int, clusters: int, amplitude: int)
     assert digest.hexdigest()[:32] == GOLDEN[clients, clusters, amplitude]
 
 
+@pytest.mark.parametrize(
+    ("clients", "expected"),
+    [
+        (7, "6f8823add9a8e698ad53512859b8315a"),
+        (40, "6a4fdc30898b14337a4f51ce2211e848"),
+        (64, "9b8a668dd30e2c5b565690bb1812836e"),
+    ],
+)
+def test_eigenvectors_have_the_golden_bits(clients: int, expected: str) -> None:
+    """Labels hide a change of rounding, which would split a chain on a rare matrix."""
+    affinity = clustering._affinity(np.asarray(planted(planted_labels(clients, 4), amplitude=6000), dtype=np.int64))
+    found = clustering._eigen(clustering._normalised(affinity, clustering._root_degrees(affinity)))
+    assert hashlib.sha256(b"".join(part.astype(">i8").tobytes() for part in found)).hexdigest()[:32] == expected
+
+
 def test_twenty_clients_get_the_golden_labels_and_centroids() -> None:
     matrix = planted(planted_labels(20, 5), amplitude=8000, seed=3)
     assert cluster(matrix, 5) == (0, 1, 0, 2, 3, 4, 0, 4, 1, 1, 2, 3, 4, 1, 4, 1, 0, 2, 3, 4)

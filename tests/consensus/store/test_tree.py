@@ -254,3 +254,14 @@ def test_a_root_that_reuses_inner_nodes_equals_that_of_a_new_tree(monkeypatch: p
 
 def root_of_definition(tree: StateTree) -> bytes:
     return merkle_root([merkle_root([encode(entry) for entry in tree.bucket_entries(one)]) for one in range(BUCKETS)])
+
+
+def test_a_large_record_that_was_written_is_read_without_decoding_and_only_for_its_bytes() -> None:
+    tree, written = StateTree(), Account(1, bytes(9000))
+    view = StateView(tree)
+    TREASURY.put(view, written)
+    tree.apply(view.changes)
+    assert TREASURY.get(tree) is written
+    other = Account(2, bytes(9000))
+    tree.apply({TREASURY.key: other.to_bytes()})
+    assert TREASURY.get(tree) == other

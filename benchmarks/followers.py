@@ -6,16 +6,19 @@ run on this machine, one after the other. All n sites train, and V of them valid
 - bytes: a model of S = 1 MB (an MLP on the digits, enlarged to 64 x 64 pixels), at two network sizes. Bytes are message
   payloads of the whole run, with start-up, divided by its rounds.
 - time: the plain digits, with V validators against n validators. A round's time is the median without the first.
+  The ratio of CPU time, of all nodes and their workers, depends less on other load than the ratio of wall time.
 
 Messages are counted after the first round. Status messages include FOLLOW requests, and votes include proposals and
 certificates. The exit code is 1 if a target is missed.
 """
 
 import json
+import os
 import statistics
 import sys
 import tempfile
 from collections import Counter
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -45,7 +48,9 @@ class Run:
         client_statuses: status messages that the busiest client sent and received.
         client_votes: received by all clients.
         client_peers: the most peers of a client at the end.
-        cpu_s: of all nodes without their workers, after the first round.
+        cpu_s: CPU time of all nodes and their workers, after the first round.
+        worker_cpu_s: the workers' part of `cpu_s`.
+        validator_cpu_s: CPU time of a validator without its workers, mean over validators.
     """
 
     sites: int
@@ -55,6 +60,8 @@ class Run:
     round_s: float
     rounds_s: list[float]
     cpu_s: float
+    worker_cpu_s: float
+    validator_cpu_s: float
     total_bytes: float
     client_bytes: float
     client_statuses: float
@@ -70,11 +77,11 @@ def run_network(options: TestnetOptions) -> Run:
         try:
             pids = [status.pid for status in processes.up(testnet)]
             begun = _wait_until_settled(testnet.homes[0], 1)
-            early_cpu_s = sum(map(_cpu_s, pids))
+            early_cpu_s = _cpu_times_s(pids)
             early = [_status(home) for home in testnet.homes[options.validators :]]
             for home in testnet.homes:
                 _wait_until_settled(home, options.rounds)
-            cpu_s = sum(map(_cpu_s, pids)) - early_cpu_s
+            cpu_s = _cpu_times_s(pids) - early_cpu_s
             late = [_status(home) for home in testnet.homes]
         finally:
             processes.down(testnet)
@@ -84,6 +91,7 @@ def run_network(options: TestnetOptions) -> Run:
     messages = [_messages_per_round(*pair) for pair in zip(early, clients, strict=True)]
     client_bytes = [one["network"]["bytes_in"] + one["network"]["bytes_out"] for one in clients]
     rounds_s = [(one.settled_header_ms - one.opened_header_ms) / 1000 for one in rounds]
+    cpu_s /= max(1, len(rounds) - begun)
     return Run(
         sites=options.nodes,
         validators=options.validators,
@@ -91,13 +99,32 @@ def run_network(options: TestnetOptions) -> Run:
         included=min(len(one.included) for one in rounds),
         round_s=statistics.median(rounds_s[1:]),
         rounds_s=rounds_s,
-        cpu_s=cpu_s / max(1, len(rounds) - begun),
+        cpu_s=float(cpu_s.sum()),
+        worker_cpu_s=float(cpu_s[-1]),
+        validator_cpu_s=float(cpu_s[: options.validators].mean()),
         total_bytes=sum(one["network"]["bytes_out"] for one in late) / len(rounds),
         client_bytes=statistics.mean(client_bytes or [0]) / len(rounds),
         client_statuses=max((one[STATUS] + one[FOLLOW] for one in messages), default=0),
         client_votes=sum(one[VOTES] + one[CERTIFICATES] + one[PROPOSALS] for one in messages),
         client_peers=max((one["peers"] for one in clients), default=0),
     )
+
+
+def _cpu_times_s(pids: list[int | None]) -> np.ndarray:
+    """CPU time of each node and, last, of all workers. Nodes and workers are children of the testnet's launcher."""
+    launcher = _stat_fields(Path(f"/proc/{pids[0]}"))[1]
+    ticks = sum(map(int, _stat_fields(Path("/proc", launcher))[13:15]))  # of its ended children
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            fields = _stat_fields(process)
+            if fields[1] == launcher and int(process.name) not in pids:
+                ticks += sum(map(int, fields[11:13]))
+    return np.array([*map(_cpu_s, pids), ticks / os.sysconf("SC_CLK_TCK")])
+
+
+def _stat_fields(process: Path) -> list[str]:
+    """The fields of proc_pid_stat(5) after the command name."""
+    return (process / "stat").read_text().rpartition(")")[2].split()
 
 
 def _messages_per_round(before: dict[str, Any], after: dict[str, Any]) -> Counter[str]:
@@ -133,10 +160,13 @@ def measure_bytes(base: TestnetOptions, sizes: list[int]) -> tuple[list[Run], li
 
 
 def measure_time(base: TestnetOptions, size: int) -> tuple[list[Run], list[tuple[str, float, float]]]:
-    """The runs with few and with only validators, and the ratio of their round times with its limit."""
+    """The runs with few and with only validators, and the ratios of their wall and CPU times with the limit."""
     few, only = run_network(replace(base, clients=size - base.validators)), run_network(replace(base, validators=size))
-    name = f"round time, {few.validators} validators + {size - few.validators} clients / {size} validators"
-    return [few, only], [(name, few.round_s / only.round_s, 0.25)]
+    name = f"{few.validators} validators + {size - few.validators} clients / {size} validators"
+    return [few, only], [
+        (f"round time, {name}", few.round_s / only.round_s, 0.25),
+        (f"CPU time, {name}", few.cpu_s / only.cpu_s, 0.25),
+    ]
 
 
 @click.command()

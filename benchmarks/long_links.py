@@ -3,7 +3,7 @@
 Run with `python -m benchmarks.long_links`. The holder, the link and the receiver are three processes. The link is a TCP
 proxy on loopback with an unlimited queue, so TCP's own slow start and losses are not part of the result. The first
 download starts with an unmeasured link. During each, a small request on the same connection shows how long a consensus
-message would take.
+message would take. The receiver has an account, like every site: other peers are limited to 32 chunks per second.
 """
 
 import multiprocessing
@@ -30,7 +30,6 @@ from bflnode.node.p2p.network import RemoteRefusal
 from bflnode.node.p2p.transport.addresses import host_and_port
 from bflnode.node.runtime.node import Node, open_node
 from bflnode.storage.blob_store import BlobStore
-from tests.consensus.setups import make_keys
 from tests.node.stored_homes import home_with
 
 PROBE_PAUSE_S = 0.1
@@ -101,10 +100,10 @@ async def _download(home: Home, address: str, blobs: Sequence[BlobId], size_byte
 @click.option("--downloads", default=4, show_default=True, type=click.IntRange(1), help="Number of files.")
 def main(mbit: int, delay_ms: int, megabytes: int, downloads: int) -> None:
     with tempfile.TemporaryDirectory(prefix="bflnode-bench-") as folder:
-        root, chain, size_bytes = Path(folder), make_chain(1, 1, VALIDATORS), megabytes * 10**6
+        root, chain, size_bytes = Path(folder), make_chain(1, 1, VALIDATORS + 1), megabytes * 10**6
         [holder] = homes_with(root, chain, 1)
         blobs = [BlobStore(holder.blobs).put(os.urandom(size_bytes), is_durable=False) for _ in range(downloads)]
-        receiver = home_with(root / "receiver", chain.harness.genesis, make_keys(1, "receiver")[0])
+        receiver = home_with(root / "receiver", chain.harness.genesis, chain.harness.keys[-1])
         with socket.create_server(("127.0.0.1", 0)) as server, serving([holder]) as [address]:
             arguments = (server, host_and_port(address)[1], mbit, delay_ms / 1000)
             link = multiprocessing.get_context("fork").Process(target=_link, args=arguments, daemon=True)

@@ -268,6 +268,11 @@ class Home:
         return self.run / "rpc.token"
 
     @property
+    def logins(self) -> Path:
+        """Folder of the dashboard's unused login links."""
+        return self.run / "logins"
+
+    @property
     def log_file(self) -> Path:
         """Log of a node that was started in the background."""
         return self.run / "node.log"

@@ -17,16 +17,31 @@ function replaceKeepingView(old, fresh) {
 
 async function follow() {
   const shown = document.querySelector("main");
+  if (!shown.hasAttribute("data-follows")) return;
   if (document.hidden || shown.contains(document.activeElement) || !getSelection().isCollapsed) return;
   try {
     const answer = await fetch(location.href);
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+    if (answer.redirected) return location.reload(); // the session has ended
+    if (!page.querySelector("main")) throw new Error("a proxy answered in the node's place");
     replaceKeepingView(shown, page.querySelector("main"));
     document.querySelector("footer").replaceWith(page.querySelector("footer"));
     localTimes();
   } catch {
     document.querySelector("footer").textContent = "The node is not responding. Retrying.";
   }
+}
+
+// A chosen file is sent as the text of a field, where it can also be pasted.
+for (const input of document.querySelectorAll("input[data-fills]")) {
+  input.addEventListener("change", async () => {
+    document.getElementById(input.dataset.fills).value = (await input.files[0]?.text()) ?? "";
+  });
+}
+
+// A form works once, so a double click must not send it twice.
+for (const form of document.querySelectorAll("main form")) {
+  form.addEventListener("submit", () => (form.querySelector("button").disabled = true));
 }
 
 localTimes();

@@ -16,6 +16,8 @@ from bflnode.node.privacy.guarantee import budget_text, cost_text, told_text
 UNIT = 10_000
 """Of similarities on chain."""
 
+BIDI_CONTROLS = frozenset(map(chr, (*range(0x202A, 0x202F), *range(0x2066, 0x206A))))
+
 
 def moment(time_ms: int | None) -> str:
     """A time in UTC; the script puts that of the reader's zone in its place."""
@@ -30,6 +32,13 @@ def moment(time_ms: int | None) -> str:
 def sentence(text: str) -> str:
     """A text that begins a sentence."""
     return text[:1].upper() + text[1:]
+
+
+def prose(text: object) -> Markup:
+    """A message with its `commands` as code. Invisible characters, which could reorder the text, are replaced."""
+    visible = "".join("?" if one in BIDI_CONTROLS else one for one in str(text))
+    parts = visible.split("`") if visible.count("`") % 2 == 0 else [visible]
+    return Markup().join(Markup("<code>{}</code>").format(part) if odd % 2 else part for odd, part in enumerate(parts))
 
 
 def tokens(amount: int | None) -> str:
@@ -128,6 +137,7 @@ FILTERS: Mapping[str, Callable[..., str]] = {
     "moment": moment,
     "duration": duration,
     "percent": percent,
+    "prose": prose,
     "short": short,
     "sentence": sentence,
     "task_state": task_state,

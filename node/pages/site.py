@@ -1,4 +1,4 @@
-"""The pages that a node serves at its RPC address: read-only, complete without a script, with nothing from outside.
+"""The pages that a node serves without a login: read-only, complete without a script, with nothing from outside.
 
     /                   is all well, and what is going on
     /me                 is taking part worth it for this node
@@ -34,6 +34,7 @@ from bflnode.storage.task_archives import MissingArchiveError
 from . import analysis_files, analysis_plots, contribution, shown
 from .calibration import calibration_plot
 from .chart import chart, pooled_chart
+from .forms import USER
 
 Call = Callable[[str, dict[str, Any]], Awaitable[Any]]
 """Asks the node by a method's name, as JSON-RPC does."""
@@ -139,24 +140,25 @@ class Pages:
 
         async def answer(request: Request) -> Response:
             try:
-                return await self._page(template, request, await context(request))
+                return await self.render(template, request, await context(request))
             except (InspectionError, ParameterError) as error:
-                return await self._page("missing.html", request, {"fault": str(error)}, status=404)
+                return await self.render("missing.html", request, {"fault": str(error)}, status=404)
             except MissingArchiveError as error:
-                return await self._page(
+                return await self.render(
                     "missing.html", request, {"fault": f"{error.cause}. {error.remedy}"}, status=404
                 )
 
         return answer
 
-    async def _page(self, template: str, request: Request, context: Context, status: int = 200) -> Response:
+    async def render(self, template: str, request: Request, context: Context, status: int = 200) -> Response:
+        """A template as a page, with the node's name and the navigation."""
         now = context["status"] if "status" in context else await self._ask(Questions.status)
-        path = request.url.path
-        root = "/".join([".."] * (path.count("/") - 1)) or "."  # relative links also work under a proxy's path prefix
-        page = self._templates.get_template(template).render(
-            {"status": now, "own": now["account"], "path": path, "root": root, "task": "", **context}
-        )
-        return Response(page, status, HEADERS, "text/html; charset=utf-8")
+        user = request.scope.get(USER)
+        frame = {"status": now, "own": now["account"], "path": request.scope["path"], "root": _root(request)}
+        page = self._templates.get_template(template).render({**frame, "user": user, "task": "", **context})
+        # Under no-referrer, a browser sends a form with `Origin: null`.
+        headers = HEADERS | {"referrer-policy": "same-origin"} if user or template == "login.html" else HEADERS
+        return Response(page, status, headers, "text/html; charset=utf-8")
 
     def _account_called(self, name: str) -> str:
         """The account with a name; else what was given, which may be its digits."""
@@ -281,7 +283,7 @@ class Pages:
             files = analysis_files.result_files(found, tables=suffix == ".csv", figures=suffix == ".svg")
         if name not in files:
             fault = f"The task has no file {name[:100]!r}: its page lists the files of a finished analysis."
-            return await self._page("missing.html", request, {"fault": fault}, status=404)
+            return await self.render("missing.html", request, {"fault": fault}, status=404)
         headers = {**HEADERS, "content-disposition": f"attachment; filename*=UTF-8''{quote(name)}"}
         return Response(files[name], headers=headers, media_type=analysis_files.MEDIA_TYPES[suffix])
 
@@ -311,7 +313,7 @@ class Pages:
         if found is None:
             known = "a block height, an ID or ID prefix, or the name of a task or account"
             fault = f"No results for {wanted[:100]!r}: enter {known}."
-            return await self._page("missing.html", request, {"fault": fault}, status=404)
+            return await self.render("missing.html", request, {"fault": fault}, status=404)
         return RedirectResponse(f".{found}", 303, HEADERS)
 
     async def _found(self, wanted: str) -> str | None:
@@ -327,6 +329,16 @@ class Pages:
         if transaction := await self._maybe(lambda node: node.tx(wanted)):
             return f"/tx/{transaction['id']}"
         return its_page
+
+
+def redirect(request: Request, path: str) -> Response:
+    """See another page of this dashboard."""
+    return RedirectResponse(f"{_root(request)}{path}", 303, HEADERS)
+
+
+def _root(request: Request) -> str:
+    """The dashboard's root as a relative link, which also works under a proxy's path prefix."""
+    return "/".join([".."] * (request.scope["path"].count("/") - 1)) or "."
 
 
 async def _without_trailing_slash(request: Request) -> Response:

@@ -18,6 +18,7 @@ from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.data.datasets import data_commitment, summary, uniform_histogram
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.formatting import short
+from bflnode.node.state.actors import current_actor
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .budget import balance, last_registration, models_cost, unrecorded_count_cost
@@ -117,14 +118,20 @@ def approve(
     consent: Consent = Consent.NONE,
     *,
     named: Sequence[str] = (),
+    reviewed: Entry | None = None,
 ) -> None:
-    """Approve a task for a dataset; the running node then registers. A task that has lost its binding resumes."""
+    """Approve a task for a dataset; the running node then registers. A task that has lost its binding resumes.
+
+    `reviewed` is the `approval_entry` that the owner saw: the approval may cover no other data and no further analyses.
+    """
     binding = gate.ledger.binding(task.key)
     if task.takes_part and binding is not None and binding.dataset not in ("", name):
         raise PolicyError(
             f"it is bound to dataset {binding.dataset}: leave it with `bflnode task leave` before you register another"
         )
     entry = approval_entry(gate, context, task, name, consent, named=named)
+    if reviewed is not None and (entry.version != reviewed.version or set(entry.overrides) - set(reviewed.overrides)):
+        raise PolicyError("the dataset or its analyses have changed meanwhile: review the task again")
     if (
         task.takes_part and not task.profile.needs_exact_consent
     ):  # which has no reservation, and resumes once it has the consent
@@ -140,7 +147,9 @@ def reject(gate: Gate, task: TaskView, reason: str) -> None:
         gate.ledger.append(Entry(event=Event.REJECTED, task=task.key, dataset=dataset, note=reason))
 
 
-def register(gate: Gate, context: Context, task: TaskView, name: str, approval: Approval) -> TaskRegister:
+def register(
+    gate: Gate, context: Context, task: TaskView, name: str, approval: Approval, *, is_by_owner: bool = False
+) -> TaskRegister:
     """Bind a task to a dataset, reserve its cost, and release the registration.
 
     A private task gets the noisy count, spread evenly over the classes. A recipe task has one class. An analysis gets
@@ -161,6 +170,7 @@ def register(gate: Gate, context: Context, task: TaskView, name: str, approval: 
         histogram = summary(gate.task_data(Event.COUNT, task, name).path).histogram
         histogram += (0,) * (classes - len(histogram))
     entry = _registration_entry(gate, task, name, sum(histogram), approval)
+    entry = replace(entry, actor=current_actor()) if is_by_owner else entry
     commitment = gate.store.commitment(task.id, entry)
     gate.release(context, task, _within_limit(gate, context, task, replace(entry, commitment=commitment.hex()), 0.0))
     return TaskRegister(task.id, entry.count, histogram, commitment)

@@ -18,7 +18,7 @@ from bflnode.fl.dp.accounting import DELTA, epsilon_at
 from bflnode.node.api.learning_types import Json
 from bflnode.node.clock import now_ms
 from bflnode.node.data.datasets import summary
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import ACTIONS, Entry, Event
 
 from .analysed_rows import rows_used
 from .budget import last_registration, recovered_cost, unrecorded_cost
@@ -52,11 +52,39 @@ def signed_report(gate: Gate, context: Context, key: AccountKey, chain_id: Chain
             asdict(change) | {"unreached": list(change.unreached)}
             for change in load_withdrawals(gate.store.home).history
         ],
+        "actions": recorded_actions(gate, context),
         "findings": [asdict(finding) for finding in findings(gate, context)],
         # The unsalted digest of one column can be inverted by trying all values, as for a rare outcome.
         "ledger": [asdict(entry) | {"footprint": ()} for entry in entries],
     }
     return {"report": report, "signature": key.sign(KIND, chain_id, _payload(report)).hex()}
+
+
+def recorded_actions(gate: Gate, context: Context) -> list[Json]:
+    """The actions of people, oldest first. `actor` is None for those that an earlier version recorded."""
+    actions: list[Json] = []
+    for entry in gate.ledger.entries():
+        is_withdrawal = (entry.event, entry.note) == (Event.ADDED, "withdrawal")  # the list has its own record
+        if (entry.event in ACTIONS or entry.actor) and not is_withdrawal:
+            task = context.task(entry.task)
+            consents = [*["exact"] * entry.is_exact, *entry.consents, *["differencing"] * entry.allows_differencing]
+            actions.append(
+                {
+                    **_action(entry.time_ms, entry.actor, entry.event.value),
+                    "task": entry.task,
+                    "task_name": task.specification.name if task else "",
+                    "dataset": entry.dataset,
+                    "consents": consents,
+                    "note": entry.note,
+                }
+            )
+    changes = load_withdrawals(gate.store.home).history
+    actions += [{**_action(one.time_ms, one.actor, one.action), "people": one.people} for one in changes]
+    return sorted(actions, key=lambda action: action["time_ms"])
+
+
+def _action(time_ms: int, actor: str, action: str) -> Json:
+    return {"time_ms": time_ms, "actor": actor or None, "action": action}
 
 
 def is_genuine(document: Any) -> bool:

@@ -51,6 +51,7 @@ class Change:
         people: the number that were added or taken off; for `confirmed`, the number on the list.
         rows: by dataset, the number of rows that were deleted.
         unreached: the datasets that may still hold these people.
+        actor: the user who made the change.
     """
 
     action: Literal["withdrawn", "reinstated", "confirmed"]
@@ -58,6 +59,7 @@ class Change:
     people: int
     rows: Mapping[str, int] = field(default_factory=dict)
     unreached: tuple[str, ...] = ()
+    actor: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.dp.row_matching import NOBODY, without_rows
 from bflnode.node.api.learning_types import Json
 from bflnode.node.clock import now_ms
+from bflnode.node.state.actors import current_actor
 
 from .policy import PolicyError
 from .store import DatasetStore
@@ -38,7 +39,7 @@ def withdraw(store: DatasetStore, plan: WithdrawalPlan, *, is_node_running: bool
     with store.ledger.locked():
         finish_withdrawal(store)
         if (withdrawals(store), dataset_versions(store)) != (plan.before, plan.versions):
-            raise PolicyError("the datasets have changed meanwhile, so nobody was withdrawn: run the command again")
+            raise PolicyError("the datasets have changed meanwhile, so nobody was withdrawn: start again")
         discard_unfinished_files(store)
         try:
             for removal in plan.removals:
@@ -68,7 +69,7 @@ def reinstate(store: DatasetStore, identifiers: Sequence[str], unit: str = "", *
         taken = set(places)
         if not is_dry_run:
             people = tuple(person for index, person in enumerate(listed.people) if index not in taken)
-            history = (*listed.history, Change("reinstated", now_ms(), len(taken)))
+            history = (*listed.history, Change("reinstated", now_ms(), len(taken), actor=current_actor()))
             save_withdrawals(store.home, replace(listed, people=people, history=history))
     return len(taken)
 
@@ -94,9 +95,10 @@ def plan_json(plan: WithdrawalPlan) -> Json:
 def _committed(store: DatasetStore, plan: WithdrawalPlan, is_node_running: bool, confirms: bool) -> WithdrawalList:
     rows, history = {one.name: one.rows for one in plan.removals}, list(plan.after.history)
     if plan.people or rows:
-        history.append(Change("withdrawn", now_ms(), plan.people, rows, tuple(one.dataset for one in plan.unreached)))
+        unreached = tuple(one.dataset for one in plan.unreached)
+        history.append(Change("withdrawn", now_ms(), plan.people, rows, unreached, current_actor()))
     if confirms:
-        history.append(Change("confirmed", now_ms(), len(plan.after.people)))
+        history.append(Change("confirmed", now_ms(), len(plan.after.people), actor=current_actor()))
     names = {*rows, *(one.dataset for one in plan.unreached if one.is_blocked)}
     pending = Pending(
         {name: plan.versions[name] for name in sorted(names)},

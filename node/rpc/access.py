@@ -24,7 +24,7 @@ FORWARDED = ("forwarded", "x-forwarded-for", "via")
 
 _PROXY_HEADER = re.compile(
     r"forward|(client|connecting|real|remote|originating)-?(ip|addr|host|user)|^x-(original|envoy|scheme|auth-request)"
-    r"|^(cdn-loop|front-end-https|x-amzn-trace-id)$"
+    r"|^(cdn-loop|front-end-https|x-amzn-trace-id|x-bflnode-proxy-secret)$"
 )
 """The names of other headers that proxies add, such as X-Real-IP, X-Forwarded-Proto and CF-Connecting-IP."""
 

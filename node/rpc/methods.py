@@ -79,6 +79,7 @@ class RpcMethods:
     def __init__(self, node: Node, address: str) -> None:
         self._node = node
         self._address = address
+        self.home, self.dashboard = node.home, node.configuration.dashboard
         sources = Sources(node.chain.store, node.chain.tree, node.blobs, node.journal, node.key.account, node.home)
         self._inspector = Inspector(sources)
         self._verifying = trio.CapacityLimiter(1)

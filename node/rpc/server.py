@@ -4,7 +4,7 @@
 
 Parameters go by name. Whoever reaches it may read: it listens on loopback unless told otherwise, and refuses what a web
 page of another origin could send (DNS rebinding, cross-site requests). What belongs here: HTTP, limits, errors. The
-methods are in `calls` and `methods`; who may change something is `access`'.
+methods are in `calls` and `methods`; who may change something is `access`'; dashboard users are in `logins`.
 """
 
 import ipaddress
@@ -32,11 +32,15 @@ from starlette.routing import Route
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.node.api.errors import ForbiddenError, InspectionError, ParameterError
 from bflnode.node.config.home import HomeError
+from bflnode.node.pages.forms import USER
 from bflnode.node.pages.site import Pages
+from bflnode.node.pages.steward import StewardPages
 from bflnode.node.runtime.node import Node
+from bflnode.node.stewardship.login_links import reset_codes
 from bflnode.storage.errors import StorageError
 
 from .access import has_token, is_trusted, token_of, without_writes
+from .logins import Logins
 from .methods import RpcMethods, UnknownMethodError
 from .metrics import CONTENT_TYPE
 
@@ -101,6 +105,7 @@ async def serve(node: Node, *, task_status: "trio.TaskStatus[str]" = trio.TASK_S
     config.keep_alive_timeout = KEEP_ALIVE_S
     config.include_server_header = False
     connections = Connections(make_application(RpcMethods(node, address), token_of(node.home), rpc.host_names), config)
+    reset_codes(node.home)
     accepting = trio.SocketListener(trio.socket.from_stdlib_socket(listener))
     task_status.started(address)
     async with trio.open_nursery() as nursery:
@@ -216,7 +221,8 @@ def _listen(host: str, port: int) -> socket.socket:
 
 def make_application(methods: RpcMethods, token: str | None = None, host_names: Collection[str] = ()) -> Starlette:
     """The web application: JSON-RPC, probes and metrics. `host_names` is the setting `rpc.host_names`."""
-    guarded = partial(_guarded, token=token, host_names=host_names)
+    logins = Logins(methods.home, methods.dashboard)
+    guarded = partial(_guarded, token=token, host_names=(*host_names, *filter(None, [logins.public_host])))
 
     def is_owner(request: Request) -> bool:
         if not _is_literal(_host_name(request.headers.get("host", ""))):
@@ -224,7 +230,8 @@ def make_application(methods: RpcMethods, token: str | None = None, host_names: 
         return is_trusted("" if request.client is None else request.client.host, request.headers, token)
 
     async def page(path: str, request: Request) -> Response:
-        return await (pages if is_owner(request) else public_pages)[path](request)
+        request.scope[USER] = user = logins.user(request)
+        return await (pages if user or is_owner(request) else public_pages)[path](request)
 
     async def live(_: Request) -> Response:
         return PlainTextResponse("ok\n")
@@ -263,12 +270,20 @@ def make_application(methods: RpcMethods, token: str | None = None, host_names: 
         answer = await answer_request(allowed, body)
         return Response(status_code=204) if answer is None else Response(encoded(answer), media_type="application/json")
 
-    pages = Pages(methods.call, methods.named_accounts).routes()
-    public_pages = Pages(methods.call_for_others, methods.named_accounts).routes()
+    own, public = Pages(methods.call, methods.named_accounts), Pages(methods.call_for_others, methods.named_accounts)
+    pages, public_pages = own.routes(), public.routes()
+    private = logins.routes(public) + [
+        (method, path, logins.required(public, handler))
+        for method, path, handler in StewardPages(own, methods.call, methods.home).routes()
+    ]
     return Starlette(
         routes=[
             Route("/", guarded(call), methods=["POST"]),
             *(Route(path, guarded(partial(page, path)), methods=["GET"]) for path in pages),
+            *(
+                Route(path, guarded(handler, public_origin=logins.public_origin), methods=[method])
+                for method, path, handler in private
+            ),
             Route("/model", guarded(model)),
             Route("/livez", guarded(live)),
             Route("/readyz", guarded(ready)),
@@ -278,14 +293,18 @@ def make_application(methods: RpcMethods, token: str | None = None, host_names: 
 
 
 def _guarded(
-    handler: Callable[[Request], Awaitable[Response]], token: str | None, host_names: Collection[str]
+    handler: Callable[[Request], Awaitable[Response]],
+    token: str | None,
+    host_names: Collection[str],
+    public_origin: str | None = None,
 ) -> Callable[[Request], Awaitable[Response]]:
-    """Refuse requests that a browser sends on behalf of a page from elsewhere."""
+    """Refuse requests that a browser sends on behalf of a page from elsewhere. A proxy may rewrite the Host."""
 
     async def guarded(request: Request) -> Response:
         host = request.headers.get("host", "")
         names = (_host_name(host),) if has_token(request.headers, token) else host_names  # no such page has the token
-        fault = browser_fault(host, request.headers.get("origin"), names)
+        origin = request.headers.get("origin")
+        fault = browser_fault(host, None if origin == public_origin else origin, names)
         if fault is not None:
             return PlainTextResponse(f"{fault}\n", status_code=403)
         return await handler(request)

@@ -69,20 +69,26 @@ def read_decision(paths: Sequence[Path], chain_id: ChainId) -> DecisionFile:
 
 def _read(path: Path) -> DecisionFile:
     try:
-        file = parse_record(DecisionFile, read_text(path, MAX_FILE_BYTES), "file")
-        check_form(file.decision.actions)
-        for approval in file.decision.approvals:
-            verify(approval.account, "decide", file.chain_id, decision_payload(file.decision), approval.signature)
+        return parse_decision(read_text(path, MAX_FILE_BYTES), str(path))
     except OSError as error:
         raise HomeError(f"cannot read the decision {path}: {error.strerror}: check the path") from error
     except TextFileError as error:
         raise HomeError(f"the decision {path} {error}") from error
+
+
+def parse_decision(text: str, source: str) -> DecisionFile:
+    """Parse a decision and verify its signatures. Raises `HomeError`, with a message that names the source."""
+    try:
+        file = parse_record(DecisionFile, text, "file")
+        check_form(file.decision.actions)
+        for approval in file.decision.approvals:
+            verify(approval.account, "decide", file.chain_id, decision_payload(file.decision), approval.signature)
     except RecordJsonError as error:
         fault = f"{error.path}: {error.fault}"
-        raise HomeError(f"{path} is not a decision ({fault}): make one with `bflnode decision draft`") from error
+        raise HomeError(f"{source} is not a decision ({fault}): make one with `bflnode decision draft`") from error
     except Rejection as rejection:
         fault = str(rejection.values.get("fault", "it was changed after it was signed: ask for it again"))
-        raise HomeError(f"{path} is not a valid decision: {fault}") from rejection
+        raise HomeError(f"{source} is not a valid decision: {fault}") from rejection
     return file
 
 

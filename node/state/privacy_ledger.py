@@ -10,7 +10,7 @@ import zlib
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import lru_cache
 from pathlib import Path
@@ -24,6 +24,8 @@ from bflnode.node.config.home import Home, HomeError
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.storage.durable import sync_folder
 from bflnode.storage.errors import disk_errors
+
+from .actors import current_actor
 
 
 class Event(StrEnum):
@@ -50,10 +52,17 @@ class Event(StrEnum):
     """A report of a global model's test metric. With noise, the charge of the round before has paid for it."""
     ROW_SETS = "row_sets"
     """A step of the leverage rule of an exact analysis; see `privacy.differencing`."""
+    SIGNED = "signed"
+    """The owner signed the decision of the members that the note names."""
 
 
 RELEASES = frozenset({Event.COUNT, Event.REGISTRATION, Event.MODEL, Event.PROBE, Event.MASKED, Event.METRIC})
 """Events with which something derived from a dataset leaves the node."""
+
+ACTIONS = frozenset(
+    {Event.ADDED, Event.REMOVED, Event.POLICY, Event.MODE, Event.APPROVED, Event.REJECTED, Event.SIGNED}
+)
+"""Events that a person causes, and that are recorded with an actor."""
 
 PIN = "pin"
 """The key in `Entry.footprint` of the id of a pin; see `privacy.pin_files`."""
@@ -96,6 +105,7 @@ class Entry:
         footprint: digests of the rows and values that an analysis uses, the id of its pin, or a step of `ROW_SETS`.
         analysed_rows: exact number of rows that an analysis uses, in its registration; otherwise 0.
         view: digest of the task's view of a registered table, if the task pins its data.
+        actor: the user who acted; empty for the node's own releases, and in entries of earlier versions.
     """
 
     event: Event
@@ -125,6 +135,7 @@ class Entry:
     consents: tuple[str, ...] = ()
     allows_differencing: bool = False
     view: str = ""
+    actor: str = field(default="", compare=False)
 
     def has_data_of(self, other: "Entry") -> bool:
         """Whether two entries of a task are about the same data. Columns that it does not read may differ."""
@@ -208,7 +219,8 @@ class Ledger:
 
     def append(self, *entries: Entry) -> None:
         """Add entries durably; the caller holds `locked`."""
-        texts = [_ENTRY.dump_json(entry) for entry in entries]
+        named = (replace(one, actor=current_actor()) if one.event in ACTIONS else one for one in entries)
+        texts = [_ENTRY.dump_json(entry) for entry in named]
         with disk_errors(self.path, "writing the privacy ledger"):
             with self._reading:
                 self._read_new()

@@ -4,7 +4,9 @@ The files come from an upload, from `decision add`, or from any tool that copies
 they are read, and copies of one decision count as one, with all their approvals. No peer can put a file there.
 """
 
+from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import format_record
@@ -62,22 +64,21 @@ def store_decision(home: Home, chain: Decisions, file: DecisionFile) -> Decision
             if not known.has_content_of(file):
                 raise HomeError(f"another pending decision has the code {file.code}: ask the authors of both")
             file = file.with_approvals(known.decision.approvals)
-    with disk_errors(home.decisions, "storing the decision"):
-        home.decisions.mkdir(mode=0o700, parents=True, exist_ok=True)
-        write_durably(home.decisions / f"{decision_key(file)}.json", format_record(file).encode(), mode=KEY_MODE)
+    _write(home, file)
     return file
+
+
+def update_pending(home: Home, file: DecisionFile) -> None:
+    """Add a file's approvals to the decision, if that is pending here."""
+    if copies := _copies(home, file):
+        _write(home, file.with_approvals(one for copy in copies.values() for one in copy.decision.approvals))
 
 
 def discard_decision(home: Home, file: DecisionFile) -> None:
     """Delete every copy of a decision from the folder."""
     with disk_errors(home.decisions, "deleting the decision"):
-        for path in home.decisions.glob("*.json"):
-            try:
-                is_copy = read_decision([path], file.chain_id).has_content_of(file)
-            except HomeError:
-                continue
-            if is_copy:
-                path.unlink()
+        for path in _copies(home, file):
+            path.unlink(missing_ok=True)
 
 
 def awaits_signature(home: Home, chain: Decisions, file: DecisionFile) -> bool:
@@ -85,3 +86,18 @@ def awaits_signature(home: Home, chain: Decisions, file: DecisionFile) -> bool:
     own = home.load_account()
     has_vote = any(one["account"] == account_text(own) and one["votes"] for one in chain["members"])
     return has_vote and all(approval.account != own for approval in file.decision.approvals)
+
+
+def _copies(home: Home, file: DecisionFile) -> dict[Path, DecisionFile]:
+    copies = {}
+    for path in home.decisions.glob("*.json"):
+        with suppress(HomeError):
+            if path.is_file() and (copy := read_decision([path], file.chain_id)).has_content_of(file):
+                copies[path] = copy
+    return copies
+
+
+def _write(home: Home, file: DecisionFile) -> None:
+    with disk_errors(home.decisions, "storing the decision"):
+        home.decisions.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_durably(home.decisions / f"{decision_key(file)}.json", format_record(file).encode(), mode=KEY_MODE)

@@ -14,11 +14,9 @@ if TYPE_CHECKING:
 
 def member_names(home: "Home", chain: "Decisions") -> dict[str, str]:
     """The current account of each name. The owner's names.toml takes precedence over names from decisions."""
-    from bflnode.node.config.account_names import Names
+    from bflnode.node.stewardship import decisions
 
-    current = {key: one["account"] for one in chain["members"] for key in (one["account"], *one["earlier_keys"])}
-    own = {name: current[key] for name, key in Names(home.names_file).accounts().items() if key in current}
-    return {one["name"]: one["account"] for one in chain["members"] if one["name"]} | own
+    return decisions.member_names(home, chain)
 
 
 def find_member(reference: str, names: "Mapping[str, str]", chain: "Decisions") -> "AccountId":

@@ -10,7 +10,7 @@ from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import CommandError, Function, examples, local_options, reading
 from bflnode.node.commands.console.output import emit, facts, printable
 from bflnode.node.config.dataset_names import FIRST
-from bflnode.node.formatting import short
+from bflnode.node.stewardship.descriptions import policy_facts as policy_facts
 
 from .approval import open_gate, refusals, require_dataset
 
@@ -260,41 +260,3 @@ def recipe_hint(policy: dict[str, Any]) -> str:
             f"`bflnode data policy {policy['name']} --privacy optional`."
         )
     return f"Approve a recipe for this dataset with `bflnode recipe add FOLDER --data {policy['name']}`."
-
-
-def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object]]:
-    """A policy as lines, with its budget if the answer has it."""
-    from bflnode.node.config.account_names import Names, with_names
-    from bflnode.node.privacy.guarantee import budget_text
-
-    rule = {
-        True: "differential privacy is required",
-        False: "tasks may train without noise",
-        None: "the dataset is removed or unreadable",
-    }[policy["requires_privacy"]]
-    names = Names(home.names_file).accounts()
-    requesters, peers = (
-        with_names(", ".join(map(short, policy.get(key, ()))), names) for key in ("requesters", "peers")
-    )
-    threshold = f"collusion threshold at least {policy.get('min_colluders', 1)}"
-    budget = f"separate ({policy['budget']})" if policy["budget"] else "shared by the home's datasets"
-    return [
-        ("policy", rule + (" (default)" if policy["is_default"] and policy["requires_privacy"] is not None else "")),
-        ("requesters", requesters or "any member"),
-        ("exact sums", _exact_text(policy)),
-        ("peers", f"{peers or 'none, so this site adds all noise itself'}; {threshold}"),
-        ("privacy unit", f"one person, by {policy['unit']}" if policy["unit"] else "one row"),
-        ("budget", f"{budget}: {budget_text(policy['privacy'])}" if "privacy" in policy else budget),
-    ]
-
-
-def _exact_text(policy: dict[str, Any]) -> str:
-    if policy.get("exact"):
-        rule = "allowed, without differential privacy; filters and formulas only with your consent"
-    elif policy["requires_privacy"] and not policy["is_default"] and not policy.get("asks_exact"):
-        rule = "not allowed; --ask-exact lets you consent to single tasks"
-    else:
-        rule = "only with your consent"
-    if "min_cell" not in policy:  # a report of an earlier version
-        return rule
-    return f"{rule} (minimum cell size {policy['min_cell']}, maximum leverage {policy['max_leverage']:g})"

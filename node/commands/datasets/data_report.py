@@ -20,6 +20,7 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, table
 from bflnode.node.formatting import moment, short
+from bflnode.node.stewardship.descriptions import action_text, loss_text
 
 from .approval import open_gate
 from .data_policy import policy_facts
@@ -118,7 +119,7 @@ def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool
                 use["approval"],
                 use["rows"],
                 use["models"],
-                _loss(use),
+                loss_text(use),
                 *(use[name] and moment(use[name]) for name in ("first_ms", "last_ms")),
             )
             for use in report["uses"]
@@ -133,6 +134,11 @@ def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool
     texts = [f"{one['kind']}: {one['text']}. Next step: {one['advice']}" for one in report.get("findings", ())]
     found = [("finding", advised(text)) for text in texts]
     changes = [("withdrawal list", _change_text(change)) for change in report.get("withdrawals", ())]
+    changes += [
+        ("action", f"{moment(one['time_ms'])}, {one['actor']}: {action_text(one)}")
+        for one in report.get("actions", ())
+        if one["actor"]
+    ]
     facts([*cohorts, *changes, *found, ("signature", document["signature"]), ("", remark)])
 
 
@@ -145,14 +151,3 @@ def _change_text(change: dict[str, Any]) -> str:
     if change["unreached"]:
         parts.append(f"not reached: {', '.join(change['unreached'])}")
     return "; ".join(parts)
-
-
-def _loss(use: dict[str, Any]) -> str:
-    if use["without_noise"] and use.get("is_exact"):
-        return "EXACT SUMS" + (", differencing accepted" if use["differencing_accepted"] else "")
-    if shared := use.get("shared_noise"):
-        worst = f"{shared['unconditional_epsilon']:.3g} if all peers collude"
-        return f"epsilon {use['epsilon']:.3g} ({worst}), delta {use['delta'] or 0:.2g}"
-    if use["without_noise"]:
-        return "WITHOUT NOISE" + (f", {use['probes']} probes of raw samples" if use["probes"] else "")
-    return f"epsilon {use['epsilon']:.3g}, delta {use['delta']:.2g}" if use["delta"] else "none"

@@ -10,7 +10,8 @@ import click
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import CommandError, examples, local_options, require_terminal
 from bflnode.node.commands.console.output import emit, printable
-from bflnode.node.formatting import moment, short
+from bflnode.node.formatting import moment
+from bflnode.node.stewardship.descriptions import people_text, withdrawal_consequences
 
 from .data import open_store
 
@@ -90,7 +91,7 @@ def _withdraw(home: "Home", given: Sequence[str], unit: str, as_json: bool, flag
     if plan.unknown and not flags["allow_unknown"]:
         raise CommandError(_unknown_text(plan, given, unit))
     answer = {**plan_json(plan), "dry_run": flags["dry_run"]}
-    lines = _consequences(answer)
+    lines = withdrawal_consequences(answer)
     if flags["confirm_list"]:
         lines.append(_list_text(plan))
     for line in lines:
@@ -109,11 +110,11 @@ def _undo(home: "Home", given: Sequence[str], unit: str, as_json: bool, flags: d
 
     store = DatasetStore.of(home)
     count = reinstate(store, given, unit, is_dry_run=True)
-    text = f"Dry run: {_people(count)} would be taken off the withdrawal list."
+    text = f"Dry run: {people_text(count)} would be taken off the withdrawal list."
     if not flags["dry_run"]:
-        _confirm(f"Take {_people(count)} off the withdrawal list, so that later imports include them?", flags)
+        _confirm(f"Take {people_text(count)} off the withdrawal list, so that later imports include them?", flags)
         reinstate(store, given, unit)
-        text = f"Took {_people(count)} off the withdrawal list. For their rows, repeat `data add` with `--force`."
+        text = f"Took {people_text(count)} off the withdrawal list. For their rows, repeat `data add` with `--force`."
     emit({"reinstated": count, "dry_run": flags["dry_run"]}, as_json, lambda _: click.echo(text))
 
 
@@ -165,35 +166,11 @@ def _unknown_text(plan: "WithdrawalPlan", given: Sequence[str], unit: str) -> st
     return ". ".join([text, *(f"Dataset {one.dataset} was not searched: {one.reason}" for one in plan.unreached)])
 
 
-def _consequences(answer: dict[str, Any]) -> list[str]:
-    from bflnode.fl.tables.schemas.findings import rows_text
-
-    lines = [f"Withdrawing {_people(answer['people'])}."] if answer["people"] else []
-    if answer["already_withdrawn"]:
-        lines.append(f"Already on the withdrawal list: {_people(answer['already_withdrawn'])}.")
-    if answer["unknown"]:
-        lines.append(f"In no dataset, and kept out of later imports: {_people(answer['unknown'])}.")
-    for one in answer["datasets"]:
-        evidence = one["unit"] if one["found_by"] == "identifier" else "equal records"
-        lines.append(f"Dataset {one['name']} loses {rows_text(one['rows'])}, found by {evidence}.")
-    if answer["datasets"]:
-        lines.append("Their cached views, unsent updates, local-only baselines and own masked models are deleted.")
-    if answer["clears_embedding_cache"]:
-        lines.append("The embedding cache is deleted, so the next import encodes all records again.")
-    lines += [f"Task {one['name']!r} ({short(one['task'])}) {one['text']}." for one in answer["tasks"]]
-    for one in answer["unreached"]:
-        state = "still holds them, and no task can use it" if one["is_blocked"] else "may still hold them"
-        lines.append(f"NOT REACHED: dataset {one['dataset']} {state}; {one['reason']}.")
-    if answer["people"]:
-        lines += [f"Out of reach: {text}." for text in answer["out_of_reach"]]
-    return [*lines, *(f"Warning: {text}." for text in answer["warnings"])]
-
-
 def _list_text(plan: "WithdrawalPlan") -> str:
     times = [change.time_ms for change in plan.before.history if change.action == "withdrawn"]
     last = f"; its last withdrawal was on {moment(times[-1])}" if times else ""
     return (
-        f"The withdrawal list has {_people(len(plan.after.people))}{last}. Withdrawals after the backup are lost: "
+        f"The withdrawal list has {people_text(len(plan.after.people))}{last}. Withdrawals after the backup are lost: "
         "compare the list with your own records, and withdraw any missing people first."
     )
 
@@ -201,12 +178,8 @@ def _list_text(plan: "WithdrawalPlan") -> str:
 def _outcome(home: "Home", answer: dict[str, Any], has_work: bool) -> str:
     if answer["dry_run"]:
         return "Dry run: nothing was changed."
-    text = f"The withdrawal list has {_people(answer['listed'])}."
+    text = f"The withdrawal list has {people_text(answer['listed'])}."
     text = f"Done. {text} Back up {home.withdrawal_file}." if has_work else f"Nothing to delete. {text}"
     if not answer["is_confirmed"]:
         text += " It was restored from a copy: once it is complete, run `bflnode data withdraw --confirm-list`."
     return text
-
-
-def _people(count: int) -> str:
-    return "1 person" if count == 1 else f"{count} people"

@@ -1,4 +1,4 @@
-"""The commands `decision draft`, `approve`, `apply` and `list`."""
+"""The commands `decision draft`, `add`, `approve`, `apply` and `list`."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -110,31 +110,22 @@ def draft(out: Path, force: bool, home: "Home", as_json: bool, **given: Any) -> 
     from bflnode.consensus.chain.transaction import MAX_ACTIONS, Decide
     from bflnode.consensus.codec.types import ChainId
     from bflnode.node.state.decision_file import DecisionFile
+    from bflnode.node.stewardship.decisions import consortium, review
 
     require_free(out, force)
     with reading(home) as reader:
-        chain = _consortium(reader)
+        chain = consortium(reader)
         actions = tuple(_actions(reader, chain, member_names(home, chain), given))
         if not 1 <= len(actions) <= MAX_ACTIONS:
             raise click.UsageError(f"give 1 to {MAX_ACTIONS} actions, such as --add-member or --remove.")
         body = Decide(len(chain["decisions"]) + 1, chain["height"] + given["valid_blocks"], actions)
         file = DecisionFile(ChainId(bytes.fromhex(chain["chain_id"])), body)
-        answer = _review(reader, home, file)
+        answer = review(reader, home, file)
     _write(out, file)
     emit(answer | {"file": str(out)}, as_json, _show)
     if not as_json:
         voter = "member" if chain["has_member_votes"] else "validator"
         click.echo(f"wrote {out}: each {voter} runs `bflnode decision approve {out.name} -o ITS-NAME.json`")
-
-
-def _consortium(reader: "Reader") -> "Decisions":
-    """The members and decisions. A running node of version 0.3.0 does not report votes: there, stake votes."""
-    chain = reader.decisions()
-    chain.setdefault("has_member_votes", False)
-    chain.setdefault("is_bonding_closed", chain["is_retired"])
-    for member in chain["members"]:
-        member.setdefault("votes", member["stake"])
-    return chain
 
 
 def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given: dict[str, Any]) -> Iterator["Action"]:
@@ -210,41 +201,6 @@ def _tokens(text: str, option: str) -> int:
         raise click.BadParameter(str(error), param_hint=option) from error
 
 
-def _described(file: "DecisionFile") -> dict[str, Any]:
-    from bflnode.consensus.codec.keys import account_text
-    from bflnode.node.state.decision_file import describe
-
-    body = file.decision
-    return {
-        "chain_id": file.chain_id.hex(),
-        "number": body.number,
-        "last_height": body.last_height,
-        "code": file.code,
-        "summary": [describe(action) for action in body.actions],
-        "approvers": [account_text(approval.account) for approval in body.approvals],
-    }
-
-
-def _review(reader: "Reader", home: "Home", file: "DecisionFile") -> dict[str, Any]:
-    """The decision in words, with its effects on the reader's chain; raises `CommandError` if it is invalid."""
-    from bflnode.consensus.codec.keys import account_text
-    from bflnode.node.config.account_names import with_names
-
-    checked, names = reader.check_decision(file.decision.to_bytes().hex()), member_names(home, reader.decisions())
-    labels = {f"{name} ({short(account)})": account for name, account in names.items()}
-    if checked["fault"]:
-        hint = "" if reader.is_running else "; this node is stopped, so its chain may be out of date"
-        raise CommandError(f"the decision is not valid: {printable(with_names(checked['fault'], labels))}{hint}")
-    effects = [with_names(effect, labels) for effect in checked["effects"]]
-    effects += [
-        f"WARNING: the member known here as {action.name!r} has another account, {short(names[action.name])}."
-        for action in file.decision.actions
-        if names.get(action.name, account_text(action.account)) != account_text(action.account)
-    ]
-    obstacle = checked["obstacle"] and with_names(checked["obstacle"], labels)
-    return _described(file) | {"effects": effects, "obstacle": obstacle}
-
-
 def _show(answer: dict[str, Any], *, err: bool = False) -> None:
     for line in (
         f"Decision {answer['number']} on chain {short(answer['chain_id'])}, valid up to block {answer['last_height']}:",
@@ -263,6 +219,27 @@ def _write(path: Path, file: "DecisionFile") -> None:
         write_durably(path, format_record(file).encode())
     except OSError as error:
         raise CommandError(f"cannot write {path}: {error.strerror}: choose another path") from error
+
+
+@decision.command(epilog=examples("bflnode decision add west.json", "bflnode decision add approvals/*.json --json"))
+@click.argument("files", nargs=-1, required=True, type=FILE)
+@local_options
+def add(files: tuple[Path, ...], home: "Home", as_json: bool) -> None:
+    """Put a decision on this node's dashboard, for a steward to sign.
+
+    FILES are copies of one decision; their approvals are combined. The command signs and sends nothing.
+    """
+    from bflnode.node.state.decision_file import read_decision
+    from bflnode.node.stewardship.decisions import add_pending, described
+    from bflnode.node.stewardship.pending_decisions import decision_key
+    from bflnode.node.stewardship.waiting import decision_path
+
+    file = read_decision(files, home.require().load_genesis().chain_id)
+    with reading(home) as reader:
+        file = add_pending(reader, home, file)
+    answer = described(file) | {"page": decision_path(decision_key(file))}
+    text = f"decision {file.decision.number} with code {file.code} is pending on the dashboard, at {answer['page']}"
+    emit(answer, as_json, lambda _: click.echo(text))
 
 
 @decision.command(
@@ -288,28 +265,22 @@ def approve(path: Path, out: Path | None, force: bool, yes: bool, home: "Home", 
     An approval cannot be withdrawn. If the decision gives stake to this home's new key, that key signs too, as a
     promise to run its node.
     """
-    from bflnode.consensus.chain.transaction import ActionKind
-    from bflnode.consensus.codec.keys import account_text
-    from bflnode.node.config.home import read_account, read_account_key
-    from bflnode.node.signing.rotation import next_key_file
     from bflnode.node.state.decision_file import read_decision
+    from bflnode.node.stewardship.decisions import consortium, described, has_vote, review, seated_keys, sign
+    from bflnode.node.stewardship.pending_decisions import update_pending
 
     if out is not None:
         require_free(out, force)
     file = read_decision([path], home.require().load_genesis().chain_id)
-    actions = file.decision.actions
-    seated = {one.account for one in actions if one.kind is ActionKind.ADD_MEMBER and one.amount}
-    seated |= {action.heir for action in actions}
-    keys = [key for key in (home.account_key_file, next_key_file(home)) if key.exists() and read_account(key) in seated]
-    answer = _described(file) | {"effects": ["Start this node as soon as the decision is applied."]}
+    keys = seated_keys(home, file)
+    answer = described(file) | {"effects": ["Start this node as soon as the decision is applied."]}
     lacking = "stake"
     if home.account_key_file.exists():
-        own = account_text(home.load_account())
         with reading(home) as reader:
-            chain = _consortium(reader)
+            chain = consortium(reader)
             lacking = "vote" if chain["has_member_votes"] else "stake"
-            if any(one["account"] == own and one["votes"] for one in chain["members"]):
-                answer, keys = _review(reader, home, file), [*keys, home.account_key_file]
+            if has_vote(home, chain):
+                answer, keys = review(reader, home, file), [*keys, home.account_key_file]
     if not keys:
         raise CommandError(
             f"this account has no {lacking}, so its approval does not count: see `bflnode decision list`"
@@ -318,10 +289,10 @@ def approve(path: Path, out: Path | None, force: bool, yes: bool, home: "Home", 
     if not yes:
         require_terminal("review the decision, then give --yes")
         click.confirm("Sign this decision?", abort=True, err=True)
-    for key in dict.fromkeys(keys):
-        file = file.approved_by(read_account_key(key))
+    file = sign(home, file, keys)
     _write(out or path, file)
-    answer = _described(file) | {"effects": answer["effects"], "file": str(out or path)}
+    update_pending(home, file)
+    answer = described(file) | {"effects": answer["effects"], "file": str(out or path)}
     done = f"wrote {out or path}: send it to the member who runs `bflnode decision apply`"
     emit(answer, as_json, lambda _: click.echo(done))
 
@@ -342,6 +313,7 @@ def apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bool) -> N
     from bflnode.consensus.codec.record_json import record_to_json
     from bflnode.node.api.errors import RpcError
     from bflnode.node.state.decision_file import read_decision
+    from bflnode.node.stewardship.decisions import described, next_steps, review
 
     file = read_decision(files, home.require().load_genesis().chain_id)
     content = (file.decision.number, [record_to_json(action) for action in file.decision.actions])
@@ -355,29 +327,14 @@ def apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bool) -> N
     with reading(home) as reader:
         require_running(reader, home)
         try:
-            if obstacle := _review(reader, home, file)["obstacle"]:
+            if obstacle := review(reader, home, file)["obstacle"]:
                 raise CommandError(printable(obstacle))
             sent = hand_in(reader, sign_transaction(home.load_account_key(), file.chain_id, file.decision), wait=wait)
             answer = applied() or {**sent, "height": None, "trust": None}
         except (CommandError, RpcError):
             if not (answer := applied()):  # an earlier call, or another member, may have applied it
                 raise
-    emit(_described(file) | answer | {"next_steps": [*_next_steps(home, file)]}, as_json, _show_applied)
-
-
-def _next_steps(home: "Home", file: "DecisionFile") -> Iterator[str]:
-    from bflnode.consensus.chain.transaction import ActionKind
-    from bflnode.consensus.codec.keys import account_text
-    from bflnode.node.config.settings import load_configuration
-
-    is_private = bool(load_configuration(home).p2p.private_key_file)
-    for action in file.decision.actions:
-        account = account_text(action.account)
-        if action.kind is ActionKind.ADD_MEMBER and action.name and is_private:
-            yield f"if {action.name} is new, send it the pre-shared key: `bflnode keys admit --out FILE {account}`"
-        elif action.kind is ActionKind.REPLACE_KEY:
-            yield f"the owner of {short(account)} stops its node, runs `bflnode keys switch`, and starts it again"
-            yield f"update dataset policies and settings that name {short(account)} as a requester or peer"
+    emit(described(file) | answer | {"next_steps": [*next_steps(home, file)]}, as_json, _show_applied)
 
 
 def _show_applied(answer: dict[str, Any]) -> None:
@@ -393,8 +350,10 @@ def _show_applied(answer: dict[str, Any]) -> None:
 @reading_options
 def list_decisions(home: "Home", as_json: bool) -> None:
     """List the members and the applied decisions."""
+    from bflnode.node.stewardship.decisions import consortium
+
     with reading(home) as reader:
-        chain = _consortium(reader)
+        chain = consortium(reader)
     emit(chain, as_json, lambda _: _show_list(chain, member_names(home, chain)))
 
 

@@ -372,8 +372,8 @@ def _terms(joining: "Joining") -> dict[str, Any]:
 
 def _show_network(answer: dict[str, Any]) -> None:
     from bflnode.node.commands.console.measures import class_list
-    from bflnode.node.commands.datasets.query_report import part_facts
     from bflnode.node.formatting import tokens_text
+    from bflnode.node.stewardship.query_report import part_facts
 
     _show_founders(answer["founders"])
     classes = class_list(answer["class_names"]) or "numbered classes"

@@ -22,18 +22,22 @@ ANY_ADDRESS = {"http://0.0.0.0:": "http://127.0.0.1:", "http://[::]:": "http://[
     "is_opened",
     default=True,
     show_default=True,
-    help="Open the dashboard in the browser, as well as printing its URL.",
+    help="Open the dashboard in the browser, as well as printing its URL and a login link.",
 )
 @home_option
 @json_option
 def page(home: "Home", is_opened: bool, as_json: bool) -> None:
-    """Open the node's dashboard in a browser.
+    """Open the node's dashboard in a browser, and log in.
 
-    The dashboard shows the node's health, the benefit of taking part, and the rewards with their reasons.
+    The login link works once, within five minutes, and goes to standard error. After the login you can approve tasks,
+    withdraw people, sign decisions, and download results and the audit report.
     """
+    from bflnode.node.config.settings import load_configuration
     from bflnode.node.queries.reader import find_running
+    from bflnode.node.stewardship.login_links import LINK_LIFETIME_S, create_code
+    from bflnode.storage.errors import StorageError
 
-    address = rpc_url()
+    address, login = rpc_url(), None
     if address is None:
         running = find_running(home.require())
         if running is None:
@@ -41,6 +45,17 @@ def page(home: "Home", is_opened: bool, as_json: bool) -> None:
         address = running.rpc
     for general, own in ANY_ADDRESS.items():
         address = address.replace(general, own)
-    emit({"address": f"{without_password(address)}/"}, as_json, lambda shown: click.echo(shown["address"]))
+    if rpc_url() is None and home.logins.is_dir():
+        try:
+            login = f"{load_configuration(home).dashboard.public_url or address}/login?code={create_code(home)}"
+        except StorageError as error:
+            click.echo(f"warning: no login link: {error}", err=True)
+    emit(
+        {"address": f"{without_password(address)}/", "login": login},
+        as_json,
+        lambda shown: click.echo(shown["address"]),
+    )
+    if login and not as_json:
+        click.echo(f"Log in with this link, once, within {LINK_LIFETIME_S // 60} minutes:\n{login}", err=True)
     if is_opened and sys.stdout.isatty():
-        click.launch(f"{address}/")
+        click.launch(login or f"{address}/")

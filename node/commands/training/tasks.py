@@ -124,8 +124,8 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
     """
     from bflnode.node.commands.console.task_report import NO_FILE, render_task
     from bflnode.node.commands.datasets.approval import local_queries
-    from bflnode.node.commands.datasets.query_report import query_facts
     from bflnode.node.config.account_names import Names
+    from bflnode.node.stewardship.query_report import query_facts
 
     with reading(home) as reader:
         answer = reader.task(reference=reference)
@@ -363,7 +363,7 @@ def _registration(home: "Home", reader: "Reader", found: "learning_types.Task", 
     with refusals(f"cannot take part in task {found['name']}"):
         name = name or (binding and binding.dataset) or usable_datasets(gate, context, view)[0]
         require_dataset(gate, name)
-        body = register(gate, context, view, name, Approval.MANUAL)
+        body = register(gate, context, view, name, Approval.MANUAL, is_by_owner=True)
     if (when := next_step(found, view, has_account=True)) != NEXT_ROUND:
         click.echo(f"Warning: {when}.", err=True)
     return body

@@ -1,0 +1,135 @@
+"""The actions behind the steward's forms: they translate fields for `stewardship`, which the commands also call.
+
+Each method blocks, takes what its page showed and the form's fields, and returns a notice for the next page.
+"""
+
+import time
+
+from bflnode.consensus.chain.transaction import Body, Transaction, sign_transaction
+from bflnode.node.api.methods import Questions
+from bflnode.node.clock import now_ms
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.formatting import listed
+from bflnode.node.privacy.withdrawal_plan import WithdrawalPlan, plan_withdrawal
+from bflnode.node.privacy.withdrawing import withdraw
+from bflnode.node.state.decision_file import MAX_FILE_BYTES, DecisionFile, parse_decision
+from bflnode.node.stewardship import decisions
+from bflnode.node.stewardship.approvals import load_gate, open_task, reject_task
+from bflnode.node.stewardship.descriptions import ABSTAINED, next_step, people_text
+from bflnode.node.stewardship.pending_decisions import discard_decision
+from bflnode.node.stewardship.task_review import TaskReview, approve_reviewed
+
+from .forms import Fields
+
+VALID_FOR_MS = 3_600_000
+"""As for the commands' transactions."""
+
+BLOCK_WAIT_S = 40.0
+"""Below the 60 s after which nginx gives up on a response."""
+
+POLL_S = 0.2
+
+MAX_SHOWN = 10
+"""Numbers of lines with unknown identifiers that a message lists."""
+
+
+class StewardActions:
+    """Changes one node. Methods raise `HomeError` or `DatasetError` if they refuse."""
+
+    def __init__(self, home: Home, reader: Questions) -> None:
+        self._home, self._reader = home, reader
+
+    def approve(self, shown: TaskReview, fields: Fields) -> str:
+        """Approve the reviewed task with the ticked consents."""
+        gate, context = load_gate(self._home, self._reader)
+        task = open_task(self._reader, context, shown.task)
+        when = next_step(self._reader.task(task.key), task, has_account=self._reader.account()["exists"])
+        approved = approve_reviewed(gate, context, task, shown, fields.getlist("accept"))
+        return f"Approved for dataset {shown.dataset}: {approved.next_step(when)}."
+
+    def reject(self, reference: str, fields: Fields) -> str:
+        """Reject a task, and send the consent to being left out if it is ticked."""
+        gate, context = load_gate(self._home, self._reader)
+        task = open_task(self._reader, context, reference)
+        reason = "".join(one if one.isprintable() else " " for one in fields.get("reason", "")).strip()
+        note = reject_task(gate, context, task, reason, self._send if fields.get("abstain") else None)
+        return f"Rejected: the task gets none of this site's data. {note if note == ABSTAINED else ''}".strip()
+
+    def plan_withdrawal(self, fields: Fields) -> WithdrawalPlan:
+        """Plan the withdrawal of the people on the form. The plan has keyed hashes, and no identifiers."""
+        lines = {number: line.strip() for number, line in enumerate(fields.get("identifiers", "").splitlines(), 1)}
+        given = {number: line for number, line in lines.items() if line}
+        if not given:
+            raise HomeError("enter at least one identifier")
+        gate, context = load_gate(self._home, self._reader)
+        plan = plan_withdrawal(gate.store, context, list(given.values()), fields.get("unit", ""))
+        if plan.unknown and not fields.get("allow_unknown"):
+            numbers = list(given)
+            places = listed([numbers[position] for position in plan.unknown[:MAX_SHOWN]])
+            text = f"no dataset has the identifier in line {places}: check the spelling, or tick the box below"
+            unsearched = (f"Dataset {one.dataset} was not searched: {one.reason}" for one in plan.unreached)
+            raise HomeError(". ".join([text, *unsearched]))
+        return plan
+
+    def withdraw(self, plan: WithdrawalPlan, _: Fields) -> str:
+        """Carry out the previewed withdrawal."""
+        gate, _context = load_gate(self._home, self._reader)
+        withdraw(gate.store, plan, is_node_running=True)
+        rows = sum(removal.rows for removal in plan.removals)
+        return f"Withdrew {people_text(plan.people)}; rows deleted: {rows}. Have the withdrawal list backed up."
+
+    def add_decision(self, fields: Fields) -> DecisionFile:
+        """Make an uploaded decision pending, or add its approvals."""
+        text = fields.get("decision", "").removeprefix("\ufeff")
+        if len(text) > MAX_FILE_BYTES:
+            raise HomeError("the file is too large to be a decision: choose one from `bflnode decision draft`")
+        return decisions.add_pending(self._reader, self._home, parse_decision(text, "the file"))
+
+    def sign(self, shown: tuple[DecisionFile, list[str]], fields: Fields) -> str:
+        """Sign the shown decision, if its effects are still the shown ones."""
+        file, effects = shown
+        if not fields.get("confirmed"):
+            raise HomeError("confirm the code with the decision's author, and tick the box")
+        if not decisions.has_vote(self._home, self._reader.decisions()):
+            raise HomeError("this member has no vote, so its signature would not count")
+        if _lasting(decisions.review(self._reader, self._home, file)["effects"]) != _lasting(effects):
+            raise HomeError("the decision's effects have changed since you opened the page: review it again")
+        keys = [*decisions.seated_keys(self._home, file), self._home.account_key_file]
+        decisions.add_pending(self._reader, self._home, decisions.sign(self._home, file, keys))
+        return "Signed. Send the signed file to the member who collects the signatures."
+
+    def apply(self, file: DecisionFile, _: Fields) -> str:
+        """Submit a decision that has enough approvals."""
+        if obstacle := decisions.review(self._reader, self._home, file)["obstacle"]:
+            raise HomeError(obstacle)
+        height = self._submit(sign_transaction(self._home.load_account_key(), file.chain_id, file.decision))
+        steps = "".join(f" Next step: {step}." for step in decisions.next_steps(self._home, file))
+        return f"Decision {file.decision.number} was applied in block {height}.{steps}"
+
+    def discard(self, file: DecisionFile, _: Fields) -> str:
+        """Remove a decision from this node's list."""
+        discard_decision(self._home, file)
+        return "The decision was discarded here. Signatures that were sent to others stay valid."
+
+    def _send(self, body: Body) -> None:
+        key, chain_id = self._home.load_account_key(), self._home.load_genesis().chain_id
+        until_ms = max(self._reader.status()["head_time_ms"], now_ms()) + VALID_FOR_MS
+        nonce = self._reader.account()["next_nonce"]
+        self._submit(sign_transaction(key, chain_id, body, nonce=nonce, valid_until_ms=until_ms))
+
+    def _submit(self, transaction: Transaction) -> int | None:
+        """Send a transaction, and return the height of its block."""
+        sent, deadline = (
+            self._reader.broadcast_tx(transaction=transaction.encoded.hex()),
+            time.monotonic() + BLOCK_WAIT_S,
+        )
+        while (found := self._reader.tx(reference=sent["id"]))["status"] != "included":
+            if time.monotonic() > deadline:
+                raise HomeError("the transaction was sent, but no block has it yet: open this page again later")
+            time.sleep(POLL_S)
+        return found["height"]
+
+
+def _lasting(effects: list[str]) -> list[str]:
+    """Without the sentences about balances and escrows, which change with every learning round."""
+    return [effect for effect in effects if not effect.startswith(("Today ", "Task "))]

@@ -1,0 +1,177 @@
+"""Logins to the dashboard: sessions from `bflnode page`, and users whom the site's proxy has authenticated.
+
+An address is never a login, not even the proxy's: every user of a machine has its loopback address. Every POST must
+come from the dashboard's own origin, and each action also needs a token of `pages.forms`.
+"""
+
+import ipaddress
+import re
+import secrets
+import time
+from collections.abc import Awaitable, Callable
+from urllib.parse import parse_qs, quote, urlsplit
+
+from starlette.requests import Request
+from starlette.responses import PlainTextResponse, Response
+
+from bflnode.node.config.home import Home, HomeError, expanded
+from bflnode.node.config.settings import Dashboard
+from bflnode.node.pages.forms import USER, FormError, User, read_fields
+from bflnode.node.pages.site import Pages, redirect
+from bflnode.node.stewardship.login_links import redeem_code
+from bflnode.node.stewardship.waiting import INBOX_PATH
+
+Handler = Callable[[Request], Awaitable[Response]]
+
+SESSION_LIFETIME_S = 8 * 3600
+"""A working day. A restart of the node also ends all sessions."""
+
+MAX_SESSIONS = 64
+
+RETURN_LIFETIME_S = 1800
+"""How long a browser remembers the page that needed a login."""
+
+SECRET_HEADER = "x-bflnode-proxy-secret"
+
+_SECRET = re.compile(r"[!-~]{32,256}")
+
+_OWN_PAGE = re.compile(rf"{INBOX_PATH}(/(tasks|decisions)/[0-9a-f]{{1,64}}\b|/(datasets|withdraw|decisions|audit))?")
+"""The only targets of the redirect after a login."""
+
+
+class Logins:
+    """The users of one node's dashboard."""
+
+    def __init__(self, home: Home, settings: Dashboard, clock: Callable[[], float] = time.monotonic) -> None:
+        """Raises `HomeError` if single sign-on is configured without a usable secret."""
+        self._home, self._settings, self._clock = home, settings, clock
+        self._secret = _read_secret(home, settings.proxy_secret_file) if settings.stewards else b""
+        self._sessions: dict[str, tuple[User, float]] = {}
+        # Browsers do not separate cookies by port, and a testnet has several nodes on one host.
+        self._cookie = f"bflnode-{home.load_account().hex()[:12]}"
+        self._return_cookie = f"{self._cookie}-return"
+        public = urlsplit(settings.public_url.lower())
+        default_port = ":443" if public.scheme == "https" else ":80"
+        self.public_host = public.hostname
+        self.public_origin = f"{public.scheme}://{public.netloc.removesuffix(default_port)}" if public.netloc else None
+
+    def user(self, request: Request) -> User | None:
+        """The steward who sent a request, if any."""
+        if (name := self._signed_on(request)) in self._settings.stewards:
+            return User(name)
+        user, expires_s = self._sessions.get(request.cookies.get(self._cookie, ""), (None, 0.0))
+        return user if self._clock() < expires_s else None
+
+    def routes(self, pages: Pages) -> list[tuple[str, str, Handler]]:
+        """The method, path and handler of logging in and out."""
+
+        async def show(request: Request) -> Response:
+            if "code" in request.query_params:
+                return await self._log_in(pages, request, request.query_params["code"])
+            target = _own_page(request.query_params.get("next", ""))
+            if self.user(request):
+                return redirect(request, target)
+            response = await self._login_page(pages, request)
+            if "next" in request.query_params:
+                self._set_cookie(request, response, self._return_cookie, target, RETURN_LIFETIME_S)
+            return response
+
+        async def submit(request: Request) -> Response:
+            try:
+                link = (await read_fields(request)).get("link", "").strip()
+            except FormError as error:
+                return await self._login_page(pages, request, str(error))
+            return await self._log_in(pages, request, parse_qs(link.partition("?")[2]).get("code", [link])[0])
+
+        async def log_out(request: Request) -> Response:
+            self._sessions.pop(request.cookies.get(self._cookie, ""), None)
+            response = redirect(request, "/login")
+            self._set_cookie(request, response, self._cookie, "", 0)
+            return response
+
+        return [
+            ("GET", "/login", show),
+            ("POST", "/login", _same_origin(submit)),
+            ("POST", "/logout", _same_origin(log_out)),
+        ]
+
+    def required(self, pages: Pages, handler: Handler) -> Handler:
+        """A handler for stewards only. Others get the login page, which leads back to the requested page."""
+
+        async def checked(request: Request) -> Response:
+            if (user := self.user(request)) is not None:
+                request.scope[USER] = user
+                return await handler(request)
+            if request.method == "POST":
+                return await self._login_page(pages, request, "you are not logged in, so nothing was changed")
+            return redirect(request, f"/login?next={quote(_own_page(request.scope['path']))}")
+
+        return _same_origin(checked)
+
+    def _signed_on(self, request: Request) -> str:
+        """The user whom the configured proxy names; empty for any other sender, and for an ambiguous header."""
+        given, names = request.headers.get(SECRET_HEADER, ""), request.headers.getlist(self._settings.user_header)
+        if not (self._secret and secrets.compare_digest(given.encode("latin-1"), self._secret) and len(names) == 1):
+            return ""
+        try:
+            address = ipaddress.ip_address(request.client.host if request.client else "")
+            name = names[0].encode("latin-1").decode()
+        except ValueError:
+            return ""
+        address = getattr(address, "ipv4_mapped", None) or address
+        return name if any(address in ipaddress.ip_network(one) for one in self._settings.proxy_addresses) else ""
+
+    async def _log_in(self, pages: Pages, request: Request, code: str) -> Response:
+        name = None if request.method == "HEAD" else redeem_code(self._home, code)
+        if name is None:
+            return await self._login_page(pages, request, "this login link has been used or has expired: get a new one")
+        user = User(name, secrets.token_urlsafe(32))
+        self._sessions.pop(request.cookies.get(self._cookie, ""), None)
+        self._sessions[user.session] = user, self._clock() + SESSION_LIFETIME_S
+        self._sessions = dict(list(self._sessions.items())[-MAX_SESSIONS:])
+        response = redirect(request, _own_page(request.cookies.get(self._return_cookie, "")))
+        self._set_cookie(request, response, self._cookie, user.session, None)
+        self._set_cookie(request, response, self._return_cookie, "", 0)
+        return response
+
+    async def _login_page(self, pages: Pages, request: Request, fault: str = "") -> Response:
+        stranger = self._signed_on(request)
+        context = {"fault": fault, "stranger": stranger, "has_sign_on": bool(self._secret)}
+        return await pages.render("login.html", request, context, status=403 if fault or stranger else 200)
+
+    def _set_cookie(self, request: Request, response: Response, name: str, value: str, age_s: int | None) -> None:
+        """Without a path, a browser limits the cookie to the folder of `/login`: the proxy's prefix, if any."""
+        is_public = request.url.hostname == self.public_host and self._settings.public_url.startswith("https:")
+        is_secure = is_public or request.headers.get("x-forwarded-proto") == "https"
+        # Lax rather than Strict, so that a link in a notification opens logged in.
+        response.set_cookie(name, value, age_s, path=None, secure=is_secure, httponly=True, samesite="lax")
+
+
+def _same_origin(handler: Handler) -> Handler:
+    """Require the Origin header in a POST; the server has checked its value."""
+
+    async def checked(request: Request) -> Response:
+        is_foreign = request.headers.get("sec-fetch-site", "same-origin") != "same-origin"
+        if request.method == "POST" and (is_foreign or "origin" not in request.headers):
+            return PlainTextResponse("forms are accepted only from the dashboard's own pages\n", status_code=403)
+        return await handler(request)
+
+    return checked
+
+
+def _own_page(path: str) -> str:
+    """The steward's page at or above a path; the inbox for any other path."""
+    found = _OWN_PAGE.match(path)
+    return found[0] if found else INBOX_PATH
+
+
+def _read_secret(home: Home, name: str) -> bytes:
+    path = home.root / expanded(name)
+    remedy = "write one with `openssl rand -hex 32`, or correct dashboard.proxy_secret_file"
+    try:
+        secret = path.read_text("ascii", errors="replace").strip()
+    except OSError as error:
+        raise HomeError(f"cannot read the proxy's secret in {path}: {error.strerror}: {remedy}") from error
+    if not _SECRET.fullmatch(secret):
+        raise HomeError(f"{path} has no secret of 32 to 256 ASCII characters without spaces: {remedy}")
+    return secret.encode()

@@ -1,0 +1,214 @@
+"""Approving and rejecting tasks. Functions raise as the methods of `Gate` do."""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING
+from bflnode.consensus.chain.transaction import TaskAbstain
+from bflnode.node.api.chain_types import PendingTask
+from bflnode.node.api.methods import Questions
+from bflnode.node.config.home import Home
+from bflnode.node.formatting import short
+from bflnode.node.privacy.cohort_rules import absent_sites, abstain_command
+from bflnode.node.privacy.cohorts import names_text, released_cohort
+from bflnode.node.privacy.consent import approve_command, needed_consents, with_consents
+from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.enrolment import Consent, approval_entry, approve, reject, usable_datasets
+from bflnode.node.privacy.exact import other_analyses
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.history import import_history
+from bflnode.node.privacy.overview import offer
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.privacy.query import task_query
+from bflnode.node.privacy.recovery import recover
+from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.state.journal import Journal
+from bflnode.node.state.privacy_ledger import Entry
+
+from .descriptions import ABSTAINED, MAX_REASON, NEXT_ROUND
+
+
+@dataclass(frozen=True, slots=True)
+class Choices:
+    """The owner's choices in an approval. Without a dataset, it is the task's bound or only usable one."""
+
+    dataset: str = ""
+    consent: Consent = Consent.NONE
+    named: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedApproval:
+    """An approval that is not recorded yet.
+
+    Attributes:
+        offer: the dataset, the cost and any query, as the owner sees them.
+        entry: the ledger entry behind that offer.
+    """
+
+    gate: Gate
+    context: Context
+    task: TaskView
+    choices: Choices
+    offer: PendingTask
+    entry: Entry
+
+    def check(self) -> None:
+        """Refuse what `record` would refuse."""
+        with _with_named_consents(self.gate, self.task, self.choices.named):
+            self.gate.check(self.context, self.task, self.entry)
+
+    def record(self, reviewed: Entry | None = None) -> None:
+        """Approve the task, unless its data or the overridden analyses are no longer those of the reviewed entry."""
+        consent, named, reviewed = self.choices.consent, self.choices.named, reviewed or self.entry
+        with _with_named_consents(self.gate, self.task, named):
+            approve(self.gate, self.context, self.task, self.entry.dataset, consent, named=named, reviewed=reviewed)
+
+    def next_step(self, when: str) -> str:
+        """The result of `descriptions.next_step`, or the sites that the node is going to wait for."""
+        if when != NEXT_ROUND or self.choices.consent is not Consent.EXACT:
+            return when
+        return _awaited_sites(self.gate, self.context, self.task, self.entry.dataset) or when
+
+
+def load_gate(home: Home, reader: Questions, *, is_writing: bool = True) -> tuple[Gate, Context]:
+    """The gate of a home, and its context as the node sees it."""
+    store, context = DatasetStore.of(home), Context.from_json(reader.privacy_context())
+    import_history(store, context, Journal(home.rounds), is_durable=is_writing)
+    if is_writing:
+        recover(store, context)
+    return Gate(store), context
+
+
+def open_task(reader: Questions, context: Context, reference: str) -> TaskView:
+    """The task to decide on. Another member could reuse a name, so a name must be unique among open tasks."""
+    task = context.task(reader.task(reference=reference)["id"])
+    if task is None:
+        raise PolicyError("the task has only just been published: try again")
+    namesakes = [short(one.key) for one in context.tasks if one.is_open and one.specification.name == reference]
+    if len(namesakes) > 1 and task.specification.name == reference:
+        raise PolicyError(f"several open tasks have that name: give one of the ids {', '.join(namesakes)}")
+    if not task.is_open:
+        raise PolicyError(f"task {task.specification.name} is over: `bflnode task pending` lists open ones")
+    return task
+
+
+def prepare_approval(gate: Gate, context: Context, task: TaskView, choices: Choices) -> PreparedApproval:
+    """Choose the dataset, and compute the cost and the query of an approval. Records nothing."""
+    with _with_named_consents(gate, task, choices.named):
+        require_room(context, task)
+        binding = gate.ledger.binding(task.key)
+        name = choices.dataset or (binding.dataset if binding else "")
+        if not name and task.takes_part:
+            raise PolicyError("this node is registered for the task: give the registered dataset with --data NAME")
+        name, *others = [name] if name else usable_datasets(gate, context, task, choices.consent, named=choices.named)
+        if others:
+            raise PolicyError(
+                f"the datasets {', '.join([name, *others])} all fit the task: choose one with --data NAME"
+            )
+        if name not in gate.store.names():
+            raise PolicyError(f"there is no dataset {name!r}: `bflnode data list` shows them")
+        entry = approval_entry(gate, context, task, name, choices.consent, named=choices.named)
+        answer = offer(gate, context, task, name)
+        if query := task_query(gate, context, task, name):
+            answer["query"] = query
+            query["refusal"] = ""  # the gate decides, with the owner's overrides
+            if choices.consent is Consent.DIFFERENCING:
+                query["warnings"] += absence_warnings(gate, context, task, name)
+    return PreparedApproval(gate, context, task, choices, answer, entry)
+
+
+def reject_task(
+    gate: Gate, context: Context, task: TaskView, reason: str, abstain: Callable[[TaskAbstain], object] | None = None
+) -> str:
+    """Keep the node out of a task, and return a note on the consequence for the other sites.
+
+    `abstain` sends the owner's consent that they run the analysis without this site; None withholds that consent.
+    """
+    name = task.specification.name
+    if len(reason) > MAX_REASON:
+        raise PolicyError(f"the reason has {len(reason)} characters: use at most {MAX_REASON}")
+    if task.takes_part:
+        raise PolicyError(f"this node already takes part in task {name}: run `bflnode task leave {short(task.key)}`")
+    if abstain is not None:
+        if not task.profile.counts_in_pins:
+            raise PolicyError(f"task {name} is not an exact analysis: omit --allow-differencing")
+        if not task.takes_abstentions:
+            raise PolicyError(
+                "this consent needs edition 5: see `bflnode chain upgrade status`, or omit --allow-differencing and "
+                "tell the other sites that they may override their refusal"
+            )
+        if gate.store.home.load_account() not in task.abstained:
+            abstain(TaskAbstain(task.id))
+    reject(gate, task, reason)
+    return abstention_advice(gate, context, task) if abstain is None else ABSTAINED
+
+
+def require_room(context: Context, task: TaskView) -> None:
+    """Refuse an approval after which the node would not register."""
+    if task.takes_part:
+        return
+    if task.refusal:
+        raise PolicyError(task.refusal)
+    if not context.is_client:
+        raise PolicyError("this node does not train: set training.enabled to true and restart it")
+    if task.participant is not None and task.participant.misses < MISSES_BEFORE_LEAVING:
+        raise PolicyError(f"this node has left it: return with `bflnode task register {short(task.key)}`")
+    if task.clients >= task.specification.clients_max:  # a running node of 0.3.0 reports no refusal
+        raise PolicyError(f"all its {task.clients} participant slots are taken: try again if a participant leaves")
+
+
+def abstention_advice(gate: Gate, context: Context, task: TaskView) -> str:
+    """The effect of this site's rejection on the other sites; empty if there is none."""
+    if not task.profile.counts_in_pins or not task.takes_abstentions:
+        return ""
+    if gate.store.home.load_account() in task.abstained:
+        return ABSTAINED
+    earlier = (one for one in context.tasks if one.profile.counts_in_pins)
+    if not any(released_cohort(gate.store, one) for one in earlier if one.id != task.id):
+        return ""
+    return (
+        "The sites of your earlier analyses will refuse to run it without yours, because subtracting the results can "
+        f"give this site's totals. To let them, run `{abstain_command(task)}`."
+    )
+
+
+@contextmanager
+def _with_named_consents(gate: Gate, task: TaskView, given: tuple[str, ...]) -> Iterator[None]:
+    """Refuse consents that the task does not need, and keep the given ones in the command that a refusal advises."""
+    needed = needed_consents(gate.store, task) if given else []
+    if unknown := [one for one in given if one not in needed]:
+        remedy = f"it needs {', '.join(needed)}" if needed else "omit --allow"
+        raise PolicyError(f"it needs no consent named {unknown[0]!r}: {remedy}")
+    try:
+        yield
+    except PolicyError as error:
+        override = f"{approve_command(task)} --allow-differencing"
+        raise PolicyError(str(error).replace(override, with_consents(override, given))) from error
+
+
+def absence_warnings(gate: Gate, context: Context, task: TaskView, name: str) -> list[str]:
+    """An override also decides for the sites that are left out, so it names them."""
+    others = list(other_analyses(gate.store, context, task, gate.store.policy(name).budget))
+    if not (absent := absent_sites(gate.store, task, others)):
+        return []
+    return [
+        f"sites of earlier analyses have not registered so far: {names_text(gate.store.home, absent)}. If one stays "
+        "out, your override lets members compute its totals by subtraction, without its consent"
+    ]
+
+
+def _awaited_sites(gate: Gate, context: Context, task: TaskView, name: str) -> str:
+    """The next step if an analysis can start without sites of earlier ones, which the node does not allow."""
+    if not (task.profile.counts_in_pins and task.takes_abstentions):
+        return ""
+    others = list(other_analyses(gate.store, context, task, gate.store.policy(name).budget))
+    earlier = {account for other in others for account in released_cohort(gate.store, other)}
+    absent = absent_sites(gate.store, task, others)
+    if not absent or task.specification.clients_min >= len(earlier) - len(task.abstained):
+        return ""
+    return (
+        f"the node registers, but sends nothing until each site of earlier analyses has registered too, or has "
+        f"consented to stay out with `{abstain_command(task)}`. Missing so far: {names_text(gate.store.home, absent)}"
+    )

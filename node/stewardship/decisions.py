@@ -1,0 +1,112 @@
+"""Reviewing and signing the members' decisions. Functions raise `HomeError` with the cause and the next step."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from bflnode.consensus.chain.transaction import ActionKind
+from bflnode.consensus.codec.keys import account_text
+from bflnode.node.api.decision_types import Decisions
+from bflnode.node.api.methods import Questions
+from bflnode.node.config.account_names import Names, with_names
+from bflnode.node.config.home import Home, HomeError, read_account, read_account_key
+from bflnode.node.config.settings import load_configuration
+from bflnode.node.formatting import short
+from bflnode.node.signing.rotation import next_key_file
+from bflnode.node.state.decision_file import DecisionFile, describe
+from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
+
+from .pending_decisions import store_decision
+
+
+def consortium(reader: Questions) -> Decisions:
+    """The members and decisions. A running node of version 0.3.0 does not report votes: there, stake votes."""
+    chain = reader.decisions()
+    chain.setdefault("has_member_votes", False)
+    chain.setdefault("is_bonding_closed", chain["is_retired"])
+    for member in chain["members"]:
+        member.setdefault("votes", member["stake"])
+    return chain
+
+
+def member_names(home: Home, chain: Decisions) -> dict[str, str]:
+    """The current account of each name. The owner's names.toml takes precedence over names from decisions."""
+    current = {key: one["account"] for one in chain["members"] for key in (one["account"], *one["earlier_keys"])}
+    own = {name: current[key] for name, key in Names(home.names_file).accounts().items() if key in current}
+    return {one["name"]: one["account"] for one in chain["members"] if one["name"]} | own
+
+
+def described(file: DecisionFile) -> dict[str, Any]:
+    """The signed fields of a decision, its actions in words, and its approvers."""
+    body = file.decision
+    return {
+        "chain_id": file.chain_id.hex(),
+        "number": body.number,
+        "last_height": body.last_height,
+        "code": file.code,
+        "summary": [describe(action) for action in body.actions],
+        "approvers": [account_text(approval.account) for approval in body.approvals],
+    }
+
+
+def review(reader: Questions, home: Home, file: DecisionFile) -> dict[str, Any]:
+    """The decision in words, with its effects on the reader's chain; raises `HomeError` if it is invalid."""
+    checked, names = reader.check_decision(file.decision.to_bytes().hex()), member_names(home, reader.decisions())
+    labels = {f"{name} ({short(account)})": account for name, account in names.items()}
+    if checked["fault"]:
+        hint = "" if reader.status()["running"] else "; this node is stopped, so its chain may be out of date"
+        raise HomeError(f"the decision is not valid: {with_names(checked['fault'], labels)}{hint}")
+    effects = [with_names(effect, labels) for effect in checked["effects"]]
+    effects += [
+        f"WARNING: the member known here as {action.name!r} has another account, {short(names[action.name])}."
+        for action in file.decision.actions
+        if names.get(action.name, account_text(action.account)) != account_text(action.account)
+    ]
+    obstacle = checked["obstacle"] and with_names(checked["obstacle"], labels)
+    return described(file) | {"effects": effects, "obstacle": obstacle}
+
+
+def add_pending(reader: Questions, home: Home, file: DecisionFile) -> DecisionFile:
+    """Make a valid decision pending at this member, and return it with all approvals that are here."""
+    chain = consortium(reader)
+    if file.chain_id.hex() != chain["chain_id"]:
+        chains = f"chain {short(file.chain_id.hex())}, not {short(chain['chain_id'])}"
+        raise HomeError(f"the decision is for {chains}: check the file")
+    review(reader, home, file)
+    return store_decision(home, chain, file)
+
+
+def seated_keys(home: Home, file: DecisionFile) -> list[Path]:
+    """This home's keys that the decision gives stake. They sign too, as a promise to run their node."""
+    actions = file.decision.actions
+    seated = {one.account for one in actions if one.kind is ActionKind.ADD_MEMBER and one.amount}
+    seated |= {action.heir for action in actions}
+    return [key for key in (home.account_key_file, next_key_file(home)) if key.exists() and read_account(key) in seated]
+
+
+def has_vote(home: Home, chain: Decisions) -> bool:
+    """Whether the approval of this home's account counts."""
+    own = account_text(home.load_account())
+    return any(one["account"] == own and one["votes"] for one in chain["members"])
+
+
+def sign(home: Home, file: DecisionFile, keys: list[Path]) -> DecisionFile:
+    """Sign with these keys, and record that for the audit report."""
+    for key in dict.fromkeys(keys):
+        file = file.approved_by(read_account_key(key))
+    ledger = Ledger(home.privacy_ledger)
+    with ledger.locked():
+        ledger.append(Entry(event=Event.SIGNED, note=f"decision {file.decision.number} with code {file.code}"))
+    return file
+
+
+def next_steps(home: Home, file: DecisionFile) -> Iterator[str]:
+    """The work that is left for operators once a decision is applied."""
+    is_private = bool(load_configuration(home).p2p.private_key_file)
+    for action in file.decision.actions:
+        account = account_text(action.account)
+        if action.kind is ActionKind.ADD_MEMBER and action.name and is_private:
+            yield f"if {action.name} is new, send it the pre-shared key: `bflnode keys admit --out FILE {account}`"
+        elif action.kind is ActionKind.REPLACE_KEY:
+            yield f"the owner of {short(account)} stops its node, runs `bflnode keys switch`, and starts it again"
+            yield f"update dataset policies and settings that name {short(account)} as a requester or peer"

@@ -1,0 +1,131 @@
+"""The sentences that both the commands and the dashboard show. Light to import, as `--help` loads it."""
+
+from typing import TYPE_CHECKING, Any
+
+from bflnode.node.formatting import short
+
+if TYPE_CHECKING:
+    from bflnode.node.api import learning_types
+    from bflnode.node.config.home import Home
+    from bflnode.node.privacy.context import TaskView
+
+MAX_REASON = 500
+"""Characters of a rejection's reason, which stays in the privacy ledger for good."""
+
+NEXT_ROUND = "the node takes part from the next round"
+
+ABSTAINED = "The chain has your consent that the other sites run it without yours."
+
+
+def next_step(found: "learning_types.Task", task: "TaskView", *, has_account: bool) -> str:
+    """When a running node takes part after an approval, and what may still prevent that."""
+    if not has_account:
+        return "the node cannot register until its account is open: see `bflnode health`"
+    if found["status"] == "proposed":
+        return "the node registers once the validators have accepted the task"
+    if found["status"] == "running" and not task.takes_part:
+        unless = "so the node takes part only if that round has to be repeated"
+        if found["round"] >= found["rounds"] or found["is_cancelled"]:
+            return f"the task's last round has begun without this node, {unless}"
+        if task.profile.pins_cohort and not found.get("cohort"):
+            return f"the first round, which pins the cohort, has begun without this node, {unless}"
+    return NEXT_ROUND
+
+
+def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object]]:
+    """A policy as lines, with its budget if the answer has it."""
+    from bflnode.node.config.account_names import Names, with_names
+    from bflnode.node.privacy.guarantee import budget_text
+
+    rule = {
+        True: "differential privacy is required",
+        False: "tasks may train without noise",
+        None: "the dataset is removed or unreadable",
+    }[policy["requires_privacy"]]
+    names = Names(home.names_file).accounts()
+    requesters, peers = (
+        with_names(", ".join(map(short, policy.get(key, ()))), names) for key in ("requesters", "peers")
+    )
+    threshold = f"collusion threshold at least {policy.get('min_colluders', 1)}"
+    budget = f"separate ({policy['budget']})" if policy["budget"] else "shared by the home's datasets"
+    return [
+        ("policy", rule + (" (default)" if policy["is_default"] and policy["requires_privacy"] is not None else "")),
+        ("requesters", requesters or "any member"),
+        ("exact sums", _exact_text(policy)),
+        ("peers", f"{peers or 'none, so this site adds all noise itself'}; {threshold}"),
+        ("privacy unit", f"one person, by {policy['unit']}" if policy["unit"] else "one row"),
+        ("budget", f"{budget}: {budget_text(policy['privacy'])}" if "privacy" in policy else budget),
+    ]
+
+
+def _exact_text(policy: dict[str, Any]) -> str:
+    if policy.get("exact"):
+        rule = "allowed, without differential privacy; filters and formulas only with your consent"
+    elif policy["requires_privacy"] and not policy["is_default"] and not policy.get("asks_exact"):
+        rule = "not allowed; --ask-exact lets you consent to single tasks"
+    else:
+        rule = "only with your consent"
+    if "min_cell" not in policy:  # a report of an earlier version
+        return rule
+    return f"{rule} (minimum cell size {policy['min_cell']}, maximum leverage {policy['max_leverage']:g})"
+
+
+def withdrawal_consequences(answer: dict[str, Any]) -> list[str]:
+    """The result of `withdrawing.plan_json` as sentences."""
+    from bflnode.fl.tables.schemas.findings import rows_text
+
+    lines = [f"Withdrawing {people_text(answer['people'])}."] if answer["people"] else []
+    if answer["already_withdrawn"]:
+        lines.append(f"Already on the withdrawal list: {people_text(answer['already_withdrawn'])}.")
+    if answer["unknown"]:
+        lines.append(f"In no dataset, and kept out of later imports: {people_text(answer['unknown'])}.")
+    for one in answer["datasets"]:
+        evidence = one["unit"] if one["found_by"] == "identifier" else "equal records"
+        lines.append(f"Dataset {one['name']} loses {rows_text(one['rows'])}, found by {evidence}.")
+    if answer["datasets"]:
+        lines.append("Their cached views, unsent updates, local-only baselines and own masked models are deleted.")
+    if answer["clears_embedding_cache"]:
+        lines.append("The embedding cache is deleted, so the next import encodes all records again.")
+    lines += [f"Task {one['name']!r} ({short(one['task'])}) {one['text']}." for one in answer["tasks"]]
+    for one in answer["unreached"]:
+        state = "still holds them, and no task can use it" if one["is_blocked"] else "may still hold them"
+        lines.append(f"NOT REACHED: dataset {one['dataset']} {state}; {one['reason']}.")
+    if answer["people"]:
+        lines += [f"Out of reach: {text}." for text in answer["out_of_reach"]]
+    return [*lines, *(f"Warning: {text}." for text in answer["warnings"])]
+
+
+def people_text(count: int) -> str:
+    """A number of people."""
+    return "1 person" if count == 1 else f"{count} people"
+
+
+def loss_text(use: dict[str, Any]) -> str:
+    """The privacy loss of one use in the audit report."""
+    if use["without_noise"] and use.get("is_exact"):
+        return "EXACT SUMS" + (", differencing accepted" if use["differencing_accepted"] else "")
+    if shared := use.get("shared_noise"):
+        worst = f"{shared['unconditional_epsilon']:.3g} if all peers collude"
+        return f"epsilon {use['epsilon']:.3g} ({worst}), delta {use['delta'] or 0:.2g}"
+    if use["without_noise"]:
+        return "WITHOUT NOISE" + (f", {use['probes']} probes of raw samples" if use["probes"] else "")
+    return f"epsilon {use['epsilon']:.3g}, delta {use['delta']:.2g}" if use["delta"] else "none"
+
+
+def action_text(action: dict[str, Any]) -> str:
+    """One of the audit report's `actions`, without its time and actor."""
+    if "people" in action:
+        verb = "confirmed the withdrawal list with" if action["action"] == "confirmed" else action["action"]
+        return f"{verb.replace('withdrawn', 'withdrew')} {people_text(action['people'])}"
+    task, dataset, note = f"task {action['task_name']} ({short(action['task'])})", action["dataset"], action["note"]
+    consents = f", with consent to: {', '.join(action['consents'])}" if action["consents"] else ""
+    return {
+        "added": f"added dataset {dataset}",
+        "removed": f"removed dataset {dataset}",
+        "policy": f"set the policy of dataset {dataset}",
+        "mode": f"chose {note} approval",
+        "approved": f"approved {task} for dataset {dataset}{consents}",
+        "registration": f"registered dataset {dataset} for {task}",
+        "rejected": f"rejected {task}{f': {note}' if note else ''}",
+        "signed": f"signed {note}",
+    }.get(action["action"], str(action["action"]))

@@ -154,8 +154,15 @@ class Pages:
         """A template as a page, with the node's name and the navigation."""
         now = context["status"] if "status" in context else await self._ask(Questions.status)
         user = request.scope.get(USER)
-        frame = {"status": now, "own": now["account"], "path": request.scope["path"], "root": _root(request)}
-        page = self._templates.get_template(template).render({**frame, "user": user, "task": "", **context})
+        frame: dict[str, Any] = {
+            "status": now,
+            "own": now["account"],
+            "path": request.scope["path"],
+            "root": _root(request),
+        }
+        frame |= {"user": user.name if user else "", "has_session": bool(user and user.session)}
+        frame["has_login"] = USER in request.scope
+        page = self._templates.get_template(template).render({**frame, "task": "", **context})
         # Under no-referrer, a browser sends a form with `Origin: null`.
         headers = HEADERS | {"referrer-policy": "same-origin"} if user or template == "login.html" else HEADERS
         return Response(page, status, headers, "text/html; charset=utf-8")

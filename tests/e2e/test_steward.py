@@ -120,9 +120,10 @@ def test_stewards_go_from_a_notification_to_an_approved_task_and_its_result(clin
 
     def link(node, event):
         def found():
-            return [one["url"] for one in received if (one["node"], one["event"], one["key"]) == (node, event, task)]
+            urls = {(one["node"], one["event"], one["key"]): one["url"] for one in list(received)}
+            return urls.get((node, event, task))
 
-        return eventually(f"{node} notifies of {event}", found)[0]
+        return eventually(f"{node} notifies of {event}", found)
 
     (tmp_path / "task.toml").write_text(
         f'name = "{NAME}"\nreward = 0.1\nparticipants = 3\nschema = "dictionary.toml"\n'

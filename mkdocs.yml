@@ -50,6 +50,7 @@ nav:
       - how-to/nvflare.md
   - Tasks:
       - Publishing and taking part: how-to/tasks.md
+      - how-to/steward.md
       - how-to/analyses.md
       - how-to/models.md
       - how-to/experiments.md

@@ -222,9 +222,9 @@ async def _own_port_checks(patient: Patient, network: Network) -> list[Check]:
         except TransportError as error:
             advice = (
                 "a router without NAT loopback can cause a false alarm: try it from another machine; otherwise open "
-                "the port, or correct p2p.external_host"
+                "the port, or correct p2p.external_host and p2p.external_port"
             )
-            is_external = bool(patient.configuration.p2p.external_host)
+            is_external = bool(patient.configuration.p2p.external_host or patient.configuration.p2p.external_port)
             make = warning if is_external else failed
             checks.append(make(name, THIS_NODE, f"it cannot be dialled at {address}: {error}", advice))
     return checks

@@ -6,12 +6,14 @@ import shutil
 from collections.abc import Iterator
 from contextlib import suppress
 
-from bflnode.node.config.home import Home
+from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.proxy import choose_proxy
 from bflnode.node.config.settings import Configuration, shard_path
 from bflnode.node.formatting import split_credentials
 from bflnode.node.keys.private_files import is_open_to_all
 from bflnode.node.keys.signer_messages import SignerError
+from bflnode.node.notifications.delivery import DeliveryError, Sender
+from bflnode.node.notifications.outbox import read_outbox
 from bflnode.node.p2p.transport.tunnel import describe_proxy
 from bflnode.node.runtime.health import NEARLY_FULL_BYTES
 from bflnode.storage.errors import StorageError
@@ -38,6 +40,7 @@ def machine_checks(patient: Patient) -> list[Check]:
         ok("node", THIS_NODE, f"it {state}"),
         _files_check(patient),
         *_proxy_checks(patient.configuration),
+        *_notification_checks(patient),
         _disk_check(patient.home),
         private_data_check(patient.home, patient.configuration),
         *torch_checks(patient),
@@ -66,6 +69,22 @@ def _proxy_checks(configuration: Configuration) -> Iterator[Check]:
             yield ok("proxy", THIS_NODE, describe_proxy(proxy))
     except ValueError as error:
         yield warning("proxy", THIS_NODE, str(error), 'set p2p.proxy to an HTTP proxy, or to "none"')
+
+
+def _notification_checks(patient: Patient) -> Iterator[Check]:
+    """Sends nothing. A running node reports its failed deliveries among its warnings."""
+    sender, faults = Sender(patient.home, patient.configuration, ""), read_outbox(patient.home).faults
+    for receiver in patient.configuration.notifications.receivers:
+        try:
+            sender.check_files(receiver)
+        except DeliveryError as error:
+            yield warning("notifications", THIS_NODE, error.text, error.advice)
+            continue
+        if receiver not in faults:
+            text = f"they go to {sender.describe(receiver)}; `bflnode notifications test` sends one"
+            yield ok("notifications", THIS_NODE, text)
+        elif patient.running is None:
+            yield warning("notifications", THIS_NODE, *faults[receiver])
 
 
 def _files_check(patient: Patient) -> Check:
@@ -115,8 +134,13 @@ def private_data_check(home: Home, configuration: Configuration) -> Check:
     """Whether other users of this machine can read keys, data or models; the own data may be outside the home."""
     private = dict.fromkeys((*home.private, shard_path(home, configuration)))
     credentials, _ = split_credentials(configuration.p2p.proxy)
+    settings = configuration.notifications
+    with suppress(HomeError):
+        files = (settings.webhook_token_file, settings.mail_password_file)
+        private |= dict.fromkeys(home.root / expanded(name) for name in files if name)
     with suppress(OSError):
-        if credentials and credentials.encode() in home.configuration_file.read_bytes():
+        content = home.configuration_file.read_bytes()
+        if any(secret and secret.encode() in content for secret in (credentials, settings.webhook_url)):
             private[home.configuration_file] = None
     found = " ".join(str(path) for path in private if is_open_to_all(path))
     if not found:

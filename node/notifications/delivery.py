@@ -22,7 +22,7 @@ import trio
 from bflnode.fl.support.text_file import TextFileError, read_text
 from bflnode.node.config.home import MAX_SMALL_FILE, Home, HomeError, expanded
 from bflnode.node.config.notification_settings import MAIL_PORTS, Notifications
-from bflnode.node.config.proxy import authority, choose_proxy
+from bflnode.node.config.proxy import Proxy, authority, choose_proxy
 from bflnode.node.config.settings import Configuration
 from bflnode.node.p2p.transport.failures import root_cause
 from bflnode.node.p2p.transport.tunnel import ProxyError, connect_with_fallback, open_tunnel
@@ -106,7 +106,8 @@ class Sender:
 
     async def _connect(self, receiver: str) -> trio.SocketStream:
         """Connect as to a peer. Mail and plain HTTP first try without the proxy: most proxies only tunnel HTTPS."""
-        (host, port), p2p, proxy = self._endpoint(receiver), self.configuration.p2p, None
+        (host, port), p2p = self._endpoint(receiver), self.configuration.p2p
+        proxy: Proxy | None = None
         with suppress(ValueError):  # an unusable variable, which the log and `doctor` report
             proxy = choose_proxy(p2p.proxy, p2p.no_proxy)
         direct = partial(trio.open_tcp_stream, host, port)

@@ -77,7 +77,8 @@ class Courier:
                 retry_s = min(2 * retry_s, LAST_RETRY_S)
 
     async def _attempt(self, receiver: str, notification: Notification) -> bool:
-        faults, queue, fault = self._outbox.faults, self._outbox.queues[receiver], None
+        faults, queue = self._outbox.faults, self._outbox.queues[receiver]
+        fault: DeliveryError | None = None
         try:
             await self._sender.send(receiver, notification)
         except DeliveryError as error:
@@ -127,7 +128,7 @@ class _Observer:
                 self._detector.observe_health([cause.value for cause in causes], trio.current_time())
             elif problems := [cause.value for cause in causes - {Cause.SYNCING}]:
                 self._detector.observe_health(problems, trio.current_time())
-            if self._node._is_current() and not self._node.synchroniser.is_far_behind:
+            if self._node.is_synchronised:
                 await self._observe_tasks()
             self._fault = ""
         except Exception as error:  # noqa: BLE001 - the daemon's edge: notifications must not end the node

@@ -598,7 +598,6 @@ def make_peers(network: Network, own: OwnSide, home: Home, configuration: Config
     Raises:
         HomeError: a configured address is malformed.
     """
-    own = replace(own, external_port=configuration.p2p.external_port)
     book = AddressBook(now_ms, home.address_book_file)
     settings = DiscoverySettings(configuration.p2p.bootstrap)
     try:

@@ -257,6 +257,7 @@ class Node:
             max_peers=self.configuration.p2p.max_peers,
             max_followers=self.configuration.p2p.follower_slots,
             external_host=self.configuration.p2p.external_host,
+            external_port=self.configuration.p2p.external_port,
         )
 
     def _has_account(self, account: AccountId) -> bool:
@@ -325,6 +326,11 @@ class Node:
     def evaluation_problems(self) -> list[str]:
         """Why local metrics are missing; for the owner only."""
         return [part.problem for part in (self.scorer, self._controls) if part is not None and part.problem]
+
+    @property
+    def is_synchronised(self) -> bool:
+        """Whether the state is the network's present one, and not a stage of its history."""
+        return self._is_current() and not self.synchroniser.is_far_behind
 
     def _is_current(self) -> bool:
         """Whether the chain is up to date, by a recent block or by a quorum of validators: one peer may lag too."""

@@ -39,7 +39,8 @@ def notifications_test(home: "Home", as_json: bool) -> None:
             f"{home.configuration_file}"
         )
     sender = Sender(home, configuration, f"http://{authority(configuration.rpc.host, configuration.rpc.port)}")
-    notification, results = new_notification("test", "This is a test notification", INBOX_PATH), []
+    notification = new_notification("test", "This is a test notification", INBOX_PATH)
+    results: list[dict[str, Any]] = []
     for receiver in configuration.notifications.receivers:
         fault = None
         try:

@@ -6,6 +6,8 @@ import trio
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.config.settings import change_settings
 from bflnode.node.diagnosis.debug_dump import write_dump
+from bflnode.node.diagnosis.doctor import patient_of
+from bflnode.node.diagnosis.machine import _notification_checks
 from bflnode.node.notifications import service
 from bflnode.node.notifications.outbox import read_outbox
 from bflnode.node.rpc.methods import RpcMethods
@@ -14,6 +16,8 @@ from tests.node.networks import eventually
 from tests.node.nodes import by_command, running, until_done
 from tests.node.notifications.receivers import webhook
 from tests.node.privacy.sites import SCHEMA, founded
+
+EVENTS = ["task-waiting", "task-ended", "decision-waiting"]
 
 
 @asynccontextmanager
@@ -24,7 +28,7 @@ async def notifying(home):
         nursery.cancel_scope.cancel()
 
 
-async def test_a_task_is_reported_once_when_it_waits_and_once_when_it_ends(tmp_path, monkeypatch, caplog):
+async def test_each_event_is_reported_once_across_failures_and_restarts(tmp_path, monkeypatch, caplog):
     for name in ("LOOK_S", "PAUSE_S", "FIRST_RETRY_S", "LAST_RETRY_S"):
         monkeypatch.setattr(service, name, 0.2)
     [home] = founded(tmp_path, settings="rounds = 1", init=("--approval", "manual"))
@@ -32,7 +36,7 @@ async def test_a_task_is_reported_once_when_it_waits_and_once_when_it_ends(tmp_p
     async with webhook(status=503) as hook:
         (home.root / "token").write_text("the-bearer-token")
         settings = {"webhook_url": f"http://127.0.0.1:{hook.port}/hidden-path", "webhook_token_file": "token"}
-        change_settings(home, {"notifications": settings | {"events": ["task-waiting", "task-ended"]}})
+        change_settings(home, {"notifications": settings | {"events": EVENTS}})
         async with running([home], training={"control": False}) as [node]:
             await until_done([node])  # history, which is not reported
         order = tmp_path / "study.toml"
@@ -43,18 +47,26 @@ async def test_a_task_is_reported_once_when_it_waits_and_once_when_it_ends(tmp_p
             assert "HTTP 503" in (await by_command(node, "health")).output
             assert (await by_command(node, "notifications", "test")).exit_code == 1
         hook.status = 204
+        checks = _notification_checks(patient_of(home, None))
+        assert [(one.verdict, "HTTP 503" in one.text) for one in checks] == [("warning", True)]
         async with notifying(home) as node:
             await eventually(lambda: not read_outbox(home).queues["webhook"])
             assert "notifications" not in [finding.cause for finding in node.watch.warnings()]
         async with notifying(home) as node:
             assert (await by_command(node, "task", "approve", "study")).exit_code == 0
             await eventually(lambda: hook.received[-1]["event"] == "task-ended")
+            draft = tmp_path / "draft.json"
+            assert (await by_command(node, "decision", "draft", "--retire-admission", "-o", draft)).exit_code == 0
+            home.decisions.mkdir(exist_ok=True)
+            draft.rename(home.decisions / draft.name)
+            await eventually(lambda: hook.received[-1]["event"] == "decision-waiting")
             assert (await by_command(node, "notifications", "test")).exit_code == 0
     page = f"http://127.0.0.1:1/steward/tasks/{all_tasks(node.chain.tree)[1].id.hex()}"
     received = list({one["id"]: one for one in hook.received}.values())  # a stop during an attempt may repeat it
     assert [(one["event"], one["outcome"]) for one in received] == [
         ("task-waiting", None),
         ("task-ended", "done"),
+        ("decision-waiting", None),
         ("test", None),
     ]
     assert [one["url"] for one in received[:2]] == [page, page]

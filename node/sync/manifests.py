@@ -1,4 +1,4 @@
-"""Keeps the manifests and schemas of tasks in the blob store, on every node.
+"""Keeps the manifests, schemas and analysis plans of tasks in the blob store, on every node.
 
 A data owner needs a task's manifest before taking part: it says which encoder or recipe to install. The results of
 analyses are kept too, so that a stopped home can show them, and so is the result of a task that this node published:
@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import trio
 
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
+from bflnode.consensus.chain.terms import NO_BLOB, manifest_id, plan_id
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.economy.scheduling import open_tasks, task_index
@@ -75,11 +75,11 @@ def _own_results(reader: StateReader, account: AccountId | None) -> Iterator[tup
 
 
 def _schemas(reader: StateReader) -> Iterator[BlobId]:
-    """The schemas of accepted tasks, from which a site derives the view of its registered table."""
+    """The schemas and analysis plans of accepted tasks, from which a site derives its view and its consent screen."""
     if current_rules(reader).has_tables:
-        yield from (
-            task.terms.schema for task in open_tasks(reader) if task.terms and task.status is not TaskStatus.PROPOSED
-        )
+        for task in open_tasks(reader):
+            if task.terms and task.status is not TaskStatus.PROPOSED:
+                yield from (task.terms.schema, plan_id(task.terms))
 
 
 def _wanted(reader: StateReader) -> Iterator[BlobId]:

@@ -11,11 +11,13 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import format_record
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.api.errors import InspectionError, ParameterError
-from bflnode.node.api.learning_types import ENDED, OPEN, Task
+from bflnode.node.api.learning_types import ENDED, OPEN, Task, TaskLine
 from bflnode.node.api.methods import Questions
+from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import summary
 from bflnode.node.formatting import short
+from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.objections import own_objections
 from bflnode.node.privacy.overview import budget_json
 from bflnode.node.privacy.report import policy_json, signed_report
@@ -35,6 +37,9 @@ from .analysis_files import result_files
 LISTED = 100
 """Tasks, uses or actions on a page; the report has all of them."""
 
+SETTLING_MS = 15_000
+"""For this long after an approval, the node's reason against a task may still be the one from before it."""
+
 Content = dict[str, Any]
 
 
@@ -53,7 +58,8 @@ class StewardViews:
             view, decision = context.task(line["id"]), gate.ledger.decision(line["id"])
             has_joined = view is not None and view.participant is not None
             if line["id"] not in pending and (decision or has_joined or line["requester"] == status["account"]):
-                own.append({**line, "part": _part(decision, has_joined, is_open=line["status"] in OPEN)})
+                part = _part(decision, has_joined, is_open=line["status"] in OPEN)
+                own.append({**line, "part": part, "obstacle": _obstacle(gate, line)})
         stuck = [one for one in own if one["obstacle"] and one["status"] in OPEN and one["part"] != "rejected"]
         return {
             **self.decisions(),
@@ -72,7 +78,7 @@ class StewardViews:
         task, decision = context.task(found["id"]), gate.ledger.decision(found["id"])
         has_joined, is_open = task is not None and task.participant is not None, task is not None and task.is_open
         content: Content = {
-            "found": found,
+            "found": {**found, "obstacle": _obstacle(gate, found)},
             "task": found["id"],
             "part": _part(decision, has_joined, is_open=is_open),
             "is_open": is_open,
@@ -206,6 +212,11 @@ def _part(decision: Event | None, has_joined: bool, *, is_open: bool) -> str:
     if has_joined:
         return "taking part" if is_open else "took part"
     return "approved" if decision else "not taking part"
+
+
+def _obstacle(gate: Gate, task: TaskLine) -> str:
+    binding = gate.ledger.binding(task["id"])
+    return "" if binding is not None and 0 <= now_ms() - binding.time_ms < SETTLING_MS else task["obstacle"]
 
 
 def _maybe(question: Callable[[], object]) -> object:

@@ -62,6 +62,19 @@ def set_threads(threads: int) -> None:
         torch.set_num_threads(threads)
 
 
+def has_gpu() -> bool:
+    """Whether torch finds a GPU; this imports torch, and creates no CUDA context."""
+    import torch
+
+    return torch.cuda.is_available()
+
+
+def has_used_gpu() -> bool:
+    """Whether this process has initialised CUDA, after which its forks cannot."""
+    torch = sys.modules.get("torch")
+    return torch is not None and bool(torch.cuda.is_initialized())
+
+
 def is_out_of_memory(error: Exception) -> bool:
     """Whether the machine's memory or its GPU's ran out: torch raises a RuntimeError then, which only says so.
 

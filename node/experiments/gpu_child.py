@@ -7,6 +7,7 @@ from collections.abc import Callable
 from multiprocessing.connection import Connection
 from typing import TypeVar, cast
 
+from bflnode.fl import runtime
 from bflnode.fl.support.progress import Progress
 
 from .file import ExperimentError
@@ -16,17 +17,8 @@ Result = TypeVar("Result")
 
 def has_unused_gpu() -> bool:
     """Whether there is a GPU that forked processes can still use."""
-    import torch
-
     os.environ.setdefault("PYTORCH_NVML_BASED_CUDA_CHECK", "1")  # otherwise the question initialises CUDA
-    return torch.cuda.is_available() and not has_used_gpu()
-
-
-def has_used_gpu() -> bool:
-    """Whether this process has initialised CUDA."""
-    import torch
-
-    return bool(torch.cuda.is_initialized())  # type: ignore[no-untyped-call]  # torch has no annotation
+    return runtime.has_gpu() and not runtime.has_used_gpu()
 
 
 def in_child(work: Callable[[Progress], Result], progress: Progress) -> Result:

@@ -25,7 +25,6 @@ from bflnode.fl import runtime
 from bflnode.fl.support.devices import VISIBLE_VARIABLE, visible_gpus
 
 from .file import ExperimentError
-from .gpu_child import has_used_gpu
 
 if TYPE_CHECKING:
     from multiprocessing.sharedctypes import Synchronized
@@ -207,7 +206,7 @@ def make_pool(population: "Cohort", workers: int, ray_address: str | None, devic
     """
     if ray_address is not None:
         return RayPool(population, workers, ray_address, device)
-    if workers > 1 and device != "cpu" and has_used_gpu():
+    if workers > 1 and device != "cpu" and runtime.has_used_gpu():
         _log.warning("continuing with --jobs 1: this process has used the GPU, so processes forked from it cannot")
     elif workers > 1:
         try:

@@ -8,6 +8,7 @@ import sys
 from contextlib import suppress
 from dataclasses import asdict
 
+from bflnode.fl import runtime
 from bflnode.fl.recipes.calls import last_device
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.recipes.runner.channel import Fault
@@ -68,9 +69,7 @@ def _missing_gpu() -> DeviceUse | None:
     """Creates no CUDA context, which would hold GPU memory before there is anything to train."""
     if not is_installed("torch"):
         return NO_TORCH
-    import torch
-
-    return None if torch.cuda.is_available() else probe_gpu()
+    return None if runtime.has_gpu() else probe_gpu()
 
 
 if __name__ == "__main__":

@@ -131,5 +131,5 @@ class StewardActions:
 
 
 def _lasting(effects: list[str]) -> list[str]:
-    """Without the sentences about balances and escrows, which change with every learning round."""
-    return [effect for effect in effects if not effect.startswith(("Today ", "Task "))]
+    """Without the sentences about balances, escrows and the pool, which change with every fee."""
+    return [effect for effect in effects if not effect.startswith(("Today ", "Task ", "The supply "))]

@@ -5,7 +5,8 @@ download, in a plain loop. Then it aggregates, and stores the outputs. Files sta
 
 Recorded for ResNet-18 on two cores: 2.3 s (2.3 to 2.7) with 4 nodes, and 9.1 s (8.1 to 9.3) with 8 (medians of three
 rounds). A real round also has five blocks, builds the models that training starts from, and checks each update.
-With --compare, a testnet then runs as many rounds, and its round time without training is divided by the floor.
+With --compare, a testnet then runs as many rounds, and its round time without training is divided by the floor. That
+ratio needs an idle machine: under load, Linux gives the testnet's eight sessions more CPU time than the floor's one.
 """
 
 import multiprocessing
@@ -120,6 +121,7 @@ def main(nodes: tuple[int, ...], rounds: int, compare: bool) -> None:
             click.echo(f"{count} nodes: {statistics.median(walls):.2f} s ({min(walls):.2f} to {max(walls):.2f})")
             for step in found[0]:
                 click.echo(f"  {step}: {statistics.median(one[step] for one in found):.2f} CPU s per node")
+            click.echo(f"  in all: {statistics.median(sum(one.values()) for one in found):.2f} CPU s per node")
             if compare:
                 compare_with_testnet(folder / f"testnet-{count}", count, rounds, statistics.median(walls))
 

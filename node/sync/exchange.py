@@ -191,7 +191,10 @@ class Exchange:
     async def _fetch_chunks(
         self, manifest: BlobManifest, blob: BlobId, peers: list[PeerId], *, is_durable: bool
     ) -> bool:
-        """Fetch the chunks that aren't here yet; what comes is kept for the next attempt if it isn't all."""
+        """Fetch the chunks that aren't here yet; what comes is kept for the next attempt if it isn't all.
+
+        The first of `peers` sent the manifest.
+        """
         download = await trio.to_thread.run_sync(self._blobs.begin_download, blob, manifest)
         outlets = Outlets(
             lambda peer, index: self._request_chunk(peer, blob, index),
@@ -199,6 +202,7 @@ class Exchange:
             patience_s=REQUEST_TIMEOUT_S,
             slowest_chunk_s=SLOWEST_CHUNK_S,
             window=self._window,
+            holder=peers[0],
         )
         if not await Transfer(download, peers, outlets).run():
             return False

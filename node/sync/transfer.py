@@ -32,7 +32,7 @@ CHUNKS_PER_SOURCE = 8
 """A second peer is worth a request that it may refuse when there are as many chunks to share."""
 
 CHUNKS_IN_FLIGHT = 4
-"""Chunks asked for at once from a peer that has not sent one of this blob yet; after that, its window decides."""
+"""Chunks asked for at once from a peer that may not have the blob; once it is known to, its window decides."""
 
 PATIENCE_S = 10.0
 """What a peer may take for its first chunks before its rate counts."""
@@ -54,6 +54,7 @@ class Outlets:
         patience_s: see `PATIENCE_S`.
         slowest_chunk_s: see `SLOWEST_CHUNK_S`.
         window: gives a peer's window, shared by all transfers; without it, each source has `CHUNKS_IN_FLIGHT`.
+        holder: a peer that is known to have the blob, because it sent the manifest.
     """
 
     request: Callable[[PeerId, int], Awaitable[bytes]]
@@ -61,6 +62,7 @@ class Outlets:
     patience_s: float = PATIENCE_S
     slowest_chunk_s: float = SLOWEST_CHUNK_S
     window: Callable[[PeerId], Window] | None = None
+    holder: PeerId | None = None
 
 
 @dataclass(slots=True)
@@ -139,8 +141,8 @@ class Transfer:
     async def _dispatch(self, source: _Source, nursery: trio.Nursery) -> None:
         """Request chunks from a peer as its window allows, until all is there or the peer is dropped."""
         while not (self._is_complete or source.is_dropped):
-            # Until a peer has sent a chunk, it may not have the blob.
-            if self._next_chunk(source) is None or (not source.chunks and source.requests >= CHUNKS_IN_FLIGHT):
+            has_blob = source.chunks > 0 or source.id == self._outlets.holder
+            if self._next_chunk(source) is None or (not has_blob and source.requests >= CHUNKS_IN_FLIGHT):
                 await self._wait()
                 continue
             window = self._outlets.window(source.id) if self._outlets.window else source.window

@@ -39,6 +39,7 @@ async def test_the_next_download_starts_with_the_measured_window_unless_that_is_
     links = SimulatedLinks(1000, 0.15)
     first, second = await rate_of(links, 45 * MB), await rate_of(links, 45 * MB)
     assert second > 1.25 * first
+    assert second >= 8 * MIB / 0.15
     await trio.sleep(IDLE_S + 1)
     assert await rate_of(links, 45 * MB) == pytest.approx(first, rel=0.1)
 

@@ -225,8 +225,8 @@ class Encoder:
         try:
             self._setting = current_device_setting()
             self._device = choose_device(self._setting).type
-        except NoGpuError as error:
-            raise _gpu_refusal(error.gpu_fault) from error
+        except NoGpuError as error:  # data is often imported on a login node, with the home of a GPU node
+            _log.warning('encoding on the CPU although training.device is "cuda": %s', error.gpu_fault)
         except ValueError as error:
             raise EncoderError(str(error)) from error
         try:

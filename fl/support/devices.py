@@ -35,7 +35,7 @@ class DeviceUse:
     """Where a computation runs.
 
     Attributes:
-        device: "cpu" or "cuda".
+        device: "cpu", "cuda", or "recipe" if a recipe chose it.
         detail: the GPU's name, or the reason for the CPU.
         has_gpu_failed: torch found a GPU and could not compute on it. A new process may succeed.
     """
@@ -43,6 +43,11 @@ class DeviceUse:
     device: str
     detail: str
     has_gpu_failed: bool = False
+
+    @property
+    def is_unknown(self) -> bool:
+        """Whether a recipe without torch chose the device."""
+        return self.device == "recipe"
 
 
 @contextmanager

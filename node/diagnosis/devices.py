@@ -52,7 +52,7 @@ def device_checks(patient: Patient) -> list[Check]:
 def _verdict(setting: str, use: DeviceUse, source: str, *, has_gpu: bool) -> Check:
     if use.device == "cuda":
         return ok("device", THIS_NODE, f"{source}training uses cuda ({use.detail})")
-    if use.device == "recipe":
+    if use.is_unknown:
         return ok("device", THIS_NODE, f"{source}{use.detail}")
     is_by_design = use.detail == device_jobs.PRIVATE_TRAINING.detail
     if setting == "cuda" and not is_by_design:

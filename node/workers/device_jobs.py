@@ -15,7 +15,8 @@ from bflnode.fl.recipes.runner.channel import Fault
 from bflnode.fl.support.dependencies import is_installed
 from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY, DeviceUse, gpu_error
 
-from .worker_protocol import Job, ScoreJob, TrainJob, WarmUpJob, may_use_gpu
+from .learners import has_external_learner, may_use_gpu
+from .worker_protocol import Job, ScoreJob, TrainJob, WarmUpJob
 
 NO_TORCH = DeviceUse("cpu", "torch is not installed")
 PRIVATE_TRAINING = DeviceUse("cpu", "training with differential privacy always runs on the CPU")
@@ -29,7 +30,7 @@ def device_used(job: Job) -> DeviceUse | None:
         return PRIVATE_TRAINING
     if not isinstance(job, (TrainJob, ScoreJob)) or not may_use_gpu(job):
         return None
-    if job.recipe is not None:
+    if has_external_learner(job):
         return last_device()
     from bflnode.fl.train.local import last_gpu_test
 

@@ -46,6 +46,7 @@ from .worker_protocol import (
     CompareJob,
     EvaluateJob,
     EvaluateResult,
+    Job,
     LookAhead,
     RecipeRun,
     ScoreJob,
@@ -101,6 +102,18 @@ def learner_for(job: TrainJob | EvaluateJob | CoalitionsJob) -> Learner:
     if job.recipe is None:
         raise ValueError(f"{model.label} is not approved here: see `bflnode recipe add --help`")
     return ExternalLearner(model, model.manifest.recipe, job.recipe)
+
+
+def has_external_learner(job: TrainJob | ScoreJob) -> bool:
+    """Whether a recipe's own process does the job, and so reports its device and any GPU error itself."""
+    return job.recipe is not None
+
+
+def may_use_gpu(job: Job) -> bool:
+    """Whether a job asks for a GPU. DP-SGD, and everything that other nodes recompute, runs on the CPU."""
+    if isinstance(job, TrainJob):
+        return job.device != "cpu" and job.noise is None
+    return isinstance(job, ScoreJob) and job.device != "cpu" and has_external_learner(job)
 
 
 def run_score(job: ScoreJob, threads: int) -> ScoreResult:

@@ -23,6 +23,7 @@ import trio
 from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY
 
 from .gpus import GPU_ATTEMPTS, GPU_IDLE_S, Gpu, Gpus
+from .learners import has_external_learner, may_use_gpu
 from .process_messages import MAX_SOCKET_PATH_BYTES, RECEIVE_BYTES, FrameReader, ProcessMessageError
 from .worker_protocol import (
     WORKER_MESSAGES,
@@ -66,7 +67,6 @@ from .worker_protocol import (
     WarmUpJob,
     WarmUpResult,
     WorkerMessage,
-    may_use_gpu,
 )
 
 START_DEADLINE_S = 60
@@ -295,7 +295,7 @@ class Trainer(JobRunner):
                 return answer
             failed, fault = gpu, answer.gpu_fault
             _log.warning("%s failed on %s, and its process is replaced: %s", type(job).__name__, gpu.label, fault)
-            if fault != GPU_OUT_OF_MEMORY and job.recipe is None:
+            if fault != GPU_OUT_OF_MEMORY and not has_external_learner(job):
                 self._gpus.note_error(gpu, fault)
         if job.device != "auto":
             self._gpus.show("none", fault, is_fault=True)
@@ -313,7 +313,7 @@ class Trainer(JobRunner):
             if use is not None:
                 self._gpus.note_use(gpu, use, is_warm_up=isinstance(job, WarmUpJob))
             # A job that failed, or a recipe without torch, may have used the GPU without reporting it.
-            is_unknown = use is None or use.device == "recipe"
+            is_unknown = use is None or use.is_unknown
             if may_use_gpu(job) and (bool(gpu.selector) if is_unknown else use is not None and use.device == "cuda"):
                 worker.gpu_used_s = trio.current_time()
             is_usable = not (answer.gpu_fault if isinstance(answer, JobRefused) else use and use.has_gpu_failed)

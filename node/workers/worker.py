@@ -23,6 +23,7 @@ from bflnode.fl.support.devices import VISIBLE_VARIABLE
 from bflnode.storage.errors import StorageError
 
 from .device_jobs import device_used, free_cached_gpu_memory, gpu_failure
+from .learners import may_use_gpu
 from .process_messages import RECEIVE_BYTES, FrameReader, ProcessMessageError
 from .worker_jobs import run_job
 from .worker_protocol import (
@@ -34,7 +35,6 @@ from .worker_protocol import (
     RefusalReason,
     RunJob,
     WorkerMessage,
-    may_use_gpu,
 )
 
 PROGRESS_INTERVAL_S = 0.2

@@ -579,13 +579,6 @@ Result = (
 )
 
 
-def may_use_gpu(job: Job) -> bool:
-    """Whether a job asks for a GPU. DP-SGD, and everything that other nodes recompute, runs on the CPU."""
-    if isinstance(job, TrainJob):
-        return job.device != "cpu" and job.noise is None
-    return isinstance(job, ScoreJob) and job.device != "cpu" and job.recipe is not None
-
-
 class RefusalReason(StrEnum):
     """Why a worker couldn't do a job."""
 

@@ -111,7 +111,7 @@ def _settings(schema: Mapping[str, Any], prefix: str = "", models: Mapping[str, 
     models = schema.get("$defs", {}) if models is None else models
     found: Description = {}
     for name, facts in schema["properties"].items():
-        if nested := _model(facts):
+        if (nested := _model(facts)) and "properties" in models[nested]:
             found |= _settings(models[nested], f"{prefix}{name}.", models)
             continue
         kept = {key: value for key, value in facts.items() if key not in ("title", "description", "enum")}

@@ -42,8 +42,14 @@ def test_auto_continues_on_the_cpu_while_loading_or_encoding(spec, machine, capl
     assert caplog.text.count("encoding continues on the CPU") == 2
 
 
-@pytest.mark.parametrize("condition", ["small", "unsupported"])
-def test_cuda_never_falls_back(spec, machine, condition):
-    machine.set(condition)
+def test_cuda_without_a_usable_gpu_encodes_on_the_cpu_as_released_and_says_so(spec, machine, caplog):
+    machine.set("unsupported")
+    with device_setting(lambda: "cuda"):
+        assert len(load_encoder(spec).encode_texts(TEXTS)) == len(TEXTS)
+    assert 'encoding on the CPU although training.device is "cuda"' in caplog.text
+
+
+def test_cuda_stops_on_a_full_gpu(spec, machine):
+    machine.set("small")
     with device_setting(lambda: "cuda"), pytest.raises(EncoderError, match='Set it to "auto" or "cpu"'):
         load_encoder(spec).encode_texts(TEXTS)

@@ -12,16 +12,18 @@ import secrets
 import pytest
 
 MODULES = ("config.home", "privacy.store", "privacy.gate", "privacy.masking", "privacy.metric_reports")
+UNPATCHED = secrets.token_bytes
 
 
 class SeededSecrets:
-    """Stands in for the `secrets` module."""
+    """Stands in for the `secrets` module, unless a test has patched that itself."""
 
     def __init__(self, seed):
         self._random, self._process = random.Random(seed), os.getpid()
 
     def token_bytes(self, count):
-        return self._random.randbytes(count) if os.getpid() == self._process else secrets.token_bytes(count)
+        is_seeded = os.getpid() == self._process and secrets.token_bytes is UNPATCHED
+        return self._random.randbytes(count) if is_seeded else secrets.token_bytes(count)
 
     def __getattr__(self, name):
         return getattr(secrets, name)

@@ -312,6 +312,7 @@ def apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bool) -> N
     from bflnode.consensus.chain.transaction import sign_transaction
     from bflnode.consensus.codec.record_json import record_to_json
     from bflnode.node.api.errors import RpcError
+    from bflnode.node.config.home import HomeError
     from bflnode.node.state.decision_file import read_decision
     from bflnode.node.stewardship.decisions import described, next_steps, review
 
@@ -331,7 +332,7 @@ def apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bool) -> N
                 raise CommandError(printable(obstacle))
             sent = hand_in(reader, sign_transaction(home.load_account_key(), file.chain_id, file.decision), wait=wait)
             answer = applied() or {**sent, "height": None, "trust": None}
-        except (CommandError, RpcError):
+        except (CommandError, HomeError, RpcError):
             if not (answer := applied()):  # an earlier call, or another member, may have applied it
                 raise
     emit(described(file) | answer | {"next_steps": [*next_steps(home, file)]}, as_json, _show_applied)

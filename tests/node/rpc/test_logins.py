@@ -62,7 +62,7 @@ async def command(node, *words):
     return result
 
 
-async def test_only_a_fresh_link_or_the_configured_proxy_logs_in(tmp_path):
+async def test_only_a_fresh_link_or_the_configured_proxy_logs_in(tmp_path, monkeypatch):
     async with stewarded(tmp_path) as (node, browser):
 
         async def is_in(client):
@@ -97,6 +97,13 @@ async def test_only_a_fresh_link_or_the_configured_proxy_logs_in(tmp_path):
         link = (await command(node, "page", "--no-open")).stderr.split()[-1]
         assert link.startswith(f"{PUBLIC}/node/login?code=")
         assert (await owner.post("/login", data={"link": link})).url == f"{LOCAL}/steward"
+
+        monkeypatch.setattr("bflnode.node.rpc.logins.SESSION_LIFETIME_S", 0)
+        expired = browser()
+        answer = await expired.get("/login", params={"code": create_code(node.home)}, follow_redirects=False)
+        assert answer.status_code == 303
+        assert expired.cookies
+        assert not await is_in(expired)
 
 
 async def test_actions_need_a_login_the_own_origin_and_an_unused_form(tmp_path, caplog):

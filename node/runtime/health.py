@@ -323,12 +323,12 @@ def _date(facts: Facts, since: str) -> Finding | None:
 
 def _unknown(facts: Facts, since: str) -> Finding:
     text = (
-        f"{since}: enough validators are voting, but they have not reached consensus on block {facts.height + 1}, now "
-        f"in round {facts.round}. Slow connections are the usual cause"
+        f"{since}: enough validators have voted, but they have not reached consensus on block {facts.height + 1}, now "
+        f"in round {facts.round}. Their connections may be slow, or may have broken since they voted"
     )
-    remedy = "look for warnings in the logs of several validators"
+    remedy = "`bflnode doctor` tests each connection; also look for warnings in the logs of several validators"
     goes_on = "timeouts grow with each round, so a slow network recovers automatically"
-    return Finding(Cause.STANDSTILL, "nobody known", text, remedy, goes_on)
+    return Finding(Cause.STANDSTILL, "the network between the validators", text, remedy, goes_on)
 
 
 # Words

@@ -583,6 +583,7 @@ class Inspector:
         """One model and the file it is in, if it is here.
 
         By id, by client and round, by cluster and round; without any of these the one this account trains from next.
+        A round alone selects its global model if the task has no clusters.
 
         Raises:
             InspectionError: no such model.
@@ -593,10 +594,10 @@ class Inspector:
             found, origin, made_in = line["id"], line["origin"], line["round"] or 0
             if line["kind"] in inspection_models.NOT_MODELS:
                 raise InspectionError(f"{found[:12]} is the {origin}, not a model: see `bflnode model list`")
-        elif client or cluster is not None:
+        elif client or cluster is not None or (number.isdigit() and not profile_of(self.model_task(task)).has_clusters):
             record, owner = self.find_round(number or "latest", self.model_task(task).id.hex())
             if not profile_of(owner).has_clusters:
-                if client or cluster not in (0, 1):  # the number after the last cluster means the global model
+                if client or cluster not in (None, 0, 1):  # the number after the last cluster means the global model
                     raise InspectionError(
                         f"task {owner.specification.name} sums its clients' vectors, so a round has only the global "
                         'model: choose cluster 0 (client models need solver = "gradient" without secure aggregation)'

@@ -71,6 +71,10 @@ def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learnin
             ask_peers(reader, found)
             time.sleep(POLL_S)
     path_of(found)
+    if choice["number"].isdigit() and found.get("round", 0) != int(choice["number"]):
+        click.echo(
+            f"? this model is not from round {choice['number']}: use --round with --cluster or --client", err=True
+        )
     if found.get("is_initial"):  # nodes of version 0.1 don't say
         click.echo(f"? task {printable(found['task_name'])} {UNTRAINED}", err=True)
     return _decoded(found) if decodes and "base_path" in found else found

@@ -241,6 +241,11 @@ def test_model_is_exported_as_safetensors(learned: Path, tmp_path: Path) -> None
     assert run("model", "get", "-o", output, "--force", "--home", learned).exit_code == 0
 
 
+def test_a_round_without_a_cluster_is_not_ignored_silently(learned: Path, tmp_path: Path) -> None:
+    result = run("model", "get", "--round", "1", "-o", tmp_path / "model", "--home", learned)
+    assert (result.exit_code, "not from round 1" in result.stderr) == (0, True)
+
+
 def test_model_that_a_running_node_still_fetches_is_waited_for(
     learned: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

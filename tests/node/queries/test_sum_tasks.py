@@ -32,6 +32,13 @@ def test_a_spoilt_round_is_explained_and_does_not_count_as_the_result(home):
             assert (found["id"], found["round"], found["method"]) == (blob("model", 1).hex(), 1, "newton")
 
 
+def test_a_round_alone_selects_its_global_model(home):
+    with open_reader(home) as reader:
+        assert reader.model(number="1") == reader.model(number="1", cluster=0) != reader.model()
+        with pytest.raises(InspectionError, match="99"):
+            reader.model(number="99")
+
+
 def test_a_model_proof_names_the_method_and_needs_a_sum_that_was_used(home, tmp_path):
     with open_reader(home) as reader:
         client = reader.models(number="1")[0]["client"]

@@ -5,6 +5,7 @@ that is only early (a REVEAL that overtook the block that closes COMMIT) waits w
 everything that waits is judged again. How transactions travel is `bft.transaction_relay`'s business.
 """
 
+import logging
 from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -12,6 +13,10 @@ from dataclasses import dataclass
 from bflnode.consensus.chain.transaction import FREE_KINDS, OFFERED_KINDS, AggregateBody, Evidence, Slot, Transaction
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, TransactionId
+
+from .rejection_text import drop_message, timeout_message
+
+_log = logging.getLogger(__name__)
 
 MAX_WAITING = 5_000
 """Transactions that wait at most: two and a half full blocks."""
@@ -39,6 +44,9 @@ MAX_INCLUDED_KNOWN = 20_000
 MAX_JUDGED_WRONG = 64
 """Aggregators whose AGGREGATE of an attempt was judged in vain: few have their turn in one, and none twice."""
 
+MAX_DROPS_KNOWN = 1_000
+"""Dropped transactions whose reason is remembered; only watched transactions count."""
+
 Check = Callable[[Transaction], None]
 """Judges a transaction, its signature first, on the current state; raises Rejection."""
 
@@ -54,12 +62,14 @@ class _Waiting:
     Attributes:
         is_ready: whether it is valid on the current state, and not only early.
         is_gossiped: whether it was gossiped already.
+        is_watched: whether the reason is logged and remembered if it is dropped.
     """
 
     transaction: Transaction
     since_s: float
     is_ready: bool
     is_gossiped: bool = False
+    is_watched: bool = False
 
 
 @dataclass(slots=True)
@@ -84,6 +94,7 @@ class Mempool:
         self._turned_away: Counter[AccountId] = Counter()
         self._judged_wrong: dict[tuple[AccountId, Slot], None] = {}
         self._included: dict[TransactionId, None] = {}
+        self._dropped: dict[TransactionId, str] = {}
         self._ready = 0
 
     def __len__(self) -> int:
@@ -101,6 +112,15 @@ class Mempool:
         """Whether one of the last blocks has a transaction: who sends it still is late, no more."""
         return transaction in self._included
 
+    def watch(self, transaction: TransactionId) -> None:
+        """Log and remember the reason if this waiting transaction is dropped: a user has submitted it here."""
+        if transaction in self._waiting:
+            self._waiting[transaction].is_watched = True
+
+    def drop_reason(self, transaction: TransactionId) -> str | None:
+        """Why a watched transaction was dropped, with a next step; None if that is not known."""
+        return self._dropped.get(transaction)
+
     def add(self, transaction: Transaction) -> bool:
         """Take a transaction.
 
@@ -114,12 +134,13 @@ class Mempool:
         if transaction.id in self._waiting:
             return False
         self._require_room(transaction)
-        is_ready = self._judge(transaction)
+        is_ready = self._judge(transaction) is None
         early = len(self._waiting) - self._ready
         if not is_ready and early >= MAX_EARLY:
             self._turned_away[transaction.sender] += 1
             raise NoRoomError(Reason.LIMIT, early=early)
-        self._waiting[transaction.id] = _Waiting(transaction, self._clock(), is_ready)
+        was_watched = self._dropped.pop(transaction.id, None) is not None
+        self._waiting[transaction.id] = _Waiting(transaction, self._clock(), is_ready, is_watched=was_watched)
         if isinstance(transaction.body, Evidence):
             self._accused.add(transaction.body.offender)
         if isinstance(transaction.body, AggregateBody):
@@ -165,13 +186,14 @@ class Mempool:
         oldest_s = self._clock() - MAX_WAIT_S
         for entry in list(self._waiting.values()):
             try:
-                is_ready = self._judge(entry.transaction)
-            except Rejection:
-                self._forget(entry.transaction.id)
+                obstacle = self._judge(entry.transaction)
+            except Rejection as rejection:
+                self._drop(entry, drop_message(rejection))
                 continue
             if entry.since_s < oldest_s and entry.transaction.kind not in OFFERED_KINDS:
-                self._forget(entry.transaction.id)
+                self._drop(entry, timeout_message(obstacle, MAX_WAIT_S))
             else:
+                is_ready = obstacle is None
                 self._ready += is_ready - entry.is_ready
                 entry.is_ready = is_ready
 
@@ -213,8 +235,8 @@ class Mempool:
         if share.size_bytes + len(transaction.encoded) > MAX_BYTES_PER_SENDER:
             raise NoRoomError(Reason.LIMIT, sender=transaction.sender, waiting_bytes=share.size_bytes)
 
-    def _judge(self, transaction: Transaction) -> bool:
-        """Whether a transaction is valid now (True) or only early (False); raises Rejection where it is neither."""
+    def _judge(self, transaction: Transaction) -> Rejection | None:
+        """None for a valid transaction, the obstacle for an early one; raises Rejection where it is neither."""
         try:
             self._check(transaction)
         except Rejection as rejection:
@@ -222,14 +244,23 @@ class Mempool:
                 self._remember_wrong(transaction.sender, transaction.body.slot)
             if not self._is_early(rejection):
                 raise
-            return False
-        return True
+            return rejection
+        return None
 
     def _remember_wrong(self, aggregator: AccountId, slot: Slot) -> None:
         """Judge no further AGGREGATE of an aggregator for an attempt: see `_require_room`."""
         self._judged_wrong[aggregator, slot] = None
         if len(self._judged_wrong) > MAX_JUDGED_WRONG:
             del self._judged_wrong[next(iter(self._judged_wrong))]
+
+    def _drop(self, entry: _Waiting, reason: str) -> None:
+        transaction = entry.transaction
+        self._forget(transaction.id)
+        if entry.is_watched:
+            _log.warning("transaction %s (%s) was dropped: %s", transaction.id.hex(), transaction.kind.name, reason)
+            self._dropped[transaction.id] = reason
+            if len(self._dropped) > MAX_DROPS_KNOWN:
+                del self._dropped[next(iter(self._dropped))]
 
     def _forget(self, identifier: TransactionId) -> None:
         entry = self._waiting.pop(identifier, None)

@@ -15,7 +15,7 @@ import trio
 
 from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Transaction
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.codec.types import BlobId, Hash, TransactionId
 from bflnode.consensus.store.membership import governance
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.api import analysis_types, chain_types, learning_types
@@ -35,6 +35,7 @@ from bflnode.node.queries.manifests import known_model
 from bflnode.node.queries.models import note_file
 from bflnode.node.queries.peers import ban_peer, network_information, unban_peer
 from bflnode.node.queries.proofs import collect, finish
+from bflnode.node.queries.references import digest
 from bflnode.node.queries.transactions import transaction_details, transaction_line
 from bflnode.node.queries.upgrade import live_edition
 from bflnode.node.runtime.disk_use import disk_use
@@ -338,10 +339,11 @@ class RpcMethods:
             ) from error
         taken = Transaction.from_bytes(data, max_bytes=MAX_AGGREGATE_BYTES)
         self._node.relay.submit(taken)
+        self._node.mempool.watch(taken.id)
         return {"id": taken.id.hex(), "status": "waiting"}
 
     async def transaction(self, reference: str) -> chain_types.Transaction:
-        """A transaction in a block, or one that waits."""
+        """A transaction in a block, or one that waits. For a dropped one, the error gives the reason."""
         return await self._in_turn(lambda: self._find_transaction(reference))
 
     def _find_transaction(self, reference: str) -> chain_types.Transaction:
@@ -352,6 +354,9 @@ class RpcMethods:
                 if waiting.id.hex() == reference.strip().lower():
                     obstacle = self._node.mempool.obstacle(waiting)
                     return {"status": "waiting", "height": None, "obstacle": obstacle, **transaction_details(waiting)}
+            identifier = TransactionId(digest(reference, "transaction id: 64 hex digits"))
+            if reason := self._node.mempool.drop_reason(identifier):
+                raise InspectionError(f"transaction {identifier.hex()} was dropped: {reason}") from None
             raise
 
     async def account(self, reference: str = "") -> chain_types.Account:
@@ -368,7 +373,9 @@ class RpcMethods:
         taken = [entry.nonce for entry in waiting if entry.sender == sender and entry.has_nonce]
         if nonce in taken and not self._node.relay.is_taken(sender, nonce):
             taken = []
-        return {**answer, "next_nonce": max([nonce, *(other + 1 for other in taken)])}
+        while nonce in taken:  # stop at the gap that a dropped transaction leaves: no later nonce can be included
+            nonce += 1
+        return {**answer, "next_nonce": nonce}
 
     async def task(self, reference: str = "") -> learning_types.Task:
         """A task, with what keeps this node from accepting it or from taking part."""

@@ -31,6 +31,7 @@ from starlette.routing import Route
 
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.node.api.errors import ForbiddenError, InspectionError, ParameterError
+from bflnode.node.bft.rejection_text import refusal_message
 from bflnode.node.config.home import HomeError
 from bflnode.node.pages.forms import USER
 from bflnode.node.pages.site import Pages
@@ -386,7 +387,7 @@ async def _called(call: Callable[[str, dict[str, Any]], Awaitable[Any]], method:
     except InspectionError as error:
         raise RequestError(NOT_FOUND, str(error)) from error
     except Rejection as rejection:
-        raise RequestError(REFUSED, str(rejection), {"reason": rejection.reason.value}) from rejection
+        raise RequestError(REFUSED, refusal_message(rejection), {"reason": rejection.reason.value}) from rejection
     except StorageError as error:
         raise RequestError(STORAGE_FAILED, str(error)) from error
 

@@ -123,7 +123,8 @@ def wait_for_block(reader: "Reader", identifier: str) -> "chain_types.Sent":
         try:
             found = reader.tx(reference=identifier)
         except RpcError as error:
-            raise CommandError(f"transaction {identifier} was dropped: {error}") from error
+            dropped = f"transaction {identifier} was dropped: "  # the node starts so too if it knows the reason
+            raise CommandError(dropped + str(error).removeprefix(dropped)) from error
         if found["status"] == "included":
             return {"id": identifier, "status": "included", "height": found["height"]}
         obstacle = found["obstacle"]
@@ -145,4 +146,4 @@ def _render_sent(answer: "chain_types.Sent") -> None:
     if answer["status"] == "included":
         click.echo(f"transaction {answer['id']} is in block {answer['height']}")
     else:
-        click.echo(f"transaction {answer['id']} is waiting for a block")
+        click.echo(f"transaction {answer['id']} is waiting for a block: check the outcome with `bflnode tx ID`")

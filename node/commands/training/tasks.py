@@ -273,7 +273,7 @@ def _wait_for_acceptance(reader: "Reader", identifier: str) -> "learning_types.T
 def _render_published(answer: dict[str, Any]) -> None:
     found: learning_types.Task | None = answer.get("task")
     if found is None:
-        click.echo(f"transaction {answer['id']} is waiting for a block")
+        click.echo(f"transaction {answer['id']} is waiting for a block: check the outcome with `bflnode tx ID`")
         return
     click.echo(f"task {found['name']} ({short(found['id'])}) is in block {answer['height']}")
     if reason := found.get("status_reason"):

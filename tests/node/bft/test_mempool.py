@@ -209,3 +209,21 @@ def test_one_aggregate_of_an_attempt_is_judged_right_or_wrong() -> None:
             pool.add(aggregate(10, number=1))
         assert caught.value.reason is reason
     assert world.checks == 3
+
+
+def test_reasons_are_kept_for_watched_transactions_within_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MAX_DROPS_KNOWN", 3)
+    world = World()
+    transactions = forgotten, overtaken, valid, early, relayed = [transfer(nonce) for nonce in range(5)]
+    for transaction in transactions:
+        world.pool.add(transaction)
+        if transaction is not relayed:
+            world.pool.watch(transaction.id)
+    world.nonce, world.now_s = 2, limits.MAX_WAIT_S + 1
+    world.settle([])
+    assert [world.pool.drop_reason(transaction.id) for transaction in (forgotten, relayed)] == [None, None]
+    assert "used nonce 1 first" in world.pool.drop_reason(overtaken.id)
+    assert "within 120 s, though a peer may still have it" in world.pool.drop_reason(valid.id)
+    assert "not valid yet (wrong-nonce: nonce=3)" in world.pool.drop_reason(early.id)
+    world.pool.add(valid)
+    assert world.pool.drop_reason(valid.id) is None

@@ -5,15 +5,21 @@ has the root in its task's summary, which also bounds how much a peer can send.
 """
 
 import logging
+from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import islice
+from math import inf
 
 import trio
 
+from bflnode.consensus.chain.task import Task
 from bflnode.consensus.chain.terms import NO_BLOB, plan_id
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
-from bflnode.consensus.store.archive import SUMMARIES, TaskSummary, archived_tasks, is_archived, task_entries
+from bflnode.consensus.economy.scheduling import ENDED
+from bflnode.consensus.rounds.duties import last_settled
+from bflnode.consensus.store.archive import SUMMARIES, TaskSummary, is_archived, registrations, task_entries
 from bflnode.consensus.store.membership import lineage
 from bflnode.consensus.store.tables import TASKS
 from bflnode.consensus.store.tree import StateReader
@@ -29,6 +35,7 @@ from bflnode.node.p2p.messages import (
 from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportError
 from bflnode.node.p2p.peers import Peers
 from bflnode.node.state.chain import Chain
+from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import QuotaError
@@ -100,30 +107,41 @@ async def fetch_archives(chain: Chain, network: Network, peers: Peers) -> None:
 
 
 async def fetch_queries(chain: Chain, exchange: Exchange, account: AccountId) -> None:
-    """Fetch the schemas and plans of the archived exact tasks of an account, from which a restored home takes its pins.
+    """Fetch the schemas and plans of an account's ended exact tasks, from which a restored home takes its pins.
 
-    Until they are here, the privacy gate treats such a task's rows as unknown. Other sites keep them with the result.
+    Until they are here, the privacy gate treats such a task's rows as unknown. This follows the chain until cancelled,
+    because a home that is restored by block sync learns of its tasks only as it catches up.
     """
-    wanted, pause_s = _queries(chain.tree, account), POLL_S
-    while wanted:
-        for blob in tuple(wanted):
-            with suppress(Rejection, QuotaError):
-                if await exchange.attempt(blob, max_bytes=max(MAX_PLAN_BYTES, MAX_SCHEMA_BYTES)):
-                    wanted.remove(blob)
-        if wanted:
-            await trio.sleep(pause_s)
+    keys: tuple[AccountId, ...] = ()
+    history, wanted = TaskHistory[tuple[BlobId, ...]](), set[BlobId]()
+    pause_s, due_s = POLL_S, 0.0
+    while True:
+        changed = chain.changed
+        if (present := lineage(chain.tree, account)) != keys:
+            keys, history = present, TaskHistory()
+        known = len(history.ended)
+        history.update(chain.tree, partial(_query_files, chain.tree, keys))
+        if new := set[BlobId]().union(*history.ended[known:]) - wanted:
+            wanted, pause_s, due_s = wanted | new, POLL_S, 0.0
+        if trio.current_time() >= due_s:
+            for blob in sorted(wanted):
+                with suppress(Rejection, QuotaError):
+                    if await exchange.attempt(blob, max_bytes=max(MAX_PLAN_BYTES, MAX_SCHEMA_BYTES)):
+                        wanted.remove(blob)
+            due_s = trio.current_time() + pause_s if wanted else inf
             pause_s = min(2 * pause_s, MAX_QUERY_PAUSE_S)
+        await trio.sleep(POLL_S)
+        with trio.move_on_at(due_s):
+            await changed.wait()
 
 
-def _queries(state: StateReader, account: AccountId) -> set[BlobId]:
-    keys = lineage(state, account)
-    found: set[BlobId] = set()
-    for task in filter(None, (TASKS.get(state, one) for one in archived_tasks(state))):
-        if task.terms is not None and profile_of(task).counts_in_pins:
-            summary = SUMMARIES.get(state, task.id)
-            if summary is not None and summary.last_result and summary.clients_among(keys):
-                found |= {task.terms.schema, plan_id(task.terms)}
-    return found - {NO_BLOB}
+def _query_files(state: StateReader, keys: Sequence[AccountId], task: Task) -> tuple[BlobId, ...]:
+    """A sum pins a site's rows even if it was spoilt or never aggregated, so the task need not have a result."""
+    if task.status not in ENDED or task.terms is None or not profile_of(task).counts_in_pins:
+        return ()
+    if not last_settled(state, task) or not any(one.account in keys for one in registrations(state, task.id)):
+        return ()
+    return tuple(blob for blob in (task.terms.schema, plan_id(task.terms)) if blob != NO_BLOB)
 
 
 async def _ask(chain: Chain, network: Network, peer: PeerId, missing: tuple[Hash, ...]) -> float:

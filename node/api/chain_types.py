@@ -470,6 +470,13 @@ class Reexecution(TypedDict):
     recomputed: int
 
 
+class SkippedRounds(TypedDict):
+    """A task whose rounds 1 to `rounds` precede the node's first block, and so were not recomputed."""
+
+    task: str
+    rounds: int
+
+
 class Verification(TypedDict):
     """What the check of a whole chain found."""
 
@@ -480,6 +487,7 @@ class Verification(TypedDict):
     verified: int
     transactions: int
     reexecution: Sequence[Reexecution]
+    skipped: NotRequired[Sequence[SkippedRounds]]
     fault: Fault | None
 
 
@@ -501,7 +509,7 @@ class TaskPayouts(TypedDict):
 
 
 class Audit(TypedDict):
-    """What came of computing every payout again."""
+    """What came of computing every payout again; `unchecked` has the ids of tasks whose archives are missing."""
 
     is_valid: bool
     chain_id: str
@@ -510,6 +518,7 @@ class Audit(TypedDict):
     tip: int
     payouts: int
     tasks: list[TaskPayouts]
+    unchecked: NotRequired[list[str]]
     fault: Fault | None
 
 

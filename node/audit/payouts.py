@@ -7,7 +7,7 @@ checked by the formula alone. So a state that somebody has changed is not only w
 What belongs here: comparing and adding up. The rules are in `consensus.economy.audit`.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import asdict, dataclass
 from typing import Any, cast
 
@@ -25,6 +25,7 @@ from bflnode.consensus.economy.audit import (
     stated_values,
 )
 from bflnode.consensus.economy.scheduling import ENDED
+from bflnode.consensus.store.archive import archived_tasks, task_entries, task_of_key
 from bflnode.consensus.store.tables import SETTLED, TASKS, all_tasks
 from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
 from bflnode.consensus.store.tree import StateReader, StateTree, Table
@@ -82,11 +83,13 @@ class PayoutAudit:
         verification: of the chain, whose fault is the first wrong payout if there is one.
         payouts: how many learning rounds and valuings were compared.
         tasks: an entry each; empty where something is wrong.
+        unchecked: hexadecimal ids of the archived tasks whose records no peer has sent yet; `tasks` omits them.
     """
 
     verification: Verification
     payouts: int
     tasks: tuple[TaskPayouts, ...]
+    unchecked: tuple[str, ...] = ()
 
     def to_json(self) -> chain_types.Audit:
         """As RPC and the command line give it."""
@@ -99,6 +102,7 @@ class PayoutAudit:
             "tip": found.tip,
             "payouts": self.payouts,
             "tasks": [cast(chain_types.TaskPayouts, asdict(task)) for task in self.tasks],
+            "unchecked": list(self.unchecked),
             "fault": found.to_json()["fault"],
         }
 
@@ -118,13 +122,15 @@ def audit_payouts(
     """
     comparison = _Comparison(store)
     verification = verify_chain(store, None, reexecute=False, progress=progress, start=start, watch=comparison.compare)
-    tasks = tuple(account_for(store.genesis, store.history(store.load_state()))) if verification.is_valid else ()
-    return PayoutAudit(verification, comparison.payouts, tasks)
+    tasks: tuple[TaskPayouts, ...] = ()
+    if verification.is_valid:
+        tasks = tuple(account_for(store.genesis, store.history(store.load_state()), without=comparison.missing))
+    return PayoutAudit(verification, comparison.payouts, tasks, tuple(sorted(one.hex() for one in comparison.missing)))
 
 
-def account_for(genesis: Genesis, state: StateReader) -> Iterator[TaskPayouts]:
-    """Where the money of each task went."""
-    for task in all_tasks(state):
+def account_for(genesis: Genesis, state: StateReader, *, without: Collection[Hash] = ()) -> Iterator[TaskPayouts]:
+    """Where the money of each task went, except for the tasks in `without`."""
+    for task in (one for one in all_tasks(state) if one.id not in without):
         rounds = [settled for _, settled in SETTLED.scan(state, task.id)]
         valuation = VALUATIONS.get(state, task.id)
         is_valued = valuation is not None and valuation.stage is Stage.DONE
@@ -154,6 +160,8 @@ class _Comparison:
 
     def __init__(self, store: ChainStore) -> None:
         self.payouts = 0
+        self.missing = frozenset(store.archives.missing())  # an archive that arrives during the audit comes too late
+        self._is_start = True
         self._store = store
         self._height = store.tip().height
         self._state = store.history(store.load_state())
@@ -167,6 +175,8 @@ class _Comparison:
         if height > self._height:  # a running node has gone on
             self._height, self._state = self._store.tip().height, self._store.history(self._store.load_state())
         keys = tuple(key for key in keys if executed.get(key) is not None)  # archiving deletes
+        if self._is_start:
+            self._is_start, keys = False, self._with_archives(executed, keys)
         executed = self._store.history(executed)  # a snapshot may hold the rest of a task that was being archived
         self._require_readable(height, executed, keys)
         for key in keys:
@@ -176,6 +186,14 @@ class _Comparison:
                 self._compare_values(height, executed, Hash(key[len(VALUATIONS.prefix) :]))
             elif key.startswith(TASKS.prefix):
                 self._compare_rest(height, executed, Hash(key[len(TASKS.prefix) :]))
+
+    def _with_archives(self, start: StateReader, keys: Iterable[bytes]) -> tuple[bytes, ...]:
+        """The keys of a snapshot and of the tasks archived before it, except for tasks whose archive is missing."""
+        self._store.archives.check(start)
+        history = self._store.history(start)
+        tasks = (task for task in archived_tasks(start) if task not in self.missing)
+        archived = (key for task in tasks for key, _ in task_entries(history, task))
+        return tuple(sorted({*archived, *(key for key in keys if task_of_key(key) not in self.missing)}))
 
     def _require_readable(self, height: int, executed: StateReader, keys: Iterable[bytes]) -> None:
         """A stored state that is read without a check may hold anything."""

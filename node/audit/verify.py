@@ -21,7 +21,8 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.ledger import Execution, genesis_state, validate_block
-from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, current_validators
+from bflnode.consensus.rounds.duties import last_settled
+from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, all_tasks, current_validators
 from bflnode.consensus.store.task_tables import VALUATIONS, Stage
 from bflnode.consensus.store.tree import Changes, StateReader, StateTree
 from bflnode.node.api import chain_types
@@ -63,6 +64,14 @@ class TaskReexecution:
 
 
 @dataclass(frozen=True, slots=True)
+class SkippedRounds:
+    """A task whose rounds 1 to `rounds` were settled up to the snapshot, and so were not re-executed."""
+
+    task: str
+    rounds: int
+
+
+@dataclass(frozen=True, slots=True)
 class Verification:
     """What was verified, and the first fault if there is one; all of it turns into JSON as it is.
 
@@ -74,6 +83,7 @@ class Verification:
         reexecution: one entry a task with settled learning rounds; empty unless asked for.
         fault: the first fault, or None.
         base: height of the snapshot that the chain starts from: nothing up to it was executed; 0 for the genesis.
+        skipped: the rounds that `reexecution` omits because of that snapshot; empty unless re-execution was asked for.
     """
 
     chain_id: str
@@ -83,6 +93,7 @@ class Verification:
     reexecution: tuple[TaskReexecution, ...]
     fault: ChainFault | None
     base: int = 0
+    skipped: tuple[SkippedRounds, ...] = ()
 
     @property
     def is_valid(self) -> bool:
@@ -119,6 +130,7 @@ def verify_chain(
     if store.base and start is None:
         cause = f"the chain starts from a snapshot at height {store.base}, and its state is not available"
         raise MissingError(store.path, cause, "Verify the chain of a node that has all blocks")
+    skipped = tuple(_settled_rounds(start)) if reexecute and start is not None else ()
     walk = _Walk(store, blobs if reexecute else None, start, watch)
     fault = None
     try:
@@ -138,7 +150,14 @@ def verify_chain(
         reexecution=tuple(record.report(task) for task, record in walk.rounds.items()),
         fault=fault,
         base=store.base,
+        skipped=skipped,
     )
+
+
+def _settled_rounds(state: StateReader) -> Iterator[SkippedRounds]:
+    for task in all_tasks(state):
+        if (rounds := last_settled(state, task)) > 0:
+            yield SkippedRounds(task.id.hex(), rounds)
 
 
 @dataclass(slots=True)

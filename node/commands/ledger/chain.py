@@ -113,6 +113,11 @@ def _render_verification(answer: "chain_types.Verification") -> None:
     )
     if base:
         click.echo(f"from block {base + 1} on: this node's chain starts from a snapshot at height {base}")
+    if skipped := answer.get("skipped"):
+        for one in skipped:
+            rounds = "round 1" if one["rounds"] == 1 else f"rounds 1 to {one['rounds']}"
+            click.echo(f"task {short(one['task'])}: {rounds} not recomputed (settled before the snapshot)")
+        click.echo("to recompute those rounds, verify on a node that has all blocks")
     for task in answer["reexecution"]:
         line = f"task {short(task['task'])}: {task['reexecuted']} of {task['settled']} learning rounds recomputed"
         if task["missing"]:

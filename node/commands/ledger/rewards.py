@@ -4,7 +4,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from bflnode.node.commands.console.options import examples, reading, reading_options, require_valid, task_option
+from bflnode.node.commands.console.options import (
+    CommandError,
+    examples,
+    reading,
+    reading_options,
+    require_valid,
+    task_option,
+)
 from bflnode.node.commands.console.output import emit, facts, progress_bar, table
 from bflnode.node.formatting import short
 
@@ -196,6 +203,12 @@ def reward_audit(home: "Home", as_json: bool) -> None:
         answer = reader.audit(progress)
     emit(answer, as_json, _render_audit)
     require_valid(answer)
+    if unchecked := answer.get("unchecked"):
+        raise CommandError(
+            f"the audit is incomplete: no peer has sent the records of {len(unchecked)} archived "
+            f"task{'s' * (len(unchecked) != 1)} yet. Keep the node running with a peer that has them and audit again, "
+            "or audit on such a node"
+        )
 
 
 def _render_audit(answer: "chain_types.Audit") -> None:
@@ -230,4 +243,7 @@ def _render_audit(answer: "chain_types.Audit") -> None:
         ],
         empty="no payouts yet",
     )
-    click.echo("all payouts are correct")
+    unchecked = answer.get("unchecked", [])
+    for task in unchecked:
+        click.echo(f"task {short(task)}: not checked, because its archived records are missing")
+    click.echo("the payouts of the other tasks are correct" if unchecked else "all payouts are correct")

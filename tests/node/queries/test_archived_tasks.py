@@ -1,6 +1,7 @@
 """Queries, proofs, audits and privacy accounting give the same answers after a task has left the state."""
 
 import os
+import re
 from dataclasses import replace
 
 import plyvel
@@ -12,7 +13,7 @@ from bflnode.consensus.codec.types import BlockId
 from bflnode.consensus.lightclient.proof_file import ArchivedClaim, ResultClaim, check_proof, decode_proof, encode_proof
 from bflnode.consensus.lightclient.verifier import Clock, Trust
 from bflnode.consensus.rounds.sums import sum_outputs
-from bflnode.consensus.store.archive import archived_tasks
+from bflnode.consensus.store.archive import SUMMARIES, archived_tasks, task_entries
 from bflnode.consensus.store.tables import SETTLED, all_tasks, settled_key
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.audit.payouts import audit_payouts
@@ -24,6 +25,7 @@ from bflnode.node.state.journal import Journal
 from bflnode.node.state.pruning import Pruner
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
+from bflnode.storage.snapshot_store import SnapshotStore
 from bflnode.storage.task_archives import ARCHIVED, MissingArchiveError
 from tests.consensus.deciding import replace_key
 from tests.consensus.economy.contract_harness import REQUESTER, network
@@ -31,7 +33,7 @@ from tests.consensus.harness import blob
 from tests.consensus.old_tasks import archive_all, begin, masked_round, push_out, upgrade, with_history
 from tests.consensus.rounds import test_selection as selection
 from tests.consensus.rounds import test_sums as sums
-from tests.node.command_line import read
+from tests.node.command_line import read, run
 from tests.node.pages.test_site import visitor
 from tests.node.stored_homes import home_of, home_with, store_chain
 
@@ -154,6 +156,44 @@ def test_audits_find_the_same_payouts_and_rounds(chain):
 
     old, new = (verify_chain(one.sources.store, one.sources.blobs, reexecute=True) for one in (before, after))
     assert (new.fault, new.reexecution) == (None, old.reexecution)
+
+
+def test_audits_after_state_sync_check_each_task_or_name_it(chain, tmp_path):
+    harness, _, after, _ = chain
+    home, whole = from_snapshot(tmp_path / "home", harness), audit_payouts(after.sources.store).to_json()
+    SnapshotStore(home.snapshots).create(harness.header, harness.last_commit, harness.tree.entries())
+    old, history = all_tasks(harness.tree)[1:7], after.sources.store.history(harness.tree)
+
+    def receive(tasks):
+        with ChainStore.open(home.chain) as store:
+            for task in tasks:
+                entries = list(task_entries(history, task.id))
+                assert store.archives.add(task.id, SUMMARIES.get(harness.tree, task.id), entries)
+
+    receive(old[1:])
+    partial = run("reward", "audit", "--home", home.root)
+    assert partial.exit_code == 1
+    assert re.findall(r"task (\w{8})\S*: not checked", partial.stdout) == [old[0].id.hex()[:8]]
+    assert f"{whole['payouts'] - old[0].specification.rounds} payouts" in partial.stdout
+    assert "all payouts are correct" not in partial.stdout
+
+    receive(old[:1])
+    found = read("reward", "audit", "--home", home.root)
+    assert (found["payouts"], found["tasks"], found["unchecked"]) == (whole["payouts"], whole["tasks"], [])
+
+    settled = [{"task": task.id.hex(), "rounds": len(list(SETTLED.scan(history, task.id)))} for task in old]
+    assert read("chain", "verify", "--reexecute", "--home", home.root)["skipped"] == settled
+    assert run("chain", "verify", "--reexecute", "--home", home.root).stdout.count("not recomputed") == len(old)
+
+
+def test_audit_of_a_pruned_node_checks_tasks_archived_before_its_first_block(chain, tmp_path):
+    harness, _, after, _ = chain
+    store_chain(harness, tmp_path / "chain")
+    with ChainStore.open(tmp_path / "chain") as store:
+        store.prune_blocks(harness.height)
+        found = audit_payouts(store, start=store.load_state())
+    assert (found.verification.base, found.verification.fault) == (harness.height, None)
+    assert (found.payouts, found.unchecked) == (audit_payouts(after.sources.store).payouts, ())
 
 
 def test_verification_finds_a_lost_archived_record(chain, tmp_path):

@@ -24,7 +24,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start hundreds of processes, each of which would compile the sources anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-lowest test-lowest-torch lint docs site serve-site check bench simulate reliability fuzz interop pictures view install install-validator install-dev compile system-check clean
+.PHONY: help demo test test-lowest test-lowest-torch lint docs site serve-site check bench simulate reliability fuzz interop deployment bundle pictures view install install-validator install-dev compile system-check clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## */\1\t/' | expand -t 20
@@ -79,6 +79,12 @@ fuzz: $(VENV)/.installed-dev  ## fuzz one decoder: TARGET=name SECONDS=60; witho
 
 interop: $(VENV)/.installed-dev  ## run a JavaScript client against real nodes (needs Node.js 20 and npm)
 	$(BIN)/python -m pytest -q tests/interop
+
+deployment: $(VENV)/.installed-dev  ## run the unit, image, chart and bundle for real, as root (minutes); CHECK=systemd, image, chart or bundle
+	$(BIN)/python -m pytest -v tests/deployment/check_$(or $(CHECK),*).py
+
+bundle: | system-check  ## build an offline bundle with an SBOM in dist/; EXTRAS=dicom,parquet, VALIDATOR_ONLY=1 or TORCH_INDEX=URL
+	$(PYTHON) contrib/offline/build.py --extras '$(EXTRAS)' $(if $(VALIDATOR_ONLY),--validator-only) $(if $(TORCH_INDEX),--torch-index '$(TORCH_INDEX)')
 
 pictures: $(VENV)/.installed-dev  ## regenerate docs/pictures from a real network's dashboard (needs Chromium)
 	$(BIN)/python -m pytest -q tests/e2e/test_pages.py --pictures docs/pictures

@@ -60,6 +60,7 @@ nav:
       - how-to/governance.md
       - how-to/proofs.md
   - Operating:
+      - how-to/deployment.md
       - how-to/operations.md
       - how-to/gpu.md
       - how-to/networking.md

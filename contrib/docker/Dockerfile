@@ -1,8 +1,11 @@
 # A node in a container:  docker build -f contrib/docker/Dockerfile -t bflnode .
+# With extras add:        --build-arg EXTRAS=dicom,parquet
 # Without a GPU add:      --build-arg TORCH_INDEX=URL    (of PyTorch's builds for CPUs; see docs/how-to/installation.md)
 # Without torch add:      --build-arg VALIDATOR_ONLY=1
 ARG PYTHON_VERSION=3.12
-FROM python:${PYTHON_VERSION}-slim-bookworm AS build
+# Any Debian 12 image with `python`, its venv module and its headers.
+ARG BASE_IMAGE=python:${PYTHON_VERSION}-slim-bookworm
+FROM ${BASE_IMAGE} AS build
 # plyvel has no wheel for ARM or Python 3.13, where it is compiled against Debian's LevelDB.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends build-essential libgmp-dev libleveldb-dev
@@ -14,23 +17,32 @@ COPY constraints.txt .
 ARG TORCH_INDEX=
 RUN test -z "$TORCH_INDEX" \
  || pip install --index-url "$TORCH_INDEX" $(grep -E '^(torch|torchvision)==' constraints.txt)
-COPY . .
+COPY pyproject.toml requirements-validator.txt ./
+COPY contrib/list_requirements.py contrib/
 ARG VALIDATOR_ONLY=
-RUN if [ -n "$VALIDATOR_ONLY" ]; \
-    then pip install -c constraints.txt -r requirements-validator.txt && pip install --no-deps .; \
-    else pip install -c constraints.txt .; fi
+ARG EXTRAS=
+RUN python contrib/list_requirements.py --extras "$EXTRAS" ${VALIDATOR_ONLY:+--validator-only} > /tmp/requirements.txt \
+ && pip install -c constraints.txt -r /tmp/requirements.txt
+COPY . .
+RUN pip install --no-deps .
 
-FROM python:${PYTHON_VERSION}-slim-bookworm
-# Any user may enter /home/node: `--user` runs the node as the owner of the mounted home.
+FROM ${BASE_IMAGE}
+# `--user` may name any user: all can enter /home/node, and a new volume is writable for group 0, which such a user gets.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends libgmp10 libleveldb1d \
  && rm -rf /var/lib/apt/lists/* \
  && useradd --uid 1000 --home-dir /home/node --create-home node \
  && chmod 755 /home/node \
- && install -d -o node -g node /home/node/bflnode
+ && install -d -o node -g 0 -m 775 /home/node/bflnode
 COPY --from=build /opt/bflnode /opt/bflnode
-ENV PATH=/opt/bflnode/bin:$PATH BFLNODE_HOME=/home/node/bflnode PYTHONDONTWRITEBYTECODE=1
-USER node
+# All state is in the volume: the home, the installed encoders, the embedding cache and the caches of libraries.
+ENV PATH=/opt/bflnode/bin:$PATH PYTHONDONTWRITEBYTECODE=1 \
+    BFLNODE_HOME=/home/node/bflnode \
+    BFLNODE_ENCODERS=/home/node/bflnode/encoders \
+    BFLNODE_EMBEDDINGS=/home/node/bflnode/cache/embeddings \
+    XDG_CACHE_HOME=/home/node/bflnode/cache
+# Kubernetes can verify `runAsNonRoot` only for a numeric user.
+USER 1000
 VOLUME /home/node/bflnode
 EXPOSE 26656
 # A node that responds counts as healthy: exit code 5 reports a problem that a restart would not fix.

@@ -44,7 +44,7 @@ BLOB_WRITERS = {
     "task files that a person publishes": "homes._make_genesis initialisation._write joining.join "
     "introducing.introduce network_file.kept_copy tasks._keep_files",
     "other objects with such a method": "peers._welcome pool.__init__ message_filter._receive_late message_filter.end "
-    "streams.push synchroniser._ask_in_turn synchroniser._use worker._watch",
+    "following._append streams.push synchroniser._ask_in_turn synchroniser._use worker._watch",
 }
 
 

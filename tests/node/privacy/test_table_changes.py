@@ -6,13 +6,13 @@ import pytest
 
 from bflnode.fl.sums.analyses.report import findings
 from bflnode.fl.tables.views.roles import offered
-from bflnode.node.commands.datasets import approval
 from bflnode.node.commands.datasets.data_inheritance import exact_sums_warnings, pinned_table
 from bflnode.node.privacy.enrolment import Consent, usable_datasets
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.privacy.query import task_query
 from bflnode.node.privacy.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.withdrawing import withdraw
+from bflnode.node.stewardship import approvals
 from tests.node.command_line import read, run
 
 from .consortium import Consortium, colon_rows
@@ -114,7 +114,7 @@ def test_the_query_warns_of_a_person_whom_earlier_sets_single_out_and_the_next_s
     assert warned == [at == EXPOSED for at in range(3)]
     view = site.view(task)
     view = replace(view, specification=replace(view.specification, clients_min=2), takes_abstentions=True)
-    assert "Missing so far" in approval._awaited_sites(site.gate, site.context(), view, "trial")
+    assert "Missing so far" in approvals._awaited_sites(site.gate, site.context(), view, "trial")
 
 
 def test_empty_cells_are_named_once_and_not_for_later_tasks(tmp_path):

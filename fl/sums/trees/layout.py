@@ -70,7 +70,7 @@ class Layout:
     def length(self) -> int:
         """The most values that a step needs."""
         widest = sorted(map(bin_count, self.schema.columns))[-self.drawn :]
-        return max(self.counts()[-1].stop, ((1 << self.depth) - 1) * self.channels * sum(widest))
+        return max(int(self.counts()[-1].stop), ((1 << self.depth) - 1) * self.channels * sum(widest))
 
     def counts(self) -> list[slice]:
         """The parts of step 0's vector: the cells of each column, then the rows and the target's sum for each class."""

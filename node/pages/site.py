@@ -167,6 +167,16 @@ class Pages:
         headers = HEADERS | {"referrer-policy": "same-origin"} if user or template == "login.html" else HEADERS
         return Response(page, status, headers, "text/html; charset=utf-8")
 
+    async def refuse_foreign(self, request: Request, fault: str) -> Response:
+        """The answer to a form that did not come from this dashboard."""
+        advice = (
+            "Nothing was changed. Open the dashboard and use its own form. If you did, have the node's operator set "
+            "`dashboard.public_url` to the address in your browser"
+        )
+        return await self.render(
+            "steward_refused.html", request, {"fault": f"{fault}. {advice}", "is_missing": False}, 403
+        )
+
     def _account_called(self, name: str) -> str:
         """The account with a name; else what was given, which may be its digits."""
         return self._accounts().get(name, name)

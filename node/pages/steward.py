@@ -33,6 +33,7 @@ from bflnode.node.stewardship.pending_decisions import decision_key
 from bflnode.node.stewardship.waiting import INBOX_PATH, decision_path, task_path
 from bflnode.storage.errors import StorageError
 
+from .advice import page_advice
 from .forms import USER, Fields, FormError, Forms, User, read_fields
 from .site import HEADERS, Call, Pages, redirect
 from .steward_actions import StewardActions
@@ -119,7 +120,8 @@ class StewardPages:
 
     async def _render(self, name: str, request: Request, content: Content, status: int = 200) -> Response:
         user = request.scope[USER]
-        shared = {"form_token": partial(self._forms.issue, user), "texts": descriptions, "most": LISTED}
+        shared: Content = {"form_token": partial(self._forms.issue, user), "texts": descriptions, "most": LISTED}
+        shared |= {"advice": page_advice, "is_steward_page": True}
         notice = self._notices.pop((user, request.scope["path"]), {})
         return await self._pages.render(f"steward_{name}.html", request, {**shared, **notice, **content}, status)
 

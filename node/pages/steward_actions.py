@@ -13,6 +13,7 @@ from bflnode.node.formatting import listed
 from bflnode.node.privacy.withdrawal_plan import WithdrawalPlan, plan_withdrawal
 from bflnode.node.privacy.withdrawing import withdraw
 from bflnode.node.state.decision_file import MAX_FILE_BYTES, DecisionFile, parse_decision
+from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.stewardship import decisions
 from bflnode.node.stewardship.approvals import load_gate, open_task, reject_task
 from bflnode.node.stewardship.descriptions import ABSTAINED, next_step, people_text
@@ -83,7 +84,7 @@ class StewardActions:
         text = fields.get("decision", "").removeprefix("\ufeff")
         if len(text) > MAX_FILE_BYTES:
             raise HomeError("the file is too large to be a decision: choose one from `bflnode decision draft`")
-        return decisions.add_pending(self._reader, self._home, parse_decision(text, "the file"))
+        return decisions.upload(self._reader, self._home, parse_decision(text, "the file"))
 
     def sign(self, shown: tuple[DecisionFile, list[str]], fields: Fields) -> str:
         """Sign the shown decision, if its effects are still the shown ones."""
@@ -102,6 +103,7 @@ class StewardActions:
         """Submit a decision that has enough approvals."""
         if obstacle := decisions.review(self._reader, self._home, file)["obstacle"]:
             raise HomeError(obstacle)
+        decisions.record_action(self._home, Event.SUBMITTED, file)
         height = self._submit(sign_transaction(self._home.load_account_key(), file.chain_id, file.decision))
         steps = "".join(f" Next step: {step}." for step in decisions.next_steps(self._home, file))
         return f"Decision {file.decision.number} was applied in block {height}.{steps}"
@@ -109,6 +111,7 @@ class StewardActions:
     def discard(self, file: DecisionFile, _: Fields) -> str:
         """Remove a decision from this node's list."""
         discard_decision(self._home, file)
+        decisions.record_action(self._home, Event.DISCARDED, file)
         return "The decision was discarded here. Signatures that were sent to others stay valid."
 
     def _send(self, body: Body) -> None:

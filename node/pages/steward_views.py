@@ -26,7 +26,7 @@ from bflnode.node.state.decision_file import DecisionFile
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.stewardship import decisions
 from bflnode.node.stewardship.approvals import abstention_advice, load_gate
-from bflnode.node.stewardship.descriptions import ABSTAINED, policy_facts
+from bflnode.node.stewardship.descriptions import ABSTAINED, policy_badge, policy_facts
 from bflnode.node.stewardship.pending_decisions import awaits_signature, decision_key, stored_decisions
 from bflnode.node.stewardship.query_report import query_facts
 from bflnode.node.stewardship.task_review import review_task
@@ -117,7 +117,8 @@ class StewardViews:
                 size = "Folder that only approved recipes read" if content.folder else size
             except DatasetError as error:
                 size = f"Unreadable: {error}"
-            found.append({**policy, "size": size, "facts": policy_facts(self._home, policy)})
+            facts = policy_facts(self._home, policy)
+            found.append({**policy, "size": size, "badge": policy_badge(policy), "facts": facts})
         return {"datasets": found}
 
     def withdrawals(self) -> Content:
@@ -155,7 +156,7 @@ class StewardViews:
         return {
             "file": file,
             "key": key,
-            "decision": shown,
+            "decision": shown | {"summary": decisions.named_summary(self._home, chain, file)},
             "invalid": invalid,
             "can_sign": not invalid and awaits_signature(self._home, chain, file),
             "has_signed": account_text(self._home.load_account()) in shown["approvers"],

@@ -43,6 +43,16 @@ MATRIX_ROUND = int(Stage.TASK_CHECK) + 1
 
 _OVERTAKEN = "another analysis on these people ran at the same time, and their row sets were not checked together"
 
+_OBJECTION = (
+    "Unless other sites have such people too, the node will object, but only after the counts have left, and not if "
+    "you approve with the differencing override"
+)
+
+_NO_OBJECTION = (
+    "With the differencing override the node does NOT object: unless other sites have such people too, members can "
+    "compute their values by subtraction"
+)
+
 _SENT, _JUDGED, _SUMMED = "sent", "judged", "summed"
 
 
@@ -101,8 +111,13 @@ def with_overlaps(
     return rules
 
 
-def warnings(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> list[str]:
-    """What the owner should know before approving a task, although it needs no override. Raises `PolicyError`."""
+def warnings(
+    store: DatasetStore, context: Context, task: TaskView, entry: Entry, *, has_override: bool = False
+) -> list[str]:
+    """The people whom a task would isolate, for the owner to read before approving it. Raises `PolicyError`.
+
+    `has_override` says that the approval has or needs the differencing override, which turns off the objection.
+    """
     if not has_row_sets(task):
         return []
     check = _Check(store, context, task, entry)
@@ -111,9 +126,8 @@ def warnings(store: DatasetStore, context: Context, task: TaskView, entry: Entry
     people, found = newly_isolated(use.pin, use.columns, use.persons, earlier, check.min_cell), []
     if people.by_overlap:
         found.append(
-            f"its subset, levels and filters, with those of other analyses, single out {people.by_overlap} of this "
-            "site's people. Unless other sites have such people too, the node will object, but only after the counts "
-            "have left. To send nothing, reject the task"
+            f"the differences between its rows or groups and those of other analyses single out {people.by_overlap} of "
+            f"this site's people. {_NO_OBJECTION if has_override else _OBJECTION}. To send nothing, reject the task"
         )
     if people.by_empty_cells:
         with_gaps = {one.task for one in earlier if one.pin.has_empty_cells}

@@ -5,6 +5,7 @@ other machines can get.
 """
 
 from contextlib import suppress
+from dataclasses import replace
 
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.terms import plan_id
@@ -17,15 +18,16 @@ from bflnode.fl.sums.site_counts.rows import analysis_rows, people_text, trainin
 from bflnode.fl.tables.schemas.columns import TargetClass, text_of
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.query_types import Query, QueryPart
+from bflnode.node.state.privacy_ledger import Entry
 from bflnode.node.workers.sum_jobs import sum_task
 
 from .cohort_rules import newcomer_warning
 from .cohorts import member_names
-from .consent import NAMED_CONSENTS, UNSTAGED, needed_consents
+from .consent import NAMED_CONSENTS, UNSTAGED, latest_approval, needed_consents
 from .context import NO_TASK, Context, TaskView
 from .differencing import warnings as row_set_warnings
 from .enrolment import Consent, approval_entry, candidates
-from .exact import other_analyses
+from .exact import check_analysis, other_analyses
 from .filters import filter_effects
 from .gate import Gate
 from .guarantee import is_of_table
@@ -34,7 +36,9 @@ from .requests import Request, RequestedAnalysis, request_for, request_of
 from .site_intercepts import site_intercept_warnings
 
 
-def task_query(gate: Gate, context: Context, task: TaskView, dataset: str = "") -> Query | None:
+def task_query(
+    gate: Gate, context: Context, task: TaskView, dataset: str = "", consent: Consent = Consent.NONE
+) -> Query | None:
     """The query of an analysis or of a training task on tables; None for other tasks. Records nothing.
 
     Args:
@@ -42,6 +46,7 @@ def task_query(gate: Gate, context: Context, task: TaskView, dataset: str = "") 
         context: the chain and the settings.
         task: open or over; only an open task gets figures about this site's rows.
         dataset: by default the dataset that the task is bound to, or else the first that it could use.
+        consent: of an approval that is being prepared; by default the warnings assume the recorded approval.
     """
     if task.profile.has_model and not is_of_table(task.terms):
         return None
@@ -70,7 +75,7 @@ def task_query(gate: Gate, context: Context, task: TaskView, dataset: str = "") 
             query["dataset"] = dataset or _likely_dataset(gate, context, task, list(query["consents"]))
         if query["dataset"]:
             _add_site_figures(query, gate, task, request)
-            _add_verdict(query, gate, context, task)
+            _add_verdict(query, gate, context, task, consent)
     except (PolicyError, DatasetError, UnknownArchitecture) as error:
         query["refusal"] = str(error)
     return query
@@ -118,7 +123,7 @@ def _add_site_figures(query: Query, gate: Gate, task: TaskView, request: Request
     query["warnings"] += () if task.is_private else warnings  # noise protects small groups too
 
 
-def _add_verdict(query: Query, gate: Gate, context: Context, task: TaskView) -> None:
+def _add_verdict(query: Query, gate: Gate, context: Context, task: TaskView, consent: Consent) -> None:
     """Add the warnings that involve other tasks, and raise the gate's refusal of an approval."""
     store = gate.store
     entry = approval_entry(gate, context, task, query["dataset"], Consent.EXACT, named=list(query["consents"]))
@@ -128,9 +133,22 @@ def _add_verdict(query: Query, gate: Gate, context: Context, task: TaskView) -> 
         query["warnings"] += filter(None, [newcomer_warning(store, context, task)])
         query["warnings"] += site_intercept_warnings(store, task, others)
         with suppress(PolicyError):  # the check below gives the reason
-            query["warnings"] += row_set_warnings(store, context, task, entry)
+            has_override = _has_override(gate, context, task, entry, consent)
+            query["warnings"] += row_set_warnings(store, context, task, entry, has_override=has_override)
     if gate.ledger.binding(task.key) is None:  # otherwise the node reports its obstacle, given the owner's overrides
         gate.check(context, task, entry)
+
+
+def _has_override(gate: Gate, context: Context, task: TaskView, entry: Entry, consent: Consent) -> bool:
+    """Whether the owner gives the differencing override, has given it, or cannot approve the task without it."""
+    recorded = None if consent else latest_approval(gate.store, task, replace(entry, is_exact=False))
+    if consent is Consent.DIFFERENCING or (recorded is not None and recorded.allows_differencing):
+        return True
+    try:
+        check_analysis(gate.store, context, task, entry)
+    except PolicyError as error:
+        return "--allow-differencing" in str(error)
+    return False
 
 
 def _analysis_part(analysis: RequestedAnalysis) -> QueryPart:

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from urllib.parse import parse_qs, quote, urlsplit
 
 from starlette.requests import Request
-from starlette.responses import PlainTextResponse, Response
+from starlette.responses import Response
 
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.settings import Dashboard
@@ -91,8 +91,8 @@ class Logins:
 
         return [
             ("GET", "/login", show),
-            ("POST", "/login", _same_origin(submit)),
-            ("POST", "/logout", _same_origin(log_out)),
+            ("POST", "/login", _same_origin(pages, submit)),
+            ("POST", "/logout", _same_origin(pages, log_out)),
         ]
 
     def required(self, pages: Pages, handler: Handler) -> Handler:
@@ -106,7 +106,7 @@ class Logins:
                 return await self._login_page(pages, request, "you are not logged in, so nothing was changed")
             return redirect(request, f"/login?next={quote(_own_page(request.scope['path']))}")
 
-        return _same_origin(checked)
+        return _same_origin(pages, checked)
 
     def _signed_on(self, request: Request) -> str:
         """The user whom the configured proxy names; empty for any other sender, and for an ambiguous header."""
@@ -147,13 +147,13 @@ class Logins:
         response.set_cookie(name, value, age_s, path=None, secure=is_secure, httponly=True, samesite="lax")
 
 
-def _same_origin(handler: Handler) -> Handler:
+def _same_origin(pages: Pages, handler: Handler) -> Handler:
     """Require the Origin header in a POST; the server has checked its value."""
 
     async def checked(request: Request) -> Response:
         is_foreign = request.headers.get("sec-fetch-site", "same-origin") != "same-origin"
         if request.method == "POST" and (is_foreign or "origin" not in request.headers):
-            return PlainTextResponse("forms are accepted only from the dashboard's own pages\n", status_code=403)
+            return await pages.refuse_foreign(request, "forms are accepted only from the dashboard's own pages")
         return await handler(request)
 
     return checked

@@ -282,7 +282,7 @@ def make_application(methods: RpcMethods, token: str | None = None, host_names: 
             Route("/", guarded(call), methods=["POST"]),
             *(Route(path, guarded(partial(page, path)), methods=["GET"]) for path in pages),
             *(
-                Route(path, guarded(handler, public_origin=logins.public_origin), methods=[method])
+                Route(path, guarded(handler, public_origin=logins.public_origin, pages=public), methods=[method])
                 for method, path, handler in private
             ),
             Route("/model", guarded(model)),
@@ -298,6 +298,7 @@ def _guarded(
     token: str | None,
     host_names: Collection[str],
     public_origin: str | None = None,
+    pages: Pages | None = None,
 ) -> Callable[[Request], Awaitable[Response]]:
     """Refuse requests that a browser sends on behalf of a page from elsewhere. A proxy may rewrite the Host."""
 
@@ -306,9 +307,11 @@ def _guarded(
         names = (_host_name(host),) if has_token(request.headers, token) else host_names  # no such page has the token
         origin = request.headers.get("origin")
         fault = browser_fault(host, None if origin == public_origin else origin, names)
-        if fault is not None:
-            return PlainTextResponse(f"{fault}\n", status_code=403)
-        return await handler(request)
+        if fault is None:
+            return await handler(request)
+        if pages is not None and browser_fault(host, None, names) is None:  # under a foreign host, a page is readable
+            return await pages.refuse_foreign(request, fault)
+        return PlainTextResponse(f"{fault}\n", status_code=403)
 
     return guarded
 

@@ -54,13 +54,20 @@ class Event(StrEnum):
     """A step of the leverage rule of an exact analysis; see `privacy.differencing`."""
     SIGNED = "signed"
     """The owner signed the decision of the members that the note names."""
+    UPLOADED = "uploaded"
+    """The owner added a file of that decision to the pending ones."""
+    SUBMITTED = "submitted"
+    """The owner sent that decision to the chain, to apply it."""
+    DISCARDED = "discarded"
+    """The owner removed that decision from the pending ones."""
 
 
 RELEASES = frozenset({Event.COUNT, Event.REGISTRATION, Event.MODEL, Event.PROBE, Event.MASKED, Event.METRIC})
 """Events with which something derived from a dataset leaves the node."""
 
 ACTIONS = frozenset(
-    {Event.ADDED, Event.REMOVED, Event.POLICY, Event.MODE, Event.APPROVED, Event.REJECTED, Event.SIGNED}
+    {Event.ADDED, Event.REMOVED, Event.POLICY, Event.MODE, Event.APPROVED, Event.REJECTED}
+    | {Event.SIGNED, Event.UPLOADED, Event.SUBMITTED, Event.DISCARDED}
 )
 """Events that a person causes, and that are recorded with an actor."""
 

@@ -111,7 +111,7 @@ def prepare_approval(gate: Gate, context: Context, task: TaskView, choices: Choi
             raise PolicyError(f"there is no dataset {name!r}: `bflnode data list` shows them")
         entry = approval_entry(gate, context, task, name, choices.consent, named=choices.named)
         answer = offer(gate, context, task, name)
-        if query := task_query(gate, context, task, name):
+        if query := task_query(gate, context, task, name, choices.consent):
             answer["query"] = query
             query["refusal"] = ""  # the gate decides, with the owner's overrides
             if choices.consent is Consent.DIFFERENCING:

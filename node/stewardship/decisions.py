@@ -49,6 +49,14 @@ def described(file: DecisionFile) -> dict[str, Any]:
     }
 
 
+def named_summary(home: Home, chain: Decisions, file: DecisionFile) -> list[str]:
+    """The actions in words, with the names of members. Other accounts keep their whole ids."""
+    summary = [describe(action) for action in file.decision.actions]
+    for name, account in member_names(home, chain).items():
+        summary = [text.replace(f"account {account}", f"{name} (account {short(account)})") for text in summary]
+    return summary
+
+
 def review(reader: Questions, home: Home, file: DecisionFile) -> dict[str, Any]:
     """The decision in words, with its effects on the reader's chain; raises `HomeError` if it is invalid."""
     checked, names = reader.check_decision(file.decision.to_bytes().hex()), member_names(home, reader.decisions())
@@ -76,6 +84,13 @@ def add_pending(reader: Questions, home: Home, file: DecisionFile) -> DecisionFi
     return store_decision(home, chain, file)
 
 
+def upload(reader: Questions, home: Home, file: DecisionFile) -> DecisionFile:
+    """`add_pending` for a file that a user brings, which the audit report records."""
+    file = add_pending(reader, home, file)
+    record_action(home, Event.UPLOADED, file)
+    return file
+
+
 def seated_keys(home: Home, file: DecisionFile) -> list[Path]:
     """This home's keys that the decision gives stake. They sign too, as a promise to run their node."""
     actions = file.decision.actions
@@ -94,10 +109,15 @@ def sign(home: Home, file: DecisionFile, keys: list[Path]) -> DecisionFile:
     """Sign with these keys, and record that for the audit report."""
     for key in dict.fromkeys(keys):
         file = file.approved_by(read_account_key(key))
+    record_action(home, Event.SIGNED, file)
+    return file
+
+
+def record_action(home: Home, event: Event, file: DecisionFile) -> None:
+    """Record for the audit report what the current user does with a decision."""
     ledger = Ledger(home.privacy_ledger)
     with ledger.locked():
-        ledger.append(Entry(event=Event.SIGNED, note=f"decision {file.decision.number} with code {file.code}"))
-    return file
+        ledger.append(Entry(event=event, note=f"decision {file.decision.number} with code {file.code}"))
 
 
 def next_steps(home: Home, file: DecisionFile) -> Iterator[str]:

@@ -58,10 +58,24 @@ def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object
     ]
 
 
+def policy_badge(policy: dict[str, Any]) -> str:
+    """A policy in a few words, with its exception for exact sums."""
+    if not policy["requires_privacy"]:
+        return "unreadable" if policy["requires_privacy"] is None else "noise is optional"
+    if _forbids_exact(policy):
+        return "differential privacy required"
+    return f"differential privacy, or exact sums{'' if policy.get('exact') else ' with your consent'}"
+
+
+def _forbids_exact(policy: dict[str, Any]) -> bool:
+    is_strict = policy["requires_privacy"] and not policy["is_default"]
+    return bool(is_strict and not policy.get("exact") and not policy.get("asks_exact"))
+
+
 def _exact_text(policy: dict[str, Any]) -> str:
     if policy.get("exact"):
         rule = "allowed, without differential privacy; filters and formulas only with your consent"
-    elif policy["requires_privacy"] and not policy["is_default"] and not policy.get("asks_exact"):
+    elif _forbids_exact(policy):
         rule = "not allowed; --ask-exact lets you consent to single tasks"
     else:
         rule = "only with your consent"
@@ -128,4 +142,7 @@ def action_text(action: dict[str, Any]) -> str:
         "registration": f"registered dataset {dataset} for {task}",
         "rejected": f"rejected {task}{f': {note}' if note else ''}",
         "signed": f"signed {note}",
+        "uploaded": f"uploaded a file of {note}",
+        "submitted": f"submitted {note} to be applied",
+        "discarded": f"discarded {note}",
     }.get(action["action"], str(action["action"]))

@@ -127,7 +127,7 @@ def _override(plain: PreparedApproval, refusal: str) -> tuple[Risk | None, Entry
     details += absence_warnings(gate, context, task, name)
     text = (
         "members can subtract this result from others with different rows or sites, which can expose single records "
-        "or a site's totals"
+        "or a site's totals, and that the node then does not object when the task singles out people"
     )
     return Risk(DIFFERENCING, text, bool(refusal), tuple(filter(None, details))), widest.entry
 

@@ -75,7 +75,7 @@ class Gpus:
 
     setting: str = "auto"
     device: str = ""
-    reason: str = "the first training tests the GPU"
+    reason: str = "chosen when the first model is trained; analyses use the CPU"
     idle_checks: list[Callable[[], Awaitable[None]]] = field(default_factory=list)
     _gpus: list[Gpu] = field(default_factory=list)
 

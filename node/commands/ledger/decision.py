@@ -230,13 +230,13 @@ def add(files: tuple[Path, ...], home: "Home", as_json: bool) -> None:
     FILES are copies of one decision; their approvals are combined. The command signs and sends nothing.
     """
     from bflnode.node.state.decision_file import read_decision
-    from bflnode.node.stewardship.decisions import add_pending, described
+    from bflnode.node.stewardship.decisions import described, upload
     from bflnode.node.stewardship.pending_decisions import decision_key
     from bflnode.node.stewardship.waiting import decision_path
 
     file = read_decision(files, home.require().load_genesis().chain_id)
     with reading(home) as reader:
-        file = add_pending(reader, home, file)
+        file = upload(reader, home, file)
     answer = described(file) | {"page": decision_path(decision_key(file))}
     text = f"decision {file.decision.number} with code {file.code} is pending on the dashboard, at {answer['page']}"
     emit(answer, as_json, lambda _: click.echo(text))
@@ -314,7 +314,8 @@ def apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bool) -> N
     from bflnode.node.api.errors import RpcError
     from bflnode.node.config.home import HomeError
     from bflnode.node.state.decision_file import read_decision
-    from bflnode.node.stewardship.decisions import described, next_steps, review
+    from bflnode.node.state.privacy_ledger import Event
+    from bflnode.node.stewardship.decisions import described, next_steps, record_action, review
 
     file = read_decision(files, home.require().load_genesis().chain_id)
     content = (file.decision.number, [record_to_json(action) for action in file.decision.actions])
@@ -330,6 +331,7 @@ def apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bool) -> N
         try:
             if obstacle := review(reader, home, file)["obstacle"]:
                 raise CommandError(printable(obstacle))
+            record_action(home, Event.SUBMITTED, file)
             sent = hand_in(reader, sign_transaction(home.load_account_key(), file.chain_id, file.decision), wait=wait)
             answer = applied() or {**sent, "height": None, "trust": None}
         except (CommandError, HomeError, RpcError):

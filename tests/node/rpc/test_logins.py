@@ -128,6 +128,10 @@ async def test_actions_need_a_login_the_own_origin_and_an_unused_form(tmp_path, 
             browser(PROXY | {"x-forwarded-user": "bo"}),
         ):
             assert (await refused.post(**approval)).status_code in (403, 409)
+        for foreign in (without_origin, browser(PROXY | {"origin": "http://127.0.0.1:8000"})):
+            assert "Nothing was changed. Open the dashboard" in (await foreign.post(**approval)).text
+        assert "<html" not in (await browser(PROXY, url="http://rebound.example.org").post(**approval)).text
+        assert "or exact sums with your consent" in (await ada.get("/steward/datasets")).text
         assert (await ada.post(approval["url"], data=form(task, "reject")["data"])).status_code == 409
         assert (await ada.post(approval["url"], content=b"\xff")).status_code == 409
         assert home.privacy_ledger.read_bytes() == before
@@ -181,6 +185,7 @@ async def test_a_decision_is_added_signed_and_applied(tmp_path):
         [item] = await waits()
         page = await ada.post(**form(await ada.get(item.path), "sign"))
         assert ("tick the box" in page.text, await waits()) == (True, [item])
+        assert "north (account " in page.text
         page = await ada.post(**form(page, "sign", confirmed="yes"))
         assert await waits() == []
 
@@ -189,6 +194,10 @@ async def test_a_decision_is_added_signed_and_applied(tmp_path):
         page = await ada.post(**form(page, "apply"))
         assert ("Decision 1 was applied" in page.text, "No decision is pending" in page.text) == (True, True)
         assert "ada (single sign-on): signed decision 1" in (await command(node, "data", "report")).output
+        assert "Submitted decision 1" in (await ada.get("/steward/audit")).text
+        actions = (await ada.get("/steward/audit/report.json")).json()["report"]["actions"]
+        acted = [one["action"] for one in actions if one["actor"] == "ada (single sign-on)"]
+        assert acted == ["uploaded", "discarded", "signed", "submitted"]
 
 
 def test_a_form_expires():

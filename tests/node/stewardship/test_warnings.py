@@ -1,0 +1,53 @@
+"""Warnings promise only the safeguards that an approval leaves on, and pages name their own actions."""
+
+import pytest
+
+from bflnode.node.pages.advice import page_advice
+from bflnode.node.privacy.enrolment import Consent
+from bflnode.node.privacy.query import task_query
+from bflnode.node.privacy.withdrawal_plan import plan_withdrawal
+from bflnode.node.privacy.withdrawing import plan_json, withdraw
+from bflnode.node.stewardship.descriptions import withdrawal_consequences
+from tests.node.privacy.consortium import Consortium, colon_rows
+from tests.node.privacy.test_differencing import DICTIONARY, DONE, EVERYONE, EXPOSED, OLDER, TRICK
+
+
+@pytest.fixture
+def trial(tmp_path):
+    return Consortium(tmp_path, colon_rows(), DICTIONARY, unit="id")
+
+
+def query(site, task, consent=Consent.NONE):
+    return task_query(site.gate, site.context(), site.view(task), consent=consent)
+
+
+def warning(site, task, consent=Consent.NONE):
+    [text] = [one for one in query(site, task, consent)["warnings"] if "single out 1 of" in one]
+    return text
+
+
+def test_after_a_withdrawal_no_objection_is_promised_and_the_page_advises_no_command(trial):
+    assert trial.run(EVERYONE) == DONE
+    site = trial.sites[0]
+    plan = plan_withdrawal(site.gate.store, site.context(), [site.rows[0]["id"]], "")
+    preview = page_advice(" ".join(withdrawal_consequences(plan_json(plan))))
+    assert ("by approving the task with the override" in preview, "task approve" in preview) == (True, False)
+    withdraw(site.gate.store, plan, is_node_running=False)
+
+    task = trial.publish(EVERYONE)
+    for consent in Consent:
+        text = warning(site, task, consent)
+        assert ("does NOT object" in text, "will object" in text, "subset" in text) == (True, False, False)
+    assert page_advice(query(site, task)["refusal"]).endswith(
+        "stay out by rejecting the task. To expose them nonetheless, approve the task with the override"
+    )
+
+
+def test_an_optional_override_changes_the_warning_once_it_is_given(trial):
+    assert trial.run(EVERYONE, OLDER) == DONE * 2
+    task, site = trial.publish(TRICK), trial.sites[EXPOSED]
+    assert "will object" in warning(site, task)
+    assert "does NOT object" in warning(site, task, Consent.DIFFERENCING)
+    site.join(task, "trial", Consent.DIFFERENCING)
+    assert "does NOT object" in warning(site, task)
+    assert "will object" in warning(site, task, Consent.EXACT)

@@ -125,9 +125,8 @@ def finish(store: ChainStore, collected: Collected, start: int) -> chain_types.P
     try:
         chain = make_light_chain(store, store.genesis, start, header.height, between=store.height_between)
     except MissingError as error:
-        raise InspectionError(
-            f"{error.cause}: ask a node that has all blocks (--rpc URL), or give --from {store.base} or a later height"
-        ) from error
+        remedy = f"{error.remedy}, or give --from {store.base} or a later height"
+        raise MissingError(error.path, error.cause, remedy) from error
     except Rejection as rejection:
         if rejection.reason is Reason.PRUNED:
             unknown = rejection.values["validators"]

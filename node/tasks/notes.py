@@ -84,6 +84,11 @@ def _sum_notes(specification: TaskSpecification, terms: Terms) -> Iterator[str]:
     sums, fewest, expected = terms.sums, specification.clients_min, specification.clients_start
     if sums is None or terms.epsilon_milli:
         return
+    if sums.method is Method.NEWTON:
+        yield (
+            "Without an epsilon the sums are exact: each site whose policy does not allow them must consent with "
+            "`bflnode task approve TASK --exact`."
+        )
     if not sums.is_masked:
         yield "Warning: a site's sums without noise can show the whole row of a person with a rare value."
     elif fewest < expected:

@@ -32,6 +32,7 @@ GRADIENT = {
     "pins_data": False,
     "needs_current_chain": False,
     "needs_exact_consent": False,
+    "reveals_rows": False,
     "needs_code_approval": False,
     "personalisation": "none",
     "allows_memory": True,

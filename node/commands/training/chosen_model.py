@@ -70,6 +70,8 @@ def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learnin
                 break
             ask_peers(reader, found)
             time.sleep(POLL_S)
+        if is_next and not choice["number"]:
+            _mention_best(reader, found)
     path_of(found)
     if choice["number"].isdigit() and found.get("round", 0) != int(choice["number"]):
         click.echo(
@@ -78,6 +80,17 @@ def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learnin
     if found.get("is_initial"):  # nodes of version 0.1 don't say
         click.echo(f"? task {printable(found['task_name'])} {UNTRAINED}", err=True)
     return _decoded(found) if decodes and "base_path" in found else found
+
+
+def _mention_best(reader: "Reader", found: "learning_types.Model") -> None:
+    """Say so if the task has selected another round than the model's."""
+    selection = reader.task(reference=found["task"]).get("selection")
+    if selection and selection["trains"] and (best := selection["best"]) and best["round"] != found["round"]:
+        click.echo(
+            f"? this is the model of round {found['round']}; the best pooled {selection['metric']} was in round "
+            f"{best['round']}: see `bflnode task result {found['task'][:12]} --best`",
+            err=True,
+        )
 
 
 def _decoded(found: "learning_types.Model") -> "learning_types.Model":

@@ -85,7 +85,7 @@ def test_a_dump_of_a_stopped_node_has_everything_but_secrets(home: Home, harness
     assert json.loads(found["rpc/head.json"])["height"] == harness.height
     assert account_text(harness.keys[0].account).encode() in found["rpc/status.json"], "the account is no secret"
     assert "bflnode" in json.loads(found["versions.json"])["packages"]
-    assert json.loads(found["settings.json"])["storage"] == {"keep_rounds": 50, "blob_quota": 0}
+    assert json.loads(found["settings.json"])["storage"] == {"keep_rounds": 50, "blob_quota": 0, "keep_blocks": 0}
     assert b"data/shard.npz" in found["files.txt"]
     assert json.loads(found["disk.json"])["chain"]["bytes"] > 0
     assert target.stat().st_mode & 0o777 == 0o600

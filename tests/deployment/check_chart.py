@@ -260,4 +260,5 @@ def test_a_founder_is_set_up_in_maintenance_and_then_trains_and_another_pod_join
     with running(newcomer.command(), tmp_path / "newcomer.log") as node:
         wait_for_url(newcomer.probe("liveness"), node)
         assert httpx.get(newcomer.probe("readiness"), trust_env=False, timeout=60).status_code == 503  # it has no peer
+        assert stop_container(node) == 0
     assert account in (tmp_path / "newcomer.log").read_text()

@@ -32,46 +32,31 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.partition import Spread, dirichlet
 from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes
-from bflnode.fl.data.splitting import unit_count
-from bflnode.fl.dp.accounting import MIN_COUNT, noisy_count, task_cost
 from bflnode.fl.encoders import load_encoder, resolve_encoder
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.scoring.evaluation import log_probabilities
-from bflnode.fl.sums import ring
-from bflnode.fl.sums.engine import RoundResult, RoundStart
+from bflnode.fl.sums.engine import RoundResult
 from bflnode.fl.sums.heads.blend import blended, local_only
 from bflnode.fl.sums.heads.engine import ClassMeansEngine
 from bflnode.fl.sums.heads.sums import EMBEDDING_NORM
-from bflnode.fl.sums.noise import noisy_words, variance_share
 from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.tensors.weights import Tensors
+
+from .tabular_network import EPSILON, run_rounds
 
 Noise = Literal["local", "shared"]
 Arrays = dict[str, NDArray[np.generic]]
 
-SITES, ALPHA, EPSILON, COLLUDERS, BINS = 20, 0.3, 2.0, 1, 10
+SITES, ALPHA, BINS = 20, 0.3, 10
 
 
 def run_task(
     sites: Sequence[Shard], noise: Noise, seed: int, *, epsilon: float = EPSILON, rounds: Sequence[int] = (1, 2, 3)
 ) -> RoundResult:
     """The result of a task in which only these rounds succeed."""
-    engine, result = ClassMeansEngine(sites[0].classes, sites[0].input_shape[-1]), RoundResult({})
-    counting = task_cost(epsilon, MIN_COUNT, is_fixed=True).count
-    counts = [noisy_count(unit_count(one.train), counting, f"{seed} {site}".encode()) for site, one in enumerate(sites)]
-    budgets = [task_cost(epsilon, count, is_fixed=True).models for count in counts]
-    for number in rounds:
-        start = RoundStart(number, result.model, result.state)
-        variances = [1 / (budget * engine.budget_share(number)) for budget in budgets]
-        if noise == "shared":
-            common, honest = max(variances), len(sites) - COLLUDERS
-            variances = [variance_share(own, common, honest, relies_on_peers=True) for own in variances]
-        vectors = (
-            noisy_words(engine.statistic(start, shard), variances[site], f"{seed} {site} {number}".encode()).tobytes()
-            for site, shard in enumerate(sites)
-        )
-        result = engine.advance(start, ring.total(vectors, engine.length))
+    engine = ClassMeansEngine(sites[0].classes, sites[0].input_shape[-1])
+    *_, result = run_rounds(engine, sites, noise, seed, rounds, epsilon)
     return result
 
 

@@ -1,4 +1,4 @@
-"""A Newton task in one process, with a node's accounting, noise and fixed-point sum. Masks would cancel."""
+"""A task on sums in one process, with a node's accounting, noise and fixed-point sum. Masks would cancel."""
 
 from collections.abc import Iterator, Sequence
 from typing import Literal
@@ -8,6 +8,7 @@ from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.dp.accounting import MIN_COUNT, noisy_count, task_cost
 from bflnode.fl.sums import ring
 from bflnode.fl.sums.engine import RoundResult, RoundStart
+from bflnode.fl.sums.heads.engine import ClassMeansEngine
 from bflnode.fl.sums.newton import DEFAULT_ROUNDS, NewtonEngine, newton_engine
 from bflnode.fl.sums.noise import noisy_words, variance_share
 from bflnode.fl.sums.task import NEWTON, SumTask
@@ -39,11 +40,24 @@ def run_task(
     epsilon: float = EPSILON,
 ) -> Iterator[RoundResult]:
     """The result of each round; the rounds before `first` fail."""
-    engine, result = engine_of(schema, rounds, is_private=noise != "none", kind=kind), RoundResult({})
+    engine = engine_of(schema, rounds, is_private=noise != "none", kind=kind)
+    return run_rounds(engine, sites, noise, seed, range(first, rounds + 1), epsilon)
+
+
+def run_rounds(
+    engine: NewtonEngine | ClassMeansEngine,
+    sites: Sequence[Shard],
+    noise: Noise,
+    seed: int,
+    numbers: Sequence[int],
+    epsilon: float,
+) -> Iterator[RoundResult]:
+    """The result of each of these rounds."""
+    result = RoundResult({})
     counting = task_cost(epsilon, MIN_COUNT, is_fixed=True).count
     counts = [noisy_count(unit_count(one.train), counting, f"{seed} {site}".encode()) for site, one in enumerate(sites)]
     budgets = [task_cost(epsilon, count, is_fixed=True).models for count in counts]
-    for number in range(first, rounds + 1):
+    for number in numbers:
         start = RoundStart(number, result.model, result.state)
         variances = [0.0 if noise == "none" else 1 / (budget * engine.budget_share(number)) for budget in budgets]
         if noise == "shared":

@@ -72,5 +72,5 @@ def verify_approvals(chain_id: ChainId, edition: int, last_height: int, approval
 
 
 def upgrade_payload(edition: int, last_height: int) -> bytes:
-    """What a voter signs (kind "upgrade") to approve."""
+    """The payload of a voter's approval, signed with the kind "upgrade"."""
     return encode((edition, last_height))

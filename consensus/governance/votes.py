@@ -1,4 +1,4 @@
-"""Who votes on decisions and upgrades.
+"""Voting rights for decisions and upgrades.
 
 Founders and members that a decision added have one vote each, whether they validate or not. An account that the
 admission key opened has none: the holder of that key could otherwise outvote everybody. A chain whose genesis lists no

@@ -1,4 +1,4 @@
-"""What the state keeps of archived tasks, and the lookup that makes their records readable again.
+"""Summaries of archived tasks, and the lookup that makes their records readable again.
 
     task/<task>         stays as it is
     summary/<task>      the facts for privacy accounting, and the Merkle root of the records that have left the state
@@ -57,7 +57,7 @@ class ClientSummary(Record):
 
 @dataclass(frozen=True, slots=True)
 class TaskSummary(Record):
-    """What the state keeps of an archived task beside its `Task` record, which has the query and the pinned cohort."""
+    """An archived task's summary in the state. Its `Task` record has the query and the pinned cohort."""
 
     root: Hash
     """RFC 6962 root over the archive's entries, with the state's leaf hashes."""

@@ -42,9 +42,9 @@ _OWN_PAGE = re.compile(rf"{INBOX_PATH}(/(tasks|decisions)/[0-9a-f]{{1,64}}\b|/(d
 class Logins:
     """The users of one node's dashboard."""
 
-    def __init__(self, home: Home, settings: Dashboard, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, home: Home, settings: Dashboard) -> None:
         """Raises `HomeError` if single sign-on is configured without a usable secret."""
-        self._home, self._settings, self._clock = home, settings, clock
+        self._home, self._settings = home, settings
         self._secret = _read_secret(home, settings.proxy_secret_file) if settings.stewards else b""
         self._sessions: dict[str, tuple[User, float]] = {}
         # Browsers do not separate cookies by port, and a testnet has several nodes on one host.
@@ -60,7 +60,7 @@ class Logins:
         if (name := self._signed_on(request)) in self._settings.stewards:
             return User(name)
         user, expires_s = self._sessions.get(request.cookies.get(self._cookie, ""), (None, 0.0))
-        return user if self._clock() < expires_s else None
+        return user if time.monotonic() < expires_s else None
 
     def routes(self, pages: Pages) -> list[tuple[str, str, Handler]]:
         """The method, path and handler of logging in and out."""
@@ -127,7 +127,7 @@ class Logins:
             return await self._login_page(pages, request, "this login link has been used or has expired: get a new one")
         user = User(name, secrets.token_urlsafe(32))
         self._sessions.pop(request.cookies.get(self._cookie, ""), None)
-        self._sessions[user.session] = user, self._clock() + SESSION_LIFETIME_S
+        self._sessions[user.session] = user, time.monotonic() + SESSION_LIFETIME_S
         self._sessions = dict(list(self._sessions.items())[-MAX_SESSIONS:])
         response = redirect(request, _own_page(request.cookies.get(self._return_cookie, "")))
         self._set_cookie(request, response, self._cookie, user.session, None)

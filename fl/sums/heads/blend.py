@@ -52,7 +52,7 @@ MAX_WEIGHT = 1e3
 """A global model with larger weights is broken or malicious, and is ignored."""
 
 MAX_STEPS, MAX_HALVINGS, TOLERANCE = 20, 20, 1e-3
-"""Of Newton's method for the weights, which usually ends after five steps."""
+"""Stopping criteria of Newton's method for the weights, which usually ends after five steps."""
 
 
 @dataclass(frozen=True, slots=True)

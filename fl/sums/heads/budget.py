@@ -1,7 +1,7 @@
 """The rounds of a task on class means, and their parts of its privacy budget. Light to import."""
 
 SHARES = (0.05, 0.9, 0.05)
-"""Of the privacy loss mu², for the centre, the class sums and the calibration. Only the class sums rank the classes."""
+"""Shares of the privacy loss mu² for the centre, the class sums (which alone rank the classes) and the calibration."""
 
 ROUNDS = len(SHARES)
 

@@ -15,6 +15,7 @@ a test proves that the tables equal the modules' own.
 import re
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import pairwise
 from math import prod, sqrt
 from typing import TYPE_CHECKING
 
@@ -23,7 +24,16 @@ import numpy as np
 from bflnode.fl.tensors.weights import DType, Tensor, TensorSpec, TensorTable, expected_size, parse, serialize
 
 from . import forest
-from .dimensions import CNN_CHANNELS, CNN_KERNEL, RESNET_CHANNELS, SPLINE_KNOTS
+from .dimensions import (
+    CNN_CHANNELS,
+    CNN_KERNEL,
+    CONVNET_CHANNELS,
+    CONVNET_GRID,
+    CONVNET_KERNEL,
+    CONVNET_REDUCTION,
+    RESNET_CHANNELS,
+    SPLINE_KNOTS,
+)
 from .model_file import without_description
 
 if TYPE_CHECKING:
@@ -44,7 +54,7 @@ MIN_SIDE_CNN = 4
 MAX_CLASSES = 1000
 """ImageNet's."""
 
-NAMES = ("linear", "mlp", "cnn", "resnet18")
+NAMES = ("linear", "mlp", "cnn", "resnet18", "convnet")
 """The names an architecture id can start with."""
 
 SPLINES = "splines"
@@ -213,6 +223,9 @@ def architecture(architecture_id: str) -> Architecture:
             body, code_length = _mlp_layers(input_shape), CODE_LENGTH_MLP
         case "cnn":
             body, code_length = _cnn_layers(input_shape), CODE_LENGTH_CNN
+        case "convnet":
+            regions = prod(min(CONVNET_GRID, side // CONVNET_REDUCTION) for side in input_shape[1:])
+            body, code_length = _convnet_layers(input_shape[0]), CONVNET_CHANNELS[-1] * regions
         case _:
             code_length = CODE_LENGTH_RESNET_MANY if classes >= MANY_CLASSES else CODE_LENGTH_RESNET
             body = _resnet_layers(input_shape[0], code_length)
@@ -245,8 +258,8 @@ def _refuse_out_of_range(name: str, input_shape: tuple[int, int, int], classes: 
         raise UnknownArchitecture(f"rows of {width} numbers, at most {MAX_ROW} are supported")
     if max(height, width) > MAX_SIDE and not is_row:
         raise UnknownArchitecture(f"images of {height}x{width} pixels, at most {MAX_SIDE}x{MAX_SIDE} are supported")
-    if name == "cnn" and min(height, width) < MIN_SIDE_CNN:
-        raise UnknownArchitecture(f"images of {height}x{width} pixels, cnn needs {MIN_SIDE_CNN}x{MIN_SIDE_CNN}")
+    if min(height, width) < (least := {"cnn": MIN_SIDE_CNN, "convnet": CONVNET_REDUCTION}.get(name, 1)):
+        raise UnknownArchitecture(f"images of {height}x{width} pixels, {name} needs {least}x{least}")
     is_regression = is_row and name in ("linear", SPLINES, forest.TREES) and classes == 1
     if not 2 <= classes <= MAX_CLASSES and not is_regression:
         raise UnknownArchitecture(f"{classes} classes, between 2 and {MAX_CLASSES} are supported")
@@ -278,6 +291,15 @@ def _cnn_layers(input_shape: tuple[int, int, int]) -> tuple[_Layer, ...]:
         *_convolution("representation.second", first, second, CNN_KERNEL),
         *_linear("representation.code", second * pixels, CODE_LENGTH_CNN),
     )
+
+
+def _convnet_layers(channels: int) -> tuple[_Layer, ...]:
+    """Three convolutions without bias, each with a GroupNorm."""
+    layers: list[_Layer] = []
+    for block, (inputs, outputs) in enumerate(pairwise((channels, *CONVNET_CHANNELS))):
+        weight, _ = _convolution(f"representation.convolutions.{block}", inputs, outputs, CONVNET_KERNEL)
+        layers += (weight, *_scale_and_shift(f"representation.norms.{block}", outputs))
+    return tuple(layers)
 
 
 def _resnet_layers(channels: int, code_length: int) -> tuple[_Layer, ...]:
@@ -323,11 +345,18 @@ def _resnet_convolution(path: str, inputs: int, outputs: int, kernel: int) -> _L
     return _Layer(TensorSpec(f"{path}.weight", DType.F32, (outputs, inputs, kernel, kernel)), start)
 
 
+def _scale_and_shift(path: str, channels: int) -> tuple[_Layer, ...]:
+    """The parameters of a normalisation layer."""
+    return (
+        _Layer(TensorSpec(f"{path}.weight", DType.F32, (channels,)), _Start(centre=1.0)),
+        _Layer(TensorSpec(f"{path}.bias", DType.F32, (channels,)), _Start()),
+    )
+
+
 def _batch_norm(path: str, channels: int) -> tuple[_Layer, ...]:
     ones, zeros = _Start(centre=1.0), _Start()
     return (
-        _Layer(TensorSpec(f"{path}.weight", DType.F32, (channels,)), ones),
-        _Layer(TensorSpec(f"{path}.bias", DType.F32, (channels,)), zeros),
+        *_scale_and_shift(path, channels),
         _Layer(TensorSpec(f"{path}.running_mean", DType.F32, (channels,)), zeros),
         _Layer(TensorSpec(f"{path}.running_var", DType.F32, (channels,)), ones),
         _Layer(TensorSpec(f"{path}.num_batches_tracked", DType.I64, ()), zeros),

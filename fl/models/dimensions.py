@@ -7,6 +7,14 @@ CNN_CHANNELS = (8, 16)
 CNN_KERNEL = 5
 """With a code of 32: 28,874 parameters for 1x28x28 and ten classes."""
 
+CONVNET_CHANNELS = (16, 32, 64)
+CONVNET_KERNEL = 3
+CONVNET_REDUCTION = 2 ** len(CONVNET_CHANNELS)
+"""Each convolution is followed by a pooling by two."""
+
+CONVNET_GRID = 2
+"""The embedding has each channel's maximum in 2x2 regions of the image, so its size does not grow with the image."""
+
 RESNET_CHANNELS = (64, 128, 256, 512)
 """Channels of ResNet-18's four stages (He et al. 2016, table 1)."""
 

@@ -8,6 +8,7 @@ import copy
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import lru_cache
+from itertools import pairwise
 from math import prod
 from typing import TypeVar
 
@@ -17,7 +18,23 @@ from torch import nn
 
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
-from .dimensions import CNN_CHANNELS, CNN_KERNEL, RESNET_CHANNELS, SPLINE_KNOTS, SPLINE_PEAK, Dimensions
+from .dimensions import (
+    CNN_CHANNELS,
+    CNN_KERNEL,
+    CONVNET_CHANNELS,
+    CONVNET_GRID,
+    CONVNET_KERNEL,
+    RESNET_CHANNELS,
+    SPLINE_KNOTS,
+    SPLINE_PEAK,
+    Dimensions,
+)
+
+PIXEL_MEAN = 0.5
+PIXEL_DEVIATION = 0.25
+"""Roughly those of photographs scaled to [0, 1]. They are constants, so they reveal nothing about a site's data."""
+
+NORM_GROUPS = 4
 
 
 class Classifier(nn.Module):
@@ -94,6 +111,32 @@ class CnnRepresentation(nn.Module):
         return torch.relu(self.code(hidden.flatten(1)))
 
 
+class ConvNetRepresentation(nn.Module):
+    """Three blocks of convolution, max pooling, GroupNorm (Wu and He 2018) and ReLU on standardised pixels.
+
+    Unlike BatchNorm, GroupNorm keeps no statistics of a client's data, which would differ under label skew.
+    """
+
+    def __init__(self, channels: int) -> None:
+        super().__init__()
+        self.convolutions = nn.ModuleList(
+            nn.Conv2d(inputs, outputs, CONVNET_KERNEL, padding=CONVNET_KERNEL // 2, bias=False)
+            for inputs, outputs in pairwise((channels, *CONVNET_CHANNELS))
+        )
+        self.norms = nn.ModuleList(nn.GroupNorm(NORM_GROUPS, outputs) for outputs in CONVNET_CHANNELS)
+
+    def forward(self, inputs: torch.Tensor) -> torch.Tensor:
+        """Embeddings (batch, code length)."""
+        hidden = (inputs - PIXEL_MEAN) / PIXEL_DEVIATION
+        for convolution, norm in zip(self.convolutions, self.norms, strict=True):
+            hidden = torch.relu(norm(halved(convolution(hidden))))
+        # Adaptive pooling would do, but it has no deterministic gradient on a GPU.
+        sides = [int(side) for side in hidden.shape[2:]]
+        strides = [max(1, side // CONVNET_GRID) for side in sides]
+        kernel = [max(1, side - (CONVNET_GRID - 1) * stride) for side, stride in zip(sides, strides, strict=True)]
+        return nn.functional.max_pool2d(hidden, kernel, strides).flatten(1)
+
+
 def halved(inputs: torch.Tensor) -> torch.Tensor:
     """The largest of each 2x2 square, as `max_pool2d(inputs, 2)` gives it.
 
@@ -117,7 +160,9 @@ def laid_out_for_training(module: nn.Module) -> Iterator[None]:
     throughout, since it would train more slowly.
     """
     networks = [
-        part for part in module.modules() if isinstance(part, CnnRepresentation) and not part.code.weight.is_cuda
+        part
+        for part in module.modules()
+        if isinstance(part, (CnnRepresentation, ConvNetRepresentation)) and not next(part.parameters()).is_cuda
     ]
     for network in networks:
         network.to(memory_format=torch.channels_last)
@@ -231,6 +276,8 @@ def _representation(architecture: Dimensions) -> nn.Module:
             return MlpRepresentation(prod(architecture.input_shape), architecture.code_length)
         case "cnn":
             return CnnRepresentation(architecture.input_shape, architecture.code_length)
+        case "convnet":
+            return ConvNetRepresentation(architecture.input_shape[0])
         case "resnet18":
             return _resnet_representation(architecture)
         case unknown:

@@ -171,6 +171,9 @@ class Rules:
     has_splines: bool = False
     """Newton's method may fit a spline for each numeric column. Else its models are linear."""
 
+    has_convnet: bool = False
+    """A task may train a `convnet`. Else validators may run a version that does not know it."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -226,6 +229,7 @@ _FIFTH = replace(
     jails_only_for_tolerance=True,
     has_member_votes=True,
     has_splines=True,
+    has_convnet=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH})

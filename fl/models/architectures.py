@@ -54,7 +54,10 @@ MIN_SIDE_CNN = 4
 MAX_CLASSES = 1000
 """ImageNet's."""
 
-NAMES = ("linear", "mlp", "cnn", "resnet18", "convnet")
+CONVNET = "convnet"
+"""The name of three convolutions with GroupNorm."""
+
+NAMES = ("linear", "mlp", "cnn", "resnet18", CONVNET)
 """The names an architecture id can start with."""
 
 SPLINES = "splines"
@@ -258,7 +261,7 @@ def _refuse_out_of_range(name: str, input_shape: tuple[int, int, int], classes: 
         raise UnknownArchitecture(f"rows of {width} numbers, at most {MAX_ROW} are supported")
     if max(height, width) > MAX_SIDE and not is_row:
         raise UnknownArchitecture(f"images of {height}x{width} pixels, at most {MAX_SIDE}x{MAX_SIDE} are supported")
-    if min(height, width) < (least := {"cnn": MIN_SIDE_CNN, "convnet": CONVNET_REDUCTION}.get(name, 1)):
+    if min(height, width) < (least := {"cnn": MIN_SIDE_CNN, CONVNET: CONVNET_REDUCTION}.get(name, 1)):
         raise UnknownArchitecture(f"images of {height}x{width} pixels, {name} needs {least}x{least}")
     is_regression = is_row and name in ("linear", SPLINES, forest.TREES) and classes == 1
     if not 2 <= classes <= MAX_CLASSES and not is_regression:

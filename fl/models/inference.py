@@ -76,6 +76,9 @@ def may_overflow(classifier: Classifier, inputs: Inputs) -> bool:
     def look(layer: nn.Module, arguments: tuple[torch.Tensor, ...], _: torch.Tensor) -> None:
         values = arguments[0].abs().amax(dim=0, keepdim=True).double()
         largest.extend((values.max().item(), magnitudes[layer](values).max().item()))
+        if isinstance(layer, nn.GroupNorm):  # it sums squares, and kernels may scale before they subtract the mean
+            scaled = values.max() * layer.weight.abs().max() / layer.eps**0.5
+            largest.extend((values.square().sum().item(), scaled.item()))
 
     hooks = [layer.register_forward_hook(look) for layer in layers]
     _in_batches(classifier, classifier.representation, inputs)

@@ -6,7 +6,7 @@ initial weights are in `architectures`, training in `training`.
 
 import copy
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import lru_cache
 from itertools import pairwise
 from math import prod
@@ -18,6 +18,7 @@ from torch import nn
 
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
+from .convolution import skipping_padding
 from .dimensions import (
     CNN_CHANNELS,
     CNN_KERNEL,
@@ -153,24 +154,29 @@ def halved(inputs: torch.Tensor) -> torch.Tensor:
 
 
 @contextmanager
-def laid_out_for_training(module: nn.Module) -> Iterator[None]:
-    """Put the channels of a pixel side by side in small convolutional networks, which halves their training on a CPU.
+def laid_out_for_training(module: nn.Module, image_size: tuple[int, int] | None = None) -> Iterator[None]:
+    """Speed up training on a CPU: small convolutional networks become channels-last, and a ResNet skips its padding.
 
-    Afterwards the usual layout is back: last bits depend on it, and nodes compare what models predict. ResNet keeps it
-    throughout, since it would train more slowly.
+    Afterwards the usual layout is back: last bits depend on it, and nodes compare what models predict. A channels-last
+    ResNet would train another 10 % faster, but with three times the rounding error.
+
+    Args:
+        module: changed in place, as are the networks inside it.
+        image_size: height and width of the inputs. Without it, a ResNet is left as it is.
     """
-    networks = [
-        part
-        for part in module.modules()
-        if isinstance(part, (CnnRepresentation, ConvNetRepresentation)) and not next(part.parameters()).is_cuda
-    ]
-    for network in networks:
-        network.to(memory_format=torch.channels_last)
-    try:
+    with ExitStack() as undo:
+        for part in module.modules():
+            if isinstance(part, (CnnRepresentation, ConvNetRepresentation)) and next(part.parameters()).is_cpu:
+                part.to(memory_format=torch.channels_last)
+                undo.callback(part.to, memory_format=torch.contiguous_format)
+            elif image_size and _is_resnet(part) and (first := part.get_parameter("conv1.weight")).is_cpu:
+                undo.enter_context(skipping_padding(part, (first.shape[1], *image_size)))
         yield
-    finally:
-        for network in networks:
-            network.to(memory_format=torch.contiguous_format)
+
+
+def _is_resnet(module: nn.Module) -> bool:
+    """By name, because importing torchvision takes 2 s."""
+    return (type(module).__module__, type(module).__name__) == ("torchvision.models.resnet", "ResNet")
 
 
 def build_classifier(architecture: Dimensions) -> Classifier:

@@ -316,7 +316,9 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
         )
 
     course = _Course(one, min(one.config.batch_size, len(one.data)))
-    with laid_out_for_training(module):
+    # The distance from an anchor in another memory layout would take half as long as the rest of a step.
+    anchors = [one.objective.anchor] if isinstance(one.objective, Near) else []
+    with laid_out_for_training(nn.ModuleList([module, *anchors]), one.data.input_shape[1:]):
         optimiser = _new_optimiser(one.trained, one.config)
         while course.left:
             losses = []

@@ -81,10 +81,10 @@ class Adam(_Optimiser):
         else:
             self._steps += 1
         torch._fused_adam_(
-            parameters,
-            gradients,
-            first,
-            second,
+            _in_memory_order(parameters, parameters),
+            _in_memory_order(gradients, parameters),
+            _in_memory_order(first, parameters),
+            _in_memory_order(second, parameters),
             [],
             steps,
             lr=self._learning_rate,
@@ -106,6 +106,14 @@ class GradientDescent(_Optimiser):
         parameters, gradients = _moved(self._parameters)
         if parameters:
             torch._foreach_add_(parameters, gradients, alpha=-self._learning_rate)
+
+
+def _in_memory_order(tensors: list[torch.Tensor], parameters: Sequence[torch.Tensor]) -> list[torch.Tensor]:
+    """Views with the axes in the order in which each parameter is stored: fused Adam copies what is not contiguous."""
+    return [
+        tensor if own.is_contiguous() else tensor.permute(sorted(range(own.dim()), key=own.stride, reverse=True))
+        for tensor, own in zip(tensors, parameters, strict=True)
+    ]
 
 
 def _moved(parameters: Sequence[torch.Tensor]) -> tuple[list[torch.Tensor], list[torch.Tensor]]:

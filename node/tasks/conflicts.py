@@ -14,7 +14,7 @@ from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.sum_terms import CLASS_MEANS_ROUNDS, MAX_COHORT
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS, STRATEGIES, combinations_with
 from bflnode.fl.formulas import additive
-from bflnode.fl.models.architectures import DENSE, NAMES, SPLINES
+from bflnode.fl.models.architectures import CONVNET, DENSE, NAMES, SPLINES
 from bflnode.fl.models.forest import MAX_TREES
 from bflnode.fl.sums import newton
 from bflnode.fl.sums.analysis_registry import PRIVATE_ANALYSES, analyses_with
@@ -702,6 +702,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_server_optimisers": (_OPTIMISER,),
     "has_trees": (_TREES,),
     "has_splines": (_SPLINES,),
+    "has_convnet": (Condition("<architecture=convnet>", lambda s: s.model_kind == CONVNET),),
     "has_selection": (_SELECT,),
     "has_class_means": (equals("solver", "class-means"),),
     "has_contracts": (_TERMS,),

@@ -17,7 +17,7 @@ from bflnode.consensus.rounds.publication import price_factor
 from bflnode.fl.data.manifest import FIRST_VERSION, LATEST_VERSION
 from bflnode.fl.formulas.plan import Plan as AnalysisPlan
 from bflnode.fl.formulas.text import plan_lines
-from bflnode.fl.models.architectures import SPLINES
+from bflnode.fl.models.architectures import CONVNET, SPLINES
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, read_model
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE
 from bflnode.node.api.errors import InspectionError, RpcError
@@ -265,8 +265,9 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
     }
     plan["obstacle"] = NO_MANIFESTS if order.manifest and not rules_of(edition).has_manifests else _obstacle(plan)
     setting = unsupported_setting(terms, rules_of(edition)) or unsupported_choice(specification, rules_of(edition))
-    if order.model.id.startswith(f"{SPLINES}/") and not rules_of(edition).has_splines:
-        setting = f'architecture = "{SPLINES}"'
+    kind = order.model.id.partition("/")[0]
+    if not {SPLINES: rules_of(edition).has_splines, CONVNET: rules_of(edition).has_convnet}.get(kind, True):
+        setting = f'architecture = "{kind}"'
     if not plan["obstacle"] and setting:
         needed = "a later edition" if edition >= 4 or setting in ("rule", "combination") else "edition 4"
         plan["obstacle"] = f"{setting} needs {needed}: leave it out, or see `bflnode chain upgrade status`"

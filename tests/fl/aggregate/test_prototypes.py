@@ -309,7 +309,18 @@ def test_a_similarity_that_is_finite_or_not_by_the_order_of_a_sum_is_held_agains
     assert unsettled(chosen, models, inputs, 10) == [False, True, True]
 
 
-@pytest.mark.parametrize(("architecture_id", "epochs"), [("mlp/1x8x8/10", 20), ("cnn/1x8x8/10", 5)])
+def test_a_model_whose_group_norm_overflows_in_the_variance_is_unsettled():
+    chosen = architecture("convnet/1x8x8/3")
+    tensors = dict(parse(chosen.initial_weights(2), chosen.table))
+    tensors["representation.convolutions.1.weight"] = tensors["representation.convolutions.1.weight"] * np.float32(1e22)
+    models = [*(chosen.initial_weights(seed) for seed in range(2)), serialize(tensors)]
+    inputs = np.random.default_rng(5).random((4, *chosen.input_shape)).astype(np.float32)
+    assert unsettled(chosen, models, inputs, 10) == [False, True, True]
+
+
+@pytest.mark.parametrize(
+    ("architecture_id", "epochs"), [("mlp/1x8x8/10", 20), ("cnn/1x8x8/10", 5), ("convnet/1x8x8/10", 2)]
+)
 def test_rounding_decides_about_no_trained_models(architecture_id: str, epochs: int) -> None:
     chosen, digits = architecture(architecture_id), load_digits()
     models = []

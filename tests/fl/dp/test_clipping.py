@@ -16,7 +16,9 @@ from bflnode.fl.train.fitting import TrainingConfig
 
 COUNT = 7
 
-models = pytest.mark.parametrize("model", [architecture(f"{name}/1x8x8/2") for name in ("linear", "mlp", "cnn")])
+models = pytest.mark.parametrize(
+    "model", [architecture(f"{name}/1x8x8/2") for name in ("linear", "mlp", "cnn", "convnet")]
+)
 
 
 def rows(count: int) -> LabelledData:
@@ -47,7 +49,9 @@ def test_unit_gradients_agree_with_autograd(model: Architecture, memory: int, mo
         loss = torch.nn.functional.cross_entropy(logits, torch.from_numpy(labels[units == unit]), reduction="sum")
         parts = zip(names, torch.autograd.grad(loss, [classifier.get_parameter(name) for name in names]), strict=True)
         gradients.append(
-            torch.cat([part.flatten() * (model.name != "cnn" or "decision" in name) for name, part in parts])
+            torch.cat(
+                [part.flatten() * (model.name in ("linear", "mlp") or "decision" in name) for name, part in parts]
+            )
         )
     norms = torch.stack(gradients).norm(dim=1)
 
@@ -76,7 +80,7 @@ def test_an_extreme_unit_of_a_new_class_is_bounded_and_breaks_nothing(
     assert np.isfinite([*result.losses, result.received_accuracy, result.post.loss]).all()
 
 
-@pytest.mark.parametrize("name", ["mlp", "cnn"])
+@pytest.mark.parametrize("name", ["mlp", "cnn", "convnet"])
 def test_weights_that_amplify_rounding_do_not_let_one_row_change_others(name: str) -> None:
     """Both logits are huge and equal up to their last bits, so rounding decides each row's gradient."""
     model, data = architecture(f"{name}/1x8x8/2"), rows(9)

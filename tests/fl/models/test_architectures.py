@@ -16,6 +16,9 @@ IDS = (
     "cnn/1x28x28/10",
     "cnn/3x32x32/100",
     "cnn/1x4x5/2",
+    "convnet/3x32x32/10",
+    "convnet/1x8x8/2",
+    "convnet/2x15x59/3",
     "resnet18/3x32x32/10",
     "resnet18/1x28x28/100",
 )
@@ -148,6 +151,7 @@ def test_a_model_with_a_nan_is_not_dumped() -> None:
         (f"linear/1x1x{MAX_ROW + 1}/2", "rows of 4097 numbers, at most 4096"),
         (f"cnn/1x1x{MAX_SIDE + 1}/2", "images of 1x257 pixels"),
         ("cnn/1x3x28/10", "cnn needs 4x4"),
+        ("convnet/1x28x7/10", "convnet needs 8x8"),
         ("mlp/1x8x8/1", "1 classes, between 2 and 1000"),
         ("mlp/1x8x8/1001", "1001 classes"),
     ],

@@ -45,6 +45,23 @@ def test_classifiers_built_from_one_template_share_no_tensor() -> None:
     assert all(bool((parameter == 1.0).all()) for parameter in first.parameters())
 
 
+@pytest.mark.parametrize("size", [(32, 32), (28, 28), (8, 8), (15, 70), (64, 41)])
+def test_convnet_is_the_documented_sequence_of_torchs_layers(size):
+    chosen = architecture(f"convnet/3x{size[0]}x{size[1]}/10")
+    ours = chosen.load(chosen.initial_weights(1)).representation
+    inputs = torch.rand((4, 3, *size), generator=torch.Generator().manual_seed(1))
+    hidden = (inputs - 0.5) * 4
+    for convolution in ours.convolutions:
+        pooled = nn.functional.max_pool2d(nn.functional.conv2d(hidden, convolution.weight, padding=1), 2)
+        hidden = nn.functional.group_norm(pooled, 4).relu()
+    expected = nn.functional.adaptive_max_pool2d(hidden, [min(2, side) for side in hidden.shape[2:]]).flatten(1)
+
+    with torch.inference_mode():
+        torch.testing.assert_close(ours(inputs), expected)
+    with laid_out_for_training(ours):
+        torch.testing.assert_close(ours(inputs), expected, atol=1e-4, rtol=0)
+
+
 RESNET = architecture("resnet18/3x32x32/10")
 
 

@@ -92,6 +92,14 @@ def test_a_program_takes_images_as_bytes() -> None:
     assert about == ABOUT
 
 
+def test_a_convnet_is_exported_to_onnx():
+    module = module_of("convnet/1x28x20/3")
+    images = np.random.default_rng(1).integers(0, 256, (5, 1, 28, 20)).astype(np.uint8)
+    found, _ = run_onnx(program_file(FromImages(module, (1, 28, 20)), "onnx", {}), images)
+
+    assert found == pytest.approx(probabilities(module, images.astype(np.float32) / 255), abs=1e-5)
+
+
 @pytest.mark.parametrize("form", ["torch", "onnx"])
 def test_a_program_names_no_path_of_the_installation(form):
     content = program_file(FromImages(module_of("cnn/1x8x8/3"), (1, 8, 8)), form, ABOUT)

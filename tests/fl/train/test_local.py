@@ -68,7 +68,7 @@ def test_an_interpolation_is_measured_after_training_and_is_not_what_comes_back(
     assert halfway.post_accuracy == evaluate(DIGITS, serialize(middle), digits.test).accuracy != trained.post_accuracy
 
 
-@pytest.mark.parametrize("architecture_id", ["mlp/1x8x8/10", "cnn/1x8x8/10", "resnet18/1x8x8/10"])
+@pytest.mark.parametrize("architecture_id", ["mlp/1x8x8/10", "cnn/1x8x8/10", "convnet/1x8x8/10", "resnet18/1x8x8/10"])
 def test_same_seed_gives_the_same_bytes_and_another_seed_others(digits: Shard, architecture_id: str) -> None:
     described = architecture(architecture_id)
     base = described.initial_weights(0)
@@ -270,7 +270,7 @@ def test_a_gpu_that_torch_has_no_kernels_for_leaves_training_to_the_cpu(
 
 
 @pytest.mark.skipif(not torch.cuda.is_available(), reason="torch finds no GPU on this machine")
-@pytest.mark.parametrize("architecture_id", ["mlp/1x8x8/10", "cnn/1x8x8/10", "resnet18/1x8x8/10"])
+@pytest.mark.parametrize("architecture_id", ["mlp/1x8x8/10", "cnn/1x8x8/10", "convnet/1x8x8/10", "resnet18/1x8x8/10"])
 def test_training_on_a_gpu_is_repeatable(digits: Shard, architecture_id: str) -> None:
     described = architecture(architecture_id)
     base, config = described.initial_weights(0), TrainingConfig(epochs=2, device="cuda")

@@ -43,9 +43,11 @@ def test_what_splines_cannot_do_is_refused(tmp_path, settings, reason):
         drafted(tmp_path, SPLINES | settings)
 
 
-def test_splines_need_edition_5():
+@pytest.mark.parametrize("settings", [table(SPLINES), {"name": "images", "architecture": "convnet/3x32x32/10"}])
+def test_new_architectures_need_edition_5(settings):
+    check_edition(parse_settings(settings), 5)
     with pytest.raises(HomeError, match="edition 4 does not support"):
-        check_edition(parse_settings(table(SPLINES)), 4)
+        check_edition(parse_settings(settings), 4)
 
 
 def test_a_spline_model_loads_and_is_evaluated_but_starts_no_training(tmp_path):

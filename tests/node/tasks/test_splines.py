@@ -43,7 +43,7 @@ def test_what_splines_cannot_do_is_refused(tmp_path, settings, reason):
         drafted(tmp_path, SPLINES | settings)
 
 
-@pytest.mark.parametrize("settings", [table(SPLINES), {"name": "images", "architecture": "convnet/3x32x32/10"}])
+@pytest.mark.parametrize("settings", [table(SPLINES), table({"architecture": "convnet", "schema": None})])
 def test_new_architectures_need_edition_5(settings):
     check_edition(parse_settings(settings), 5)
     with pytest.raises(HomeError, match="edition 4 does not support"):

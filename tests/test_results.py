@@ -3,7 +3,7 @@
 import importlib.util
 import tomllib
 from csv import DictReader
-from itertools import product
+from itertools import islice, product
 from pathlib import Path
 from types import ModuleType
 
@@ -42,7 +42,7 @@ def test_published_experiments_are_there_to_run_again() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(path.stem for path in TABLES.glob("*.json")))
-def test_a_published_table_has_every_round_of_every_run_of_its_experiment_once(name: str) -> None:
+def test_a_published_table_has_every_round_of_every_run_of_its_experiment_once(name: str, results) -> None:
     experiment = tomllib.loads((EXPERIMENTS / f"{name}.toml").read_text())
     expected = product(
         experiment["seeds"],
@@ -54,7 +54,29 @@ def test_a_published_table_has_every_round_of_every_run_of_its_experiment_once(n
     with (TABLES / f"{name}.csv").open(newline="") as file:
         rows = [(int(row["seed"]), float(row["alpha"]), row["method"], int(row["round"])) for row in DictReader(file)]
 
-    assert sorted(rows) == sorted(expected)
+    if name in results.FULL_DATA:  # runs follow each other, so a part is the beginning of the whole
+        assert rows
+        assert rows == list(islice(expected, len(rows)))
+    else:
+        assert sorted(rows) == sorted(expected)
+
+
+def test_a_run_stands_beside_the_papers_figure_with_its_round_and_sampling_error(results, tmp_path, monkeypatch):
+    name = "full-cifar10-convnet"
+    (tmp_path / "bfln-paper.csv").write_bytes((TABLES / "bfln-paper.csv").read_bytes())
+    rows = ("paa-5,0.1,1,1,0.1,0.2,0.3,1", "paa-5,0.1,1,2,0.4,0.7,,1", "local,0.1,1,1,0.1,1.0,0.2,1")
+    (tmp_path / f"{name}.csv").write_text(HEADER + "\n".join(rows))
+    clients = ("paa-5,1,0,0.2,25", "paa-5,1,1,0.2,100", "paa-5,2,0,0.5,25", "paa-5,2,1,0.9,100", "local,1,0,1.0,25")
+    for table in ("clients.csv", "measures.csv"):
+        (tmp_path / table).write_text("\n".join(("method,round,client,post,test_samples", *clients)))
+    monkeypatch.setattr(results, "TABLES", tmp_path)
+
+    results.collect_last_round(tmp_path, tmp_path / f"{name}-clients.csv")
+
+    assert results.beside_paper(name).splitlines()[2:] == [
+        "| CIFAR-10, convnet | PAA (BFLN), 5 clusters | 2 | .700 (.052) | .877 | .400 | - |",
+        "| CIFAR-10, convnet | local-only | 1 | 1.000 (.000) | - | .100 | .200 |",
+    ]
 
 
 def test_methods_are_compared_with_the_first_one_on_the_same_alpha_and_seed(

@@ -5,7 +5,8 @@
 Both train the same weights on the same random images with Adam, taking turns on one thread. The plain side is
 torchvision's module with torch's fused Adam, its fastest. bflnode's time is that of `fit`, so it includes changing the
 memory layout and recalibrating BatchNorm; "step" excludes these. Differences are the largest of any tensor, relative to
-that tensor's largest value. torchvision's own difference from float64 shows how much of that is rounding.
+that tensor's largest value. In float32, rounding can change the sign before a ReLU, which changes that batch's
+gradients by far more; the comparison in float64 is free of this.
 """
 
 import argparse
@@ -52,12 +53,14 @@ def output_and_gradients(module: nn.Module, inputs: torch.Tensor, labels: torch.
     return [logits.detach(), *torch.autograd.grad(nn.functional.cross_entropy(logits, labels), [*module.parameters()])]
 
 
-def differences(found: Sequence[torch.Tensor], expected: Sequence[torch.Tensor]) -> str:
+def differences(ours: nn.Module, theirs: nn.Module, batch: plain.Batch) -> tuple[float, float]:
     """Of the outputs and of the gradients."""
-    relative = [
-        float((one - other).abs().max() / other.abs().max()) for one, other in zip(found, expected, strict=True)
-    ]
-    return f"{relative[0]:.0e}, {max(relative[1:]):.0e}"
+    expected = output_and_gradients(theirs, *batch)
+    with laid_out_for_training(ours, (batch[0].shape[2], batch[0].shape[3])):
+        found = output_and_gradients(ours, *batch)
+    pairs = zip(found, expected, strict=True)
+    output, *gradients = (float((one - other).abs().max() / other.abs().max()) for one, other in pairs)
+    return output, max(gradients)
 
 
 def summary(ratios: Sequence[float]) -> str:
@@ -75,11 +78,9 @@ def compare(side: int, options: argparse.Namespace) -> str:
     ours, theirs = chosen.load(chosen.initial_weights(options.seed)), plain.network(chosen)
     theirs.load_state_dict(ours.state_dict())
 
+    outputs, gradients = zip(*(differences(ours, theirs, batch) for batch in batches), strict=True)
     inputs, labels = batches[0]
-    expected = output_and_gradients(theirs, inputs, labels)
-    exact = output_and_gradients(copy.deepcopy(theirs).double(), inputs.double(), labels)
-    with laid_out_for_training(ours, (side, side)):
-        found = output_and_gradients(ours, inputs, labels)
+    exact = differences(copy.deepcopy(ours).double(), copy.deepcopy(theirs).double(), (inputs.double(), labels))
 
     times, steps, fits = [], [], []
     torch_adam = torch.optim.Adam(theirs.parameters(), fused=True)
@@ -95,9 +96,9 @@ def compare(side: int, options: argparse.Namespace) -> str:
         f"{1000 * median(times) / samples:.1f}",
         summary(steps),
         summary(fits),
-        differences(found, expected),
-        differences(found, exact),
-        differences(expected, exact),
+        f"{max(outputs):.0e}",
+        " ".join(f"{one:.0e}" for one in sorted(gradients)),
+        f"{max(exact):.0e}",
     )
     return f"| {' | '.join(map(str, cells))} |"
 
@@ -113,7 +114,7 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     print(machine("cpu"))
-    print("| pixels | torchvision, ms per image | step | fit | differences | from float64 | torchvision's from it |")
+    print("| pixels | torchvision, ms per image | step | fit | outputs | gradients, by batch | in float64 |")
     print(f"|{'---|' * 7}")
     with repeatable_torch(1):
         for side in options.sides:

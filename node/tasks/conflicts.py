@@ -120,7 +120,11 @@ _TREES = Condition("<architecture=trees>", lambda s: s.grows_trees)
 _NEEDS_NEWTON = (
     replace(_SPLINES, holds=lambda s: s.model_kind == SPLINES and not s.evaluate),
     equals("solver", "newton"),
-    Condition("<shared_noise>", lambda s: s.shared_noise and not _shares_head_noise(s)),
+    Condition(
+        "<shared_noise>",
+        lambda s: s.shared_noise and not _shares_head_noise(s),
+        "<shared_noise> (except for an <encoder>)",
+    ),
     replace(_NUMERIC, advice=", or draft classes with --cut"),
 )
 _NEEDS_CLASS_MEANS = (
@@ -242,7 +246,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
                 *given("solver"),
                 *(one for one in _GRADIENT_SETTINGS[1:] if one.label != "<training.learning_rate>"),
             ),
-            "trees are grown from summed histograms alone; of <training>, they take only the learning rate",
+            "trees are grown from summed histograms alone; their only training setting is the learning rate",
             "{setting} cannot be combined with {other}, because trees are grown from summed histograms: leave that out",
         ),
         Conflict(
@@ -641,6 +645,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         Conflict(
             (
                 _TREES,
+                _SPLINES,
                 *used("evaluate", "analysis", "shared_noise", "secure_aggregation"),
                 *given("colluders", "columns", "site_effects"),
                 *used("report_times", "analyses"),

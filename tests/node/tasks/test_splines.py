@@ -12,6 +12,7 @@ from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.model_files import content_id, load_model, with_description
+from bflnode.node.experiments.task import expand_task
 from bflnode.node.tasks.conflicts import check_edition
 from bflnode.node.tasks.task_file import parse_settings
 from tests.node.command_line import read
@@ -41,6 +42,12 @@ def test_splines_select_newtons_method(tmp_path, settings):
 def test_what_splines_cannot_do_is_refused(tmp_path, settings, reason):
     with pytest.raises(HomeError, match=reason):
         drafted(tmp_path, SPLINES | settings)
+
+
+def test_experiments_refuse_splines_instead_of_taking_gradient_steps():
+    experiment = {"name": "x", "data": {"kind": "sites"}, "task": SPLINES | {"schema": SCHEMA}}
+    with pytest.raises(HomeError, match='architecture = "splines" is for tasks on sums'):
+        expand_task(experiment, default_clients=3)
 
 
 @pytest.mark.parametrize("settings", [table(SPLINES), table({"architecture": "convnet", "schema": None})])

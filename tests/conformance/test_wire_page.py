@@ -76,6 +76,12 @@ def test_limits_are_the_codes(name: str, size: int) -> None:
     assert [row[1] for row in ROWS if row[0] == name and row[1].replace(",", "").isdigit()] == [f"{size:,}"]
 
 
+def test_the_page_lists_the_kinds_without_a_nonce() -> None:
+    listed = re.findall(r"(\d+)(?: to (\d+))?", PAGE.partition("\n- Kinds ")[2].partition(" set nonce")[0])
+    numbers = {number for first, last in listed for number in range(int(first), int(last or first) + 1)}
+    assert numbers == transactions.FREE_KINDS
+
+
 def test_the_number_of_fields_of_each_body_is_the_codes() -> None:
     """One comma between two fields, outside inner brackets."""
     for kind, body in BODIES.items():

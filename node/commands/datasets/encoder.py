@@ -59,7 +59,8 @@ def fetch(name: str, source: Path | None, revision: str, as_json: bool) -> None:
     """Install an encoder from Hugging Face or from a folder.
 
     NAME is dinov2-small, resnet18, minilm, or a repository or folder with another checkpoint of these families. Only
-    safetensors weights, configuration and tokenizer are read, never code. No other command downloads an encoder.
+    safetensors weights, configuration and tokenizer are read, never code. A node never downloads an encoder;
+    only this command and a testnet's --encoder do.
     """
     from bflnode.fl.encoders import EncoderError, fetch_encoder
 

@@ -14,6 +14,7 @@ from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.aggregate.registry import STRATEGIES, STRATEGY_HELP
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.encoders import BUILT_IN
+from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.fl.sums.analysis_registry import analyses_with
 from bflnode.fl.support.text_file import parse_toml_text
 from bflnode.node.commands.console.node_config import parse_node_config
@@ -191,7 +192,8 @@ def _task_options() -> list[click.Option]:
         _option("--set", "assignments", str, assignment, multiple=True, metavar="KEY=VALUE"),
         _setting("rounds", "Number of learning rounds.", maximum=10_000),
         _setting(
-            "architecture", "Model architecture, such as trees, mlp or mlp/1x8x8/10. Default: chosen by the data."
+            "architecture",
+            f"Model architecture: {', '.join(ALL_NAMES)}, or an id such as mlp/1x8x8/10. Default: chosen by the data.",
         ),
         _option("--initial", "initial", OwnPath(), "Pretrained weights. Default: random weights.", metavar="FILE"),
         _setting("seed", "Random seed for the data partition and the initial weights.", maximum=2**31 - 1),
@@ -218,7 +220,7 @@ def _training_options() -> list[click.Option]:
         ),
         _setting(
             "epsilon",
-            "Privacy budget of the whole task: nodes add Gaussian noise, and aggregation defaults to one "
+            "Privacy loss of the whole task: nodes add Gaussian noise, and aggregation defaults to one "
             f"global model weighted by samples. Default: {FOR_TABLES['epsilon']} for tables, otherwise 0 (no noise).",
         ),
         _option("--control/--no-control", "control", None, "Also train a local-only baseline at each node."),
@@ -228,7 +230,11 @@ def _training_options() -> list[click.Option]:
 def _masking_options() -> list[click.Option]:
     return [
         _setting("secure_aggregation", "Mask the updates, so that members see only their sum. Needs three nodes."),
-        _setting("shared_noise", "Each site with a table adds only its share of the noise. Implies masks."),
+        _setting(
+            "shared_noise",
+            "With Newton's method, class means or a private analysis, each site adds only its share of the noise. "
+            "Implies secure aggregation.",
+        ),
         _setting("colluders", "Number of colluding nodes that masks and shared noise withstand. Default: 1."),
     ]
 

@@ -21,7 +21,7 @@ ID_DIGITS = 64
 
 
 @click.command("pin", epilog=examples("bflnode model pin 77c1", "bflnode model pin"))
-@click.argument("identifier", metavar="ID", default="")
+@click.argument("identifier", metavar="[ID]", default="")
 @local_options
 def model_pin(identifier: str, home: "Home", as_json: bool) -> None:
     """Protect a model or sample file from pruning.

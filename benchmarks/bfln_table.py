@@ -88,7 +88,12 @@ def prepare(options: argparse.Namespace) -> list[ExperimentFolder]:
         checked_methods(experiment)
         path = file.with_suffix("")
         if any(path.glob("runs/*/state.json")) and (path / "experiment.toml").read_bytes() != content:
-            raise ExperimentError(f"{path} was begun with other options: give the same ones, or choose another folder")
+            begun = open_folder(path).experiment.model_dump(mode="json")
+            others = ", ".join(changed_settings(begun, experiment.model_dump(mode="json")))
+            raise ExperimentError(
+                f"{path} was begun with {others or 'other methods or options'}: repeat that command, or choose another "
+                "folder"
+            )
         checked.append((path, file, experiment, content))
     folders = [make_folder(*arguments) for arguments in checked]
     for folder in folders:
@@ -105,12 +110,12 @@ def show_progress(folder: ExperimentFolder, progress: Progress) -> None:
     print(f"{place}, post {progress.post:.4f}, {left} left for this dataset", file=sys.stderr)
 
 
-def changed_settings(ours: Mapping[str, Any], papers: Mapping[str, Any], prefix: str = "") -> Iterator[str]:
-    """The settings that differ from the full-size experiment, apart from the choice of methods."""
+def changed_settings(ours: Mapping[str, Any], others: Mapping[str, Any], prefix: str = "") -> Iterator[str]:
+    """The settings that differ from those of another experiment, apart from the choice of methods."""
     for key, value in ours.items():
-        if isinstance(value, dict) and isinstance(papers[key], dict):
-            yield from changed_settings(value, papers[key], f"{prefix}{key}.")
-        elif value != papers[key] and key not in ("methods", "download"):
+        if isinstance(value, dict) and isinstance(others[key], dict):
+            yield from changed_settings(value, others[key], f"{prefix}{key}.")
+        elif value != others[key] and key not in ("methods", "download"):
             yield f"{prefix}{key} = {value}"
 
 
@@ -153,9 +158,8 @@ def report(root: Path) -> str:
         title: {row["Model"]: row.get(title, "-") for row in rows if row["Model"] in column}
         for title, column in columns.items()
     }
-    return "\n\n".join(
-        ("Measured (POST accuracy):", markdown(columns), "\n".join(notes), "Published:", markdown(published))
-    )
+    title = "Measured (POST accuracy, mean ± standard deviation over seeds; see the changes below):"
+    return "\n\n".join((title, markdown(columns), "\n".join(notes), "Published:", markdown(published)))
 
 
 def assignment(text: str) -> tuple[str, str]:

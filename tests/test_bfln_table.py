@@ -65,7 +65,7 @@ def test_an_interrupted_table_shows_what_has_finished_and_continues(tmp_path, im
     assert first.endswith("(1 of 2 seeds)")
     assert others == ["-"] * 8
 
-    with pytest.raises(SystemExit, match="was begun with other options"):
+    with pytest.raises(SystemExit, match="was begun with rounds = 1:"):
         bfln_table.main([*arguments, "--set=rounds=2"])
     bfln_table.main(arguments)
     measured, published = tables(capsys.readouterr().out)

@@ -18,6 +18,7 @@ from bflnode.fl.data.manifest import FIRST_VERSION, LATEST_VERSION
 from bflnode.fl.formulas.plan import Plan as AnalysisPlan
 from bflnode.fl.formulas.text import plan_lines
 from bflnode.fl.models.architectures import CONVNET, SPLINES
+from bflnode.fl.models.forest import TREES
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, read_model
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE
 from bflnode.node.api.errors import InspectionError, RpcError
@@ -265,13 +266,23 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
     }
     plan["obstacle"] = NO_MANIFESTS if order.manifest and not rules_of(edition).has_manifests else _obstacle(plan)
     setting = unsupported_setting(terms, rules_of(edition)) or unsupported_choice(specification, rules_of(edition))
-    kind = order.model.id.partition("/")[0]
-    if not {SPLINES: rules_of(edition).has_splines, CONVNET: rules_of(edition).has_convnet}.get(kind, True):
-        setting = f'architecture = "{kind}"'
+    plan["obstacle"] = plan["obstacle"] or _architecture_obstacle(order.model.id, edition)
     if not plan["obstacle"] and setting:
         needed = "a later edition" if edition >= 4 or setting in ("rule", "combination") else "edition 4"
         plan["obstacle"] = f"{setting} needs {needed}: leave it out, or see `bflnode chain upgrade status`"
     return plan
+
+
+def _architecture_obstacle(architecture_id: str, edition: int) -> str:
+    """What to use instead of an architecture that the edition lacks; empty if it has it."""
+    kind, rules = architecture_id.partition("/")[0], rules_of(edition)
+    is_known, other = {
+        SPLINES: (rules.has_splines, "linear"),
+        TREES: (rules.has_trees, "linear"),
+        CONVNET: (rules.has_convnet, "cnn"),
+    }.get(kind, (True, ""))
+    remedy = f'use "{other}", or see `bflnode chain upgrade status`'
+    return "" if is_known else f'architecture = "{kind}" needs edition 5: {remedy}'
 
 
 def _obstacle(plan: Plan) -> str:

@@ -92,3 +92,19 @@ def test_the_dry_run_warns_until_its_advice_is_followed(tmp_path):
     epsilon = float(re.search(r"set epsilon = (\d+)", noisy)[1])
     assert forecast(home, tmp_path, {"schema": schema, **SPLINES, "epsilon": epsilon}) == ""
     assert forecast(home, tmp_path, {}).startswith("No local dataset fits")
+
+
+@pytest.mark.parametrize(
+    "settings", [SPLINES, {"architecture": "trees"}, {"architecture": "convnet/1x8x8/10", "schema": None}]
+)
+def test_edition_4_names_an_architecture_that_it_can_publish(tmp_path, settings):
+    home, _ = initialised(tmp_path, "-v 3 --samples 300 --edition 4")
+
+    def obstacle(architecture):
+        (tmp_path / "task.toml").write_text(tomli_w.dumps(table(settings | {"architecture": architecture})))
+        return read("task", "publish", tmp_path / "task.toml", "--dry-run", "--home", home.root)["obstacle"]
+
+    name, other = re.match(
+        r'architecture = "(\w+)" needs edition 5: use "(\w+)"', obstacle(settings["architecture"])
+    ).groups()
+    assert obstacle(settings["architecture"].replace(name, other)) == ""

@@ -192,7 +192,8 @@ def _round_rows(blobs: BlobStore, found: LearningRound | SettledRound) -> list[M
     if found.aggregation is None:
         return rows
     for label, output in enumerate(found.aggregation.outputs):
-        row = _row(blobs, "cluster", output, f"cluster {label} of round {number}")
+        is_global = label == len(found.aggregation.centroids)  # it follows the clusters' models
+        row = _row(blobs, "cluster", output, f"cluster {label} of round {number}{' (global model)' * is_global}")
         rows.append({**row, "round": number, "cluster": label})
     if found.aggregation.opening is not None:
         samples = found.aggregation.opening.samples

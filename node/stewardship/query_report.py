@@ -39,7 +39,8 @@ def _facts(query: Query) -> Iterator[tuple[str, str]]:
         if part["rows"] is not None:
             yield "  rows here", _rows_text(part, query["dataset"])
     if query["classes"]:
-        yield "classes", _shortened("; ".join(f"{name}: {values}" for name, values in query["classes"].items()))
+        classes = (name if values == name else f"{name}: {values}" for name, values in query["classes"].items())
+        yield "classes", _shortened("; ".join(classes))
     for one in query["filters"]:
         text = f"{one['text']}: keeps {one['kept']:,} and excludes {one['excluded']:,} of this site's people"
         yield "filter", f"{text}; {one['both']:,} have rows on both sides" if "both" in one else text

@@ -41,6 +41,8 @@ async def test_momentum_carries_over_from_round_to_round(tmp_path):
     model, moments, _ = (blob.hex() for blob in rounds[-1].aggregation.outputs)
     assert read("model", "get", "--cluster", 1, "-o", tmp_path / "global", *place)["id"] == model
     assert [row["id"] for row in read("model", "list", *place) if row["kind"] == "solver-state"] == [moments]
+    origins = [row["origin"] for row in read("model", "list", *place) if row["kind"] == "cluster"]
+    assert origins == ["cluster 0 of round 3", "cluster 1 of round 3 (global model)"]
 
 
 @pytest.mark.parametrize("other", [{"secure_aggregation": True}, {"compression": "int8", "combination": "median"}])

@@ -114,7 +114,7 @@ class _PaddingSkippingConv2d(nn.Conv2d):
         # A custom method's objective may use `torch.func` or autocast, which only torch's own kernel supports.
         if torch._C._are_functorch_transforms_active() or torch.is_autocast_enabled("cpu"):
             return super().forward(inputs)
-        result: torch.Tensor = _TapProducts.apply(inputs, self.weight, self)  # type: ignore[no-untyped-call]  # torch's
+        result: torch.Tensor = _TapProducts.apply(inputs, self.weight, self)
         return result
 
 
@@ -132,7 +132,7 @@ class _TapProducts(torch.autograd.Function):
         for row, column in product(rows.taps, columns.taps):
             read = pixels[:, row.inputs, column.inputs]
             added = read.flatten(0, 2) @ weight[:, :, row.position, column.position].T
-            sums[:, row.outputs, column.outputs].add_(added.unflatten(0, read.shape[:3]))
+            sums[:, row.outputs, column.outputs].add_(added.view(*read.shape[:3], len(weight)))
         return result
 
     @staticmethod
@@ -150,11 +150,11 @@ class _TapProducts(torch.autograd.Function):
         unused = set(product(*map(range, layer.kernel_size)))
         for row, column in product(rows.taps, columns.taps):
             unused.remove((row.position, column.position))
-            tap = (..., row.position, column.position)
+            tap = (slice(None), slice(None), row.position, column.position)
             read = pixels[:, row.inputs, column.inputs]
             incoming = sum_gradient[:, row.outputs, column.outputs].flatten(0, 2)
             torch.mm(incoming.T, read.flatten(0, 2), out=weight_gradient[tap])
             pixel_gradient[:, row.inputs, column.inputs].add_((incoming @ weight[tap]).view(read.shape))
-        for position in unused:
-            weight_gradient[..., *position].zero_()
+        for top, left in unused:
+            weight_gradient[:, :, top, left].zero_()
         return input_gradient, weight_gradient, None

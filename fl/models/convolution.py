@@ -5,8 +5,8 @@ products of a 3x3 convolution are with padding. Instead, each kernel tap is appl
 as one matrix product. Outputs and gradients are those of `nn.Conv2d` up to rounding. Importing this imports torch.
 """
 
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import lru_cache
 from itertools import product
 from typing import Any, NamedTuple
@@ -41,13 +41,13 @@ class _Axis(NamedTuple):
 
 
 @contextmanager
-def skipping_padding(network: nn.Module, input_shape: tuple[int, int, int]) -> Iterator[None]:
-    """Let those convolutions of a network skip their padding that are faster so on inputs of this shape.
+def skipping_padding(input_sizes: Mapping[nn.Conv2d, Sequence[int]]) -> Iterator[None]:
+    """Let those convolutions skip their padding that gain by it at the given height and width of their inputs.
 
     Their parameters stay the same objects, with the same shapes and values. Afterwards they are contiguous, and the
     layers are torch's own again, so export and other libraries never meet a custom layer.
     """
-    layers = _layers_that_gain(network, input_shape)
+    layers = [layer for layer, size in input_sizes.items() if _is_supported(layer) and _gains(layer, size)]
     for layer in layers:
         layer.__class__ = _PaddingSkippingConv2d
         layer.weight.data = layer.weight.data.permute(2, 3, 0, 1).contiguous().permute(2, 3, 0, 1)
@@ -59,27 +59,13 @@ def skipping_padding(network: nn.Module, input_shape: tuple[int, int, int]) -> I
             layer.weight.data = layer.weight.data.contiguous()
 
 
-def _layers_that_gain(network: nn.Module, input_shape: tuple[int, int, int]) -> list[nn.Conv2d]:
-    """An empty batch shows each layer's input size."""
-    found: dict[nn.Conv2d, None] = {}
-
-    def inspect(layer: nn.Conv2d, arguments: tuple[torch.Tensor, ...]) -> None:
-        rows, columns = _axes(layer, arguments[0])
-        is_one_product = layer.kernel_size == (1, 1) and rows.length * columns.length <= MAX_POINTWISE_PIXELS
-        if rows.useful_share * columns.useful_share <= MAX_USEFUL_SHARE or is_one_product:
-            found[layer] = None
-
-    with ExitStack() as undo, torch.no_grad():
-        for layer in network.modules():
-            undo.callback(setattr, layer, "training", layer.training)
-            layer.training = False
-            if _is_supported(layer):
-                undo.enter_context(layer.register_forward_pre_hook(inspect))
-        network(next(network.parameters()).new_empty((0, *input_shape)))
-    return list(found)
+def _gains(layer: nn.Conv2d, size: Sequence[int]) -> bool:
+    rows, columns = _axes(layer, size)
+    is_one_product = layer.kernel_size == (1, 1) and rows.length * columns.length <= MAX_POINTWISE_PIXELS
+    return rows.useful_share * columns.useful_share <= MAX_USEFUL_SHARE or is_one_product
 
 
-def _is_supported(layer: nn.Module) -> bool:
+def _is_supported(layer: nn.Conv2d) -> bool:
     return (
         type(layer) is nn.Conv2d
         and layer.in_channels >= MIN_CHANNELS
@@ -89,8 +75,8 @@ def _is_supported(layer: nn.Module) -> bool:
     )
 
 
-def _axes(layer: nn.Conv2d, inputs: torch.Tensor) -> tuple[_Axis, ...]:
-    return tuple(map(_axis, inputs.shape[-2:], layer.kernel_size, layer.stride, layer.padding))
+def _axes(layer: nn.Conv2d, size: Sequence[int]) -> tuple[_Axis, ...]:
+    return tuple(map(_axis, size, layer.kernel_size, layer.stride, layer.padding))
 
 
 @lru_cache(maxsize=256)
@@ -125,7 +111,7 @@ class _TapProducts(torch.autograd.Function):
     def forward(ctx: Any, inputs: torch.Tensor, weight: torch.Tensor, layer: nn.Conv2d) -> torch.Tensor:
         ctx.save_for_backward(inputs, weight)
         ctx.layer = layer
-        rows, columns = _axes(layer, inputs)
+        rows, columns = _axes(layer, inputs.shape[2:])
         shape = (len(inputs), len(weight), rows.length, columns.length)
         result = torch.empty(shape, dtype=inputs.dtype, memory_format=torch.channels_last).zero_()
         pixels, sums = inputs.permute(0, 2, 3, 1), result.permute(0, 2, 3, 1)
@@ -144,7 +130,7 @@ class _TapProducts(torch.autograd.Function):
                 gradient, inputs, weight, None, layer.stride, layer.padding, (1, 1), False, (0, 0), 1, wanted
             )
             return input_gradient, weight_gradient, None
-        rows, columns = _axes(layer, inputs)
+        rows, columns = _axes(layer, inputs.shape[2:])
         input_gradient, weight_gradient = torch.zeros_like(inputs), torch.empty_like(weight)
         pixels, pixel_gradient, sum_gradient = (one.permute(0, 2, 3, 1) for one in (inputs, input_gradient, gradient))
         unused = set(product(*map(range, layer.kernel_size)))

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import lru_cache
 from itertools import pairwise
-from math import prod
+from math import ceil, prod
 from typing import TypeVar
 
 import numpy as np
@@ -169,9 +169,18 @@ def laid_out_for_training(module: nn.Module, image_size: tuple[int, int] | None 
             if isinstance(part, (CnnRepresentation, ConvNetRepresentation)) and next(part.parameters()).is_cpu:
                 part.to(memory_format=torch.channels_last)
                 undo.callback(part.to, memory_format=torch.contiguous_format)
-            elif image_size and _is_resnet(part) and (first := part.get_parameter("conv1.weight")).is_cpu:
-                undo.enter_context(skipping_padding(part, (first.shape[1], *image_size)))
+            elif image_size and _is_resnet(part) and next(part.parameters()).is_cpu:
+                undo.enter_context(skipping_padding(_resnet_input_sizes(part, image_size)))
         yield
+
+
+def _resnet_input_sizes(network: nn.Module, image_size: tuple[int, int]) -> dict[nn.Conv2d, list[int]]:
+    """The first stage has a quarter of the image's sides, and each later one halves them as it doubles the channels."""
+    return {
+        layer: [ceil(side / 4 * RESNET_CHANNELS[0] / layer.in_channels) for side in image_size]
+        for layer in network.modules()
+        if isinstance(layer, nn.Conv2d) and layer.in_channels in RESNET_CHANNELS
+    }
 
 
 def _is_resnet(module: nn.Module) -> bool:

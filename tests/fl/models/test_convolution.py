@@ -9,6 +9,7 @@ from torch import nn
 from torch.func import functional_call, grad
 
 from bflnode.fl.data.samples import LabelledData, numbered_classes
+from bflnode.fl.models import networks
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.convolution import skipping_padding
 from bflnode.fl.models.networks import laid_out_for_training
@@ -60,7 +61,7 @@ def test_generated_layers_have_torchs_outputs_and_gradients():
             continue
         layer, inputs = convolution(kernel, stride, padding), random((int(generator.integers(1, 4)), 32, *size))
         expected = output_and_gradients(layer, inputs)
-        with skipping_padding(layer, (32, *size)):
+        with skipping_padding({layer: size}):
             compared += len(skipping(layer))
             assert_equal(output_and_gradients(layer, inputs), expected, 1e-5)
     assert compared > 200
@@ -74,6 +75,17 @@ def test_resnet_has_torchvisions_outputs_and_gradients(shape):
     with laid_out_for_training(module, shape[1:]):
         assert "representation.layer4.1.conv2" in skipping(module)
         assert_equal(output_and_gradients(module, inputs), expected, 1e-10)
+
+
+@pytest.mark.parametrize("size", [(32, 32), (5, 70), (65, 47)])
+def test_the_predicted_input_sizes_are_the_real_ones(size):
+    module, found = resnet((3, *size)).eval(), {}
+    predicted = networks._resnet_input_sizes(module, size)
+    for layer in predicted:
+        layer.register_forward_pre_hook(lambda layer, given: found.update({layer: list(given[0].shape[2:])}))
+    module(random((1, 3, *size)))
+    assert len(found) == 19
+    assert found == predicted
 
 
 def test_large_images_keep_torchs_kernels():
@@ -109,7 +121,7 @@ def test_an_objective_may_use_second_derivatives_function_transforms_and_autocas
             return [second, transformed, layer(inputs).float()]
 
     expected = results()
-    with skipping_padding(layer, (32, 2, 2)):
+    with skipping_padding({layer: (2, 2)}):
         assert skipping(layer)
         assert_equal(results(), expected, 1e-5)
 

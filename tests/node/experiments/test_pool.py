@@ -1,8 +1,11 @@
 """Where clients train: what is refused. That results are the same everywhere is in `test_run`."""
 
 import os
+import signal
 import socket
 import sys
+import threading
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -158,3 +161,18 @@ def test_without_shared_memory_clients_train_in_this_process(monkeypatch, caplog
 
     assert isinstance(make_pool(None, 2, None), pool.SamePool)
     assert "writable /dev/shm" in caplog.text
+
+
+def test_closing_ends_although_a_large_job_waits_in_the_pipe(monkeypatch):
+    monkeypatch.setattr(pool, "_start_worker", lambda *_: signal.signal(signal.SIGTERM, signal.SIG_DFL))
+    workers = pool.ProcessPool(None, 1, "cpu")
+    workers._executor.submit(int).result()
+    workers._executor.submit(signal.pause)
+    large = workers._executor.submit(len, bytes(2**22))
+    while not large.running():  # it is then in the queue to the busy worker
+        time.sleep(0.01)
+
+    closing = threading.Thread(target=workers.close, daemon=True)
+    closing.start()
+    closing.join(60)
+    assert not closing.is_alive()

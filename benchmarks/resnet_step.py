@@ -13,6 +13,7 @@ import argparse
 import copy
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from statistics import median
 
 import numpy as np
@@ -54,7 +55,7 @@ def output_and_gradients(module: nn.Module, inputs: torch.Tensor, labels: torch.
 
 
 def differences(ours: nn.Module, theirs: nn.Module, batch: plain.Batch) -> tuple[float, float]:
-    """Of the outputs and of the gradients."""
+    """The largest relative differences of the outputs and of the gradients."""
     expected = output_and_gradients(theirs, *batch)
     with laid_out_for_training(ours, (batch[0].shape[2], batch[0].shape[3])):
         found = output_and_gradients(ours, *batch)
@@ -89,7 +90,7 @@ def compare(side: int, options: argparse.Namespace) -> str:
         times.append(seconds(lambda: train(theirs, torch_adam, batches)))
         with laid_out_for_training(ours, (side, side)):
             adam = Adam([*ours.parameters()], config.learning_rate)
-            steps.append(seconds(lambda: train(ours, adam, batches)) / times[-1])  # noqa: B023  # called at once
+            steps.append(seconds(partial(train, ours, adam, batches)) / times[-1])
         fits.append(seconds(lambda: fit(ours, data, config)) / options.epochs / times[-1])
     cells = (
         side,

@@ -274,7 +274,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
 
 
 def _architecture_obstacle(architecture_id: str, edition: int) -> str:
-    """What to use instead of an architecture that the edition lacks; empty if it has it."""
+    """The error message for an architecture that the edition does not support; otherwise empty."""
     kind, rules = architecture_id.partition("/")[0], rules_of(edition)
     is_known, other = {
         SPLINES: (rules.has_splines, "linear"),

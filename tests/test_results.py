@@ -1,13 +1,13 @@
 """docs/results.md is what its committed tables say."""
 
-import importlib.util
 import tomllib
 from csv import DictReader
 from itertools import islice, product
 from pathlib import Path
-from types import ModuleType
 
 import pytest
+
+from benchmarks import result_tables, results
 
 ROOT = Path(__file__).parent.parent
 
@@ -18,20 +18,10 @@ EXPERIMENTS = ROOT / "examples" / "experiments" / "results"
 HEADER = "method,alpha,seed,round,received,post,global,loss\n"
 
 
-@pytest.fixture(scope="module")
-def results() -> ModuleType:
-    specification = importlib.util.spec_from_file_location("results", ROOT / "benchmarks" / "results.py")
-    assert specification is not None
-    assert specification.loader is not None
-    module = importlib.util.module_from_spec(specification)
-    specification.loader.exec_module(module)
-    return module
-
-
-def test_the_page_is_what_its_tables_say(results: ModuleType) -> None:
+def test_the_page_is_what_its_tables_say() -> None:
     page = (ROOT / "docs" / "results.md").read_text(encoding="utf-8")
 
-    assert results.written(page) == page
+    assert result_tables.written(page) == page
 
 
 def test_published_experiments_are_there_to_run_again() -> None:
@@ -42,7 +32,7 @@ def test_published_experiments_are_there_to_run_again() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(path.stem for path in TABLES.glob("*.json")))
-def test_a_published_table_has_every_round_of_every_run_of_its_experiment_once(name: str, results) -> None:
+def test_a_published_table_has_every_round_of_every_run_of_its_experiment_once(name: str) -> None:
     experiment = tomllib.loads((EXPERIMENTS / f"{name}.toml").read_text())
     expected = product(
         experiment["seeds"],
@@ -54,14 +44,14 @@ def test_a_published_table_has_every_round_of_every_run_of_its_experiment_once(n
     with (TABLES / f"{name}.csv").open(newline="") as file:
         rows = [(int(row["seed"]), float(row["alpha"]), row["method"], int(row["round"])) for row in DictReader(file)]
 
-    if name in results.FULL_DATA:  # runs follow each other, so a part is the beginning of the whole
+    if name in result_tables.FULL_DATA:  # runs follow each other, so a part is the beginning of the whole
         assert rows
         assert rows == list(islice(expected, len(rows)))
     else:
         assert sorted(rows) == sorted(expected)
 
 
-def test_a_run_stands_beside_the_papers_figure_with_its_round_and_sampling_error(results, tmp_path, monkeypatch):
+def test_a_run_stands_beside_the_papers_figure_with_its_round_and_sampling_error(tmp_path, monkeypatch):
     name = "full-cifar10-convnet"
     (tmp_path / "bfln-paper.csv").write_bytes((TABLES / "bfln-paper.csv").read_bytes())
     rows = ("paa-5,0.1,1,1,0.1,0.2,0.3,1", "paa-5,0.1,1,2,0.4,0.7,,1", "local,0.1,1,1,0.1,1.0,0.2,1")
@@ -69,18 +59,18 @@ def test_a_run_stands_beside_the_papers_figure_with_its_round_and_sampling_error
     clients = ("paa-5,1,0,0.2,25", "paa-5,1,1,0.2,100", "paa-5,2,0,0.5,25", "paa-5,2,1,0.9,100", "local,1,0,1.0,25")
     for table in ("clients.csv", "measures.csv"):
         (tmp_path / table).write_text("\n".join(("method,round,client,post,test_samples", *clients)))
-    monkeypatch.setattr(results, "TABLES", tmp_path)
+    monkeypatch.setattr(result_tables, "TABLES", tmp_path)
 
     results.collect_last_round(tmp_path, tmp_path / f"{name}-clients.csv")
 
-    assert results.beside_paper(name).splitlines()[2:] == [
+    assert result_tables.beside_paper(name).splitlines()[2:] == [
         "| CIFAR-10, convnet | PAA (BFLN), 5 clusters | 2 | .700 (.052) | .877 | .400 | - |",
         "| CIFAR-10, convnet | local-only | 1 | 1.000 (.000) | - | .100 | .200 |",
     ]
 
 
 def test_methods_are_compared_with_the_first_one_on_the_same_alpha_and_seed(
-    results: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rows = [
         *("ours,0.1,1,1,0,0.2,,1", "ours,0.1,1,2,0,0.5,,1", "ours,0.1,2,2,0,0.9,,1", "ours,0.1,3,2,0,0.1,,1"),
@@ -89,9 +79,9 @@ def test_methods_are_compared_with_the_first_one_on_the_same_alpha_and_seed(
         *("better,0.1,2,2,0,1.0,,1", "better,0.1,1,2,0,0.7,,1", "ours,0.5,1,2,0,0.4,,1"),
     ]
     (tmp_path / "made.csv").write_text(HEADER + "\n".join(rows) + "\n")
-    monkeypatch.setattr(results, "TABLES", tmp_path)
+    monkeypatch.setattr(result_tables, "TABLES", tmp_path)
 
-    assert results.accuracies("post", "made").splitlines() == [
+    assert result_tables.accuracies("post", "made").splitlines() == [
         "| method | POST |",
         "| --- | --- |",
         "| ours | .500 ± .400 |",
@@ -99,19 +89,17 @@ def test_methods_are_compared_with_the_first_one_on_the_same_alpha_and_seed(
         "| worse | .450 ± .354 |",
         "| better | .850 ± .212 ↑ |",
     ]
-    assert results.differences("post", "made").splitlines()[2:] == [
+    assert result_tables.differences("post", "made").splitlines()[2:] == [
         "| level | -.050 ± .212 |",
         "| worse | +.250 ± .071 |",
         "| better | -.150 ± .071 |",
     ]
-    assert results.differences("post", "made", methods={"worse": "without a part"}).splitlines()[2:] == [
+    assert result_tables.differences("post", "made", methods={"worse": "without a part"}).splitlines()[2:] == [
         "| without a part | +.250 ± .071 |"
     ]
 
 
-def test_the_page_names_the_best_of_the_papers_methods(
-    results: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_page_names_the_best_of_the_papers_methods(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     rows = [
         "prior-rows,0.1,1,1,0,0.5,,1",
         "fedavg,0.1,1,1,0,0.25,,1",
@@ -119,42 +107,40 @@ def test_the_page_names_the_best_of_the_papers_methods(
         "ours,0.1,1,1,0,0.9,,1",
     ]
     (tmp_path / "made.csv").write_text(HEADER + "\n".join(rows) + "\n")
-    monkeypatch.setattr(results, "TABLES", tmp_path)
+    monkeypatch.setattr(result_tables, "TABLES", tmp_path)
 
-    assert results.summary("post", "made").splitlines() == [
+    assert result_tables.summary("post", "made").splitlines() == [
         "|  | **`prior-rows`** | FedAvg | best published baseline | seeds |",
         "| --- | --- | --- | --- | --- |",
         "| POST | .500 | .250 | Ditto .400 | 1 |",
     ]
 
 
-def test_a_baseline_does_not_lead_by_lacking_the_hardest_seed(
-    results: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_baseline_does_not_lead_by_lacking_the_hardest_seed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     runs = {"prior-rows": (0.8, 0.8, 0.2), "fedavg": (0.75, 0.75, 0.1), "fedper": (0.7, 0.7), "unlisted": (0.9,)}
     rows = [f"{method},0.1,{seed},1,0,{post},,1" for method in runs for seed, post in enumerate(runs[method], 1)]
     (tmp_path / "made.csv").write_text(HEADER + "\n".join(rows) + "\n")
-    monkeypatch.setattr(results, "TABLES", tmp_path)
+    monkeypatch.setattr(result_tables, "TABLES", tmp_path)
 
-    assert results.summary("post", "made").splitlines()[2:] == [
+    assert result_tables.summary("post", "made").splitlines()[2:] == [
         "| POST | .800 ± .000 | .750 ± .000 | FedAvg .750 ± .000 | 1 2 |"
     ]
 
 
 @pytest.mark.parametrize(("seeds", "shown"), [([1], "1"), ([1, 2], "1 2"), ([1, 2, 3], "1-3"), ([1, 2, 4], "1 2 4")])
-def test_only_consecutive_seeds_are_shown_as_a_range(results: ModuleType, seeds: list[int], shown: str) -> None:
-    assert results.seed_list(seeds) == shown
+def test_only_consecutive_seeds_are_shown_as_a_range(seeds: list[int], shown: str) -> None:
+    assert result_tables.seed_list(seeds) == shown
 
 
-def test_comparisons_stand_side_by_side(results: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_comparisons_stand_side_by_side(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, rows in {
         "slow": ["ours,0.1,1,1,0,0.5,,1", "ours,0.3,1,1,0,0.25,,1"],
         "quick": ["ours,0.3,1,1,0,0.75,,1", "theirs,0.3,1,1,0,0.6,,1"],
     }.items():
         (tmp_path / f"{name}.csv").write_text(HEADER + "\n".join(rows) + "\n")
-    monkeypatch.setattr(results, "TABLES", tmp_path)
+    monkeypatch.setattr(result_tables, "TABLES", tmp_path)
 
-    assert results.accuracies("post", "slow", "quick").splitlines() == [
+    assert result_tables.accuracies("post", "slow", "quick").splitlines() == [
         "| method | POST, slow, alpha 0.1 | POST, slow, alpha 0.3 | POST, quick |",
         "| --- | --- | --- | --- |",
         "| ours | .500 | .250 | .750 |",
@@ -162,10 +148,8 @@ def test_comparisons_stand_side_by_side(results: ModuleType, tmp_path: Path, mon
     ]
 
 
-def test_clusters_are_compared_with_the_groups_of_clients(
-    results: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(results, "TABLES", tmp_path)
+def test_clusters_are_compared_with_the_groups_of_clients(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(result_tables, "TABLES", tmp_path)
     clusters = {1: "01230123", 2: "00001111"}
     rows = [
         f"ours,0.5,1,{number},{client},{label}"
@@ -178,7 +162,7 @@ def test_clusters_are_compared_with_the_groups_of_clients(
 
     results.collect_clusters(tmp_path / "clients.csv", tmp_path / "made-clusters.csv")
 
-    assert results.groups("made").splitlines() == [
+    assert result_tables.groups("made").splitlines() == [
         "| method | round 1 | round 2 |",
         "| --- | --- | --- |",
         "| ours | 1.00 | -.27 |",

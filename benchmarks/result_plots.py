@@ -1,0 +1,114 @@
+"""The plots of docs/results.md."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from pathlib import Path
+from statistics import fmean
+from typing import Any
+
+from matplotlib import pyplot
+
+from .result_tables import (
+    FULL_DATA,
+    METHODS,
+    PAPER_ROWS,
+    TABLES,
+    TOKEN,
+    alpha_title,
+    published,
+    read_payouts,
+    read_runs,
+)
+
+
+def draw_all() -> None:
+    """Write the page's plots to benchmarks/stored."""
+    pyplot.switch_backend("Agg")
+    draw_accuracies(TABLES / "fashion-received.png", "received", "fashion")
+    draw_beside_paper(TABLES / "bfln-full-data.png")
+    draw_rewards(TABLES / "bfln-rewards.png", "bfln-rewards")
+    draw_losses(TABLES / "wang-loss.png", ("wang-loss-cnn", "wang-loss-resnet"))
+
+
+def draw_accuracies(path: Path, metric: str, name: str) -> None:
+    """A panel an alpha, a line a method."""
+    runs = read_runs(name)
+    alphas = sorted({alpha for _, alpha in runs})
+    figure, panels = pyplot.subplots(1, len(alphas), figsize=(5 * len(alphas), 4.5), squeeze=False, sharey=False)
+    colours = pyplot.get_cmap("tab20")
+    for alpha, axes in zip(alphas, panels[0], strict=True):
+        for place, (method, title) in enumerate(METHODS.items()):
+            by_round: dict[int, list[float]] = defaultdict(list)
+            for rows in runs.get((method, alpha), {}).values():
+                for row in rows:
+                    if row[metric]:
+                        by_round[int(row["round"])].append(float(row[metric]))
+            if not by_round:
+                continue
+            rounds = sorted(by_round)
+            means = [fmean(by_round[number]) for number in rounds]
+            width = 2.5 if method == "prior-rows" else 1.0
+            axes.plot(rounds, means, label=title.strip("*`"), color=colours(place % 20), linewidth=width)
+        axes.xaxis.get_major_locator().set_params(integer=True)
+        axes.set(xlabel="learning round", ylabel=metric.upper(), title=alpha_title(alpha))
+    panels[0][-1].legend(fontsize="x-small", loc="lower right")
+    save(figure, path)
+
+
+def draw_beside_paper(path: Path) -> None:
+    """One panel per experiment with all images: POST and GLOBAL by round, and the paper's figures as lines."""
+    names = [name for name in FULL_DATA if (TABLES / f"{name}.csv").exists()]
+    figure, panels = pyplot.subplots(2, len(names), figsize=(4.5 * len(names), 7), squeeze=False, sharex="col")
+    for name, column in zip(names, panels.T, strict=True):
+        for place, ((method, _), seeds) in enumerate(read_runs(name).items()):
+            (rows,) = seeds.values()
+            title, colour = METHODS[method].strip("*`"), f"C{place}"
+            for metric, axes in zip(("post", "global"), column, strict=True):
+                points = {int(row["round"]): float(row[metric]) for row in rows if row[metric]}
+                axes.plot([*points], [*points.values()], marker=".", color=colour, label=title)
+                axes.set(ylabel=metric.upper())
+            for accuracy in published(name, method):
+                column[0].axhline(accuracy, color=colour, linestyle="--", label=f"paper: {PAPER_ROWS[method]}")
+        column[0].set(title=FULL_DATA[name][0])
+        column[0].legend(fontsize="small")
+        for axes in column:
+            axes.set(xlabel="learning round", visible=any(len(line.get_xdata()) for line in axes.lines))
+            axes.xaxis.get_major_locator().set_params(integer=True)
+            axes.tick_params(labelbottom=True)
+    figure.tight_layout()
+    save(figure, path)
+
+
+def draw_losses(path: Path, names: Sequence[str]) -> None:
+    """A panel an experiment: loss over rounds, mean over seeds."""
+    figure, panels = pyplot.subplots(1, len(names), figsize=(6 * len(names), 4), squeeze=False)
+    for name, axes in zip(names, panels[0], strict=True):
+        for (method, _), seeds in read_runs(name).items():
+            rounds = [int(row["round"]) for row in next(iter(seeds.values()))]
+            means = [fmean(float(rows[place]["loss"]) for rows in seeds.values()) for place in range(len(rounds))]
+            axes.plot(rounds, means, marker=".", label=method)
+        axes.xaxis.get_major_locator().set_params(integer=True)
+        axes.set(xlabel="learning round", ylabel="training loss (nats)", title=name)
+        axes.legend()
+    save(figure, path)
+
+
+def draw_rewards(path: Path, name: str) -> None:
+    """BFLN's figure 2: rewards over rounds, and the sum of the sizes of a client's clusters; a row a method."""
+    payouts = read_payouts(name)
+    figure, panels = pyplot.subplots(len(payouts), 2, figsize=(12, 4 * len(payouts)), squeeze=False)
+    for (method, clients), (trend, sums) in zip(payouts.items(), panels, strict=True):
+        for client, rounds in sorted(clients.items()):
+            earned = [sum(net for net, _ in rounds[: last + 1]) / TOKEN for last in range(len(rounds))]
+            trend.plot(range(1, len(rounds) + 1), earned, linewidth=1, label=str(client))
+        trend.xaxis.get_major_locator().set_params(integer=True)
+        trend.set(xlabel="learning round", ylabel="tokens earned", title=f"{method}: reward")
+        sums.bar(sorted(clients), [sum(size for _, size in clients[client]) for client in sorted(clients)])
+        sums.set(xlabel="client", ylabel="sum of cluster sizes", title=f"{method}: cluster")
+    save(figure, path)
+
+
+def save(figure: Any, path: Path) -> None:
+    """Write a plot the same way each time."""
+    figure.savefig(path, dpi=90, bbox_inches="tight", metadata={"Software": None})
+    pyplot.close(figure)

@@ -1,0 +1,403 @@
+"""Read the stored results of experiments, and format them as Markdown tables.
+
+A table in docs/results.md stands between `<!-- KIND ARGUMENTS -->` and `<!-- end -->`:
+
+    accuracies METRIC,... NAME...     mean ± standard deviation over seeds, of the last round: the methods in COMPARED,
+                                      and the best published baseline, on the seeds that all of them share
+    differences METRIC,... NAME...    the first method minus itself without each of PARTS, on the same alpha and seed
+    models METRIC,... NAME...         the experiments NAME-cnn and NAME-convnet, and their difference on the same seeds
+    paper NAME...                     the last stored round of each run of `FULL_DATA`, beside BFLN's table 2
+"""
+
+import csv
+import re
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import product
+from math import sqrt
+from pathlib import Path
+from statistics import correlation, fmean, stdev
+
+from sklearn.metrics import adjusted_rand_score
+
+TABLES = Path(__file__).resolve().parent / "stored"
+
+BLOCK = re.compile(r"(<!-- (accuracies|differences|models|paper) ([^\n]*) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
+
+COMPARISONS: Mapping[str, Sequence[str]] = {
+    "fashion": (
+        "label-skew-fashion-rate-10-rule",
+        "label-skew-fashion-rate-10-rule-seeds",
+        "label-skew-fashion-rate-3",
+        "label-skew-fashion-rate-3-seeds",
+        "label-skew-fashion-rate-10",
+        "label-skew-fashion-rate-10-more",
+        "label-skew-fashion-rate-10-seeds",
+        "label-skew-fashion-rate-10-others",
+        "label-skew-fashion-rate-20",
+        "label-skew-fashion-rate-20-seeds",
+    ),
+    "cifar10": (
+        "label-skew-cifar10-rate-3-rule",
+        "label-skew-cifar10-rate-3",
+        "label-skew-cifar10-rate-3-others",
+    ),
+    "fashion-40": (
+        "label-skew-fashion-long-rule",
+        "label-skew-fashion-long",
+        "label-skew-fashion-long-rate-10",
+    ),
+    "fashion-40-alphas": ("label-skew-fashion-long-rate-10-alphas", "label-skew-fashion-long-alphas"),
+    "cifar10-40": (
+        "label-skew-cifar10-long",
+        "label-skew-cifar10-long-others",
+        "label-skew-cifar10-long-rate-1",
+    ),
+    "fashion-0.001": (
+        "label-skew-fashion-rule",
+        "label-skew-fashion",
+        "label-skew-fashion-seeds",
+        "label-skew-fashion-more",
+        "label-skew-fashion-others-seeds",
+        "label-skew-fashion-fedproto",
+    ),
+    "fashion-0.001-controls": ("label-skew-fashion-rule", "label-skew-fashion-controls"),
+    "cifar10-0.001": (
+        "label-skew-cifar10-rule",
+        "label-skew-cifar10",
+        "label-skew-cifar10-seeds",
+        "label-skew-cifar10-more",
+        "label-skew-cifar10-others",
+        "label-skew-cifar10-others-seeds",
+    ),
+    "rotation": (
+        "feature-shift-rotation-rule",
+        "feature-shift-rotation",
+        "feature-shift-rotation-rate-10",
+        "feature-shift-rotation-rate-10-others",
+    ),
+    "style": (
+        "feature-shift-style-rule",
+        "feature-shift-style",
+        "feature-shift-style-rate-10",
+        "feature-shift-style-rate-10-others",
+    ),
+    "uniform": ("uniform-test-rule", "uniform-test", "uniform-test-rate-10"),
+    "parts": ("label-skew-fashion-rate-3", "ablation"),
+    "interpolation-for-all": (
+        "label-skew-fashion-rate-3",
+        "interpolation",
+        "label-skew-fashion-rate-10",
+        "label-skew-fashion-rate-10-more",
+    ),
+}
+"""Experiments whose methods belong together. The first method is the one that the others are compared with."""
+
+METHODS: Mapping[str, str] = {
+    "prior-rows-uniform": "**`prior-rows`**, uniform prior",
+    "prior-rows": "**`prior-rows`**",
+    "prior-rows-one-model": "the same, single global model",
+    "prior-rows-prototypes": "the same, clusters by prototypes",
+    "local": "local-only",
+    "fedavg": "FedAvg",
+    "fedprox": "FedProx",
+    "fedhkd": "FedHKD",
+    "fedproto": "FedProto",
+    "paa-2": "PAA (BFLN), 2 clusters",
+    "paa-4": "PAA (BFLN), 4 clusters",
+    "paa-5": "PAA (BFLN), 5 clusters",
+    "paa-7": "PAA (BFLN), 7 clusters",
+    "ifca": "IFCA",
+    "ditto": "Ditto",
+    "apfl": "APFL",
+    "fedper": "FedPer",
+    "fedrep": "FedRep",
+    "fedrod-uniform": "FedRoD, uniform prior",
+    "fedrod": "FedRoD",
+}
+"""Methods and what the page calls them."""
+
+COMPARED = ("prior-rows-uniform", "prior-rows", "local", "fedavg", "paa-4", "paa-5")
+"""The methods that have a column in the page's tables, in this order."""
+
+PAPERS = tuple(method for method in METHODS if method != "local" and not method.startswith("prior-rows"))
+"""The papers' methods, of which the page's tables name the best."""
+
+PARTS: Mapping[str, str] = {
+    "no-prior": "without logit adjustment",
+    "no-momentum": "without momentum",
+    "no-interpolation": "without interpolation",
+    "no-memory": "without memory",
+    "prior-rows-one-model-rate-3": "without per-cluster models",
+    "no-rows": "without class-wise aggregation",
+    "no-mask": "without the mask of absent classes",
+}
+"""Methods that lack a part of `prior-rows`."""
+
+FULL_DATA: Mapping[str, tuple[str, str]] = {
+    "full-cifar10-resnet": ("CIFAR-10, ResNet-18", "CIFAR10-0.1"),
+    "full-cifar10-convnet": ("CIFAR-10, convnet", "CIFAR10-0.1"),
+    "full-cifar100-convnet": ("CIFAR-100, convnet", "CIFAR100-0.1"),
+}
+"""Experiments with all images and one seed: their titles, and their columns in BFLN's table 2. They run in parts, so a
+stored run may end before its last round."""
+
+PAPER_ROWS: Mapping[str, str] = {"paa-5": "BFLN-Cluster-5", "fedavg": "FedAvg"}
+
+METRICS = ("post", "received", "global")
+
+SHIFTED_GROUPS = 4
+"""Of clients whose features differ: client i is in group i modulo this (`bflnode.fl.simulation.population.Shift`)."""
+
+TOKEN = 10**6
+"""Micro-tokens."""
+
+Runs = Mapping[tuple[str, float], Mapping[int, Sequence[Mapping[str, str]]]]
+"""Rows by round, of each seed, of each method and alpha."""
+
+
+def read_runs(name: str) -> Runs:
+    """The runs of a comparison, or of one experiment, in order of appearance."""
+    runs: dict[tuple[str, float], dict[int, list[Mapping[str, str]]]] = defaultdict(lambda: defaultdict(list))
+    for experiment in COMPARISONS.get(name, (name,)):
+        with (TABLES / f"{experiment}.csv").open(newline="", encoding="utf-8") as file:
+            for row in csv.DictReader(file):
+                runs[row["method"], float(row["alpha"])][int(row["seed"])].append(row)
+    return runs
+
+
+@dataclass(frozen=True)
+class Column:
+    """A metric after the last round by method and seed, of a comparison at one alpha."""
+
+    title: str
+    first: str
+    """The method that others are compared with."""
+
+    values: Mapping[str, Mapping[int, float]]
+
+    @property
+    def shared_seeds(self) -> Sequence[int]:
+        """The seeds with which every method was run."""
+        return sorted(set.intersection(*(set(seeds) for seeds in self.values.values() if seeds)))
+
+    def on_shared_seeds(self, methods: Collection[str]) -> "Column":
+        """Restrict to some methods and their shared seeds: means over different seeds can reverse a ranking."""
+        values = {method: seeds for method, seeds in self.values.items() if method in methods and seeds}
+        shared = replace(self, values=values).shared_seeds
+        return replace(self, values={method: {seed: values[method][seed] for seed in shared} for method in values})
+
+    def accuracy(self, method: str) -> str:
+        """Mean and spread, with a mark unless the first method is better by more than the spread."""
+        pairs = self.pairs(method)
+        cell = spread(self.values.get(method, {}).values())
+        if method == self.first or len(pairs) < 2 or fmean(pairs) > stdev(pairs):
+            return cell
+        return f"{cell} ≈" if fmean(pairs) >= -stdev(pairs) else f"{cell} ↑"
+
+    def best(self, methods: Collection[str]) -> str:
+        """The most accurate of some methods, with its name."""
+        best = max(
+            (method for method in methods if self.values.get(method)), key=lambda m: fmean(self.values[m].values())
+        )
+        return f"{METHODS[best]} {self.accuracy(best)}"
+
+    def difference(self, method: str) -> str:
+        """The first method minus this one."""
+        return spread(self.pairs(method), "+.3f")
+
+    def pairs(self, method: str) -> Sequence[float]:
+        """Differences to the first method on the same seeds."""
+        first, other = self.values.get(self.first, {}), self.values.get(method, {})
+        return [first[seed] - other[seed] for seed in first if seed in other]
+
+
+def columns(metrics: Sequence[str], names: Sequence[str]) -> Iterator[Column]:
+    """By metric, then comparison, then the alphas that all methods of it have."""
+    compared = {name: read_runs(name) for name in names}
+    first, _ = next(iter(compared[names[0]]))
+    for metric in metrics:
+        for name, runs in compared.items():
+            methods = dict.fromkeys(method for method, _ in runs)
+            alphas = sorted({alpha for _, alpha in runs if all((method, alpha) in runs for method in methods)})
+            for alpha in alphas:
+                where = [name] * (len(names) > 1) + [alpha_title(alpha)] * (len(alphas) > 1)
+                values = {
+                    method: {
+                        seed: float(rows[-1][metric]) for seed, rows in runs[method, alpha].items() if rows[-1][metric]
+                    }
+                    for method in methods
+                }
+                yield Column(", ".join((metric.upper(), *where)), first, values)
+
+
+def accuracies(metrics: str, *names: str) -> str:
+    """All methods of comparisons."""
+    shown = list(columns(metrics.split(","), names))
+    found = dict.fromkeys(method for column in shown for method in column.values)
+    return table(
+        ("method", *(column.title for column in shown)),
+        [(method, *(column.accuracy(method) for column in shown)) for method in found],
+    )
+
+
+def summary(metrics: str, *names: str) -> str:
+    """The methods that the page compares, and the best published baseline; one row per metric and alpha."""
+    shown = [column.on_shared_seeds({*COMPARED, *PAPERS}) for column in columns(metrics.split(","), names)]
+    methods = [method for method in COMPARED if any(method in column.values for column in shown)]
+    return table(
+        ("", *(METHODS[method] for method in methods), "best published baseline", "seeds"),
+        [
+            (
+                row.title,
+                *(row.accuracy(method) for method in methods),
+                row.best(PAPERS),
+                seed_list(row.shared_seeds),
+            )
+            for row in shown
+        ],
+    )
+
+
+def seed_list(seeds: Sequence[int]) -> str:
+    """Sorted seeds, as a range if three or more are consecutive."""
+    is_range = len(seeds) > 2 and seeds[-1] - seeds[0] == len(seeds) - 1
+    return f"{seeds[0]}-{seeds[-1]}" if is_range else " ".join(map(str, seeds))
+
+
+def differences(metrics: str, *names: str, methods: Mapping[str, str] | None = None) -> str:
+    """The first method of a comparison minus others, by default all, paired by alpha and seed."""
+    shown = list(columns(metrics.split(","), names))
+    first = shown[0].first
+    others = dict.fromkeys(method for column in shown for method in column.values if method != first)
+    return table(
+        (f"{first} minus", *(column.title for column in shown)),
+        [
+            (title, *(column.difference(method) for column in shown))
+            for method, title in (methods or {method: method for method in others}).items()
+        ],
+    )
+
+
+def table(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    """In Markdown."""
+    lines = [titles, ["---"] * len(titles), *rows]
+    return "\n".join(f"| {' | '.join(line)} |" for line in lines)
+
+
+def losses(*names: str) -> str:
+    """Mean loss of the last local epoch, nats, over seeds, and the largest rise from one round to the next."""
+    shown = [1, 2, 3, 5, 10, 20]
+    rows = []
+    for name in names:
+        for (method, alpha), seeds in read_runs(name).items():
+            by_round: dict[int, list[float]] = defaultdict(list)
+            for row in (row for rounds in seeds.values() for row in rounds):
+                by_round[int(row["round"])].append(float(row["loss"]))
+            means = {number: fmean(values) for number, values in by_round.items()}
+            rise = max(means[number] - means[number - 1] for number in means if number > 1)
+            cells = [f"{means[number]:.3f}" if number in means else "-" for number in shown]
+            rows.append((f"{name}: {method}, {alpha_title(alpha)}", *cells, f"{rise:+.3f}"))
+    return table(("loss", *(f"round {number}" for number in shown), "largest rise"), rows)
+
+
+def rewards(name: str) -> str:
+    """What clients earned in all, and how that goes with the sum of the sizes of their clusters."""
+    rows = []
+    for method, clients in read_payouts(name).items():
+        nets = [sum(net for net, _ in rounds) / TOKEN for rounds in clients.values()]
+        sizes = [float(sum(size for _, size in rounds)) for rounds in clients.values()]
+        figures = (min(nets), fmean(nets), max(nets), stdev(nets), correlation(nets, sizes))
+        rows.append((method, *(f"{figure:.2f}" for figure in figures)))
+    return table(("method", "least", "mean", "most", "standard deviation", "correlation with sizes"), rows)
+
+
+def read_payouts(name: str, folder: Path = TABLES) -> Mapping[str, Mapping[int, Sequence[tuple[int, int]]]]:
+    """Net micro-tokens and cluster size in each round, by method and client."""
+    found: dict[str, dict[int, list[tuple[int, int]]]] = defaultdict(lambda: defaultdict(list))
+    with (folder / f"{name}-payouts.csv").open(newline="", encoding="utf-8") as file:
+        for row in csv.DictReader(file):
+            if row["exclusion"] != "no_client":
+                found[row["method"]][int(row["client"])].append((int(row["net"]), int(row["cluster_size"])))
+    return found
+
+
+def groups(name: str) -> str:
+    """How well each method's clusters are the groups whose features differ: 1 is all, 0 is chance."""
+    found: dict[str, dict[int, list[float]]] = defaultdict(lambda: defaultdict(list))
+    with (TABLES / f"{name}-clusters.csv").open(newline="", encoding="utf-8") as file:
+        for row in csv.DictReader(file):
+            clusters = row["clusters"].split()
+            truth = [client % SHIFTED_GROUPS for client in range(len(clusters))]
+            found[row["method"]][int(row["round"])].append(adjusted_rand_score(truth, clusters))
+    shown = [number for number in (1, 2, 3, 5, 10) if all(number in rounds for rounds in found.values())]
+    return table(
+        ("method", *(f"round {number}" for number in shown)),
+        [(method, *(spread(rounds[number], ".2f") for number in shown)) for method, rounds in found.items()],
+    )
+
+
+def models(metrics: str, *names: str) -> str:
+    """The two small convolutional networks."""
+    rows = []
+    for name, metric in product(names, metrics.split(",")):
+        cnn, convnet = (
+            column.values[column.first] for one in ("cnn", "convnet") for column in columns([metric], [f"{name}-{one}"])
+        )
+        gain = spread([convnet[seed] - cnn[seed] for seed in cnn], "+.3f")
+        rows.append(
+            (f"{metric.upper()}, {name.removeprefix('models-')}", spread(cnn.values()), spread(convnet.values()), gain)
+        )
+    return table(("", "`cnn`", "`convnet`", "gain"), rows)
+
+
+def published(name: str, method: str) -> list[float]:
+    """The accuracy in BFLN's table 2, if it has the method."""
+    with (TABLES / "bfln-paper.csv").open(newline="", encoding="utf-8") as file:
+        return [
+            float(row[FULL_DATA[name][1]]) for row in csv.DictReader(file) if row["Model"] == PAPER_ROWS.get(method)
+        ]
+
+
+def beside_paper(*names: str) -> str:
+    """The last round of each run, with the standard error that its clients' finite test sets give POST."""
+    rows = []
+    for name in names:
+        with (TABLES / f"{name}-clients.csv").open(newline="", encoding="utf-8") as file:
+            clients = list(csv.DictReader(file))
+        for (method, _), seeds in read_runs(name).items():
+            ((*_, last),) = seeds.values()
+            own = [(float(row["post"]), int(row["test_samples"])) for row in clients if row["method"] == method]
+            error = sqrt(sum(post * (1 - post) / size for post, size in own)) / len(own)
+            post, received, general = (spread([float(last[one])] if last[one] else []) for one in METRICS)
+            place = (FULL_DATA[name][0], METHODS[method].strip("*"), last["round"])
+            rows.append((*place, f"{post} ({spread([error])})", spread(published(name, method)), received, general))
+    return table(("data, model", "method", "rounds", "POST (error)", "paper", "RECEIVED", "GLOBAL"), rows)
+
+
+KINDS: Mapping[str, Callable[..., str]] = {
+    "models": models,
+    "paper": beside_paper,
+    "accuracies": summary,
+    "differences": partial(differences, methods=PARTS),
+}
+
+
+def written(page: str) -> str:
+    """The page with all of its tables made anew."""
+    return BLOCK.sub(lambda found: f"{found[1]}\n{KINDS[found[2]](*found[3].split())}\n\n{found[5]}", page)
+
+
+def spread(values: Collection[float], shape: str = ".3f") -> str:
+    """Mean and standard deviation, without the zero before the point."""
+    if not values:
+        return "-"
+    deviation = f" ± {stdev(values):{shape.removeprefix('+')}}" if len(values) > 1 else ""
+    return re.sub(r"\b0\.", ".", f"{fmean(values):{shape}}{deviation}")
+
+
+def alpha_title(alpha: float) -> str:
+    """A column's title."""
+    return f"alpha {alpha:g}" if alpha else "even"

@@ -31,7 +31,7 @@ def draw_all() -> None:
 
 
 def draw_accuracies(path: Path, metric: str, name: str) -> None:
-    """A panel an alpha, a line a method."""
+    """Accuracy by round, with one panel per alpha and one line per method."""
     runs = read_runs(name)
     alphas = sorted({alpha for _, alpha in runs})
     figure, panels = pyplot.subplots(1, len(alphas), figsize=(5 * len(alphas), 4.5), squeeze=False, sharey=False)
@@ -57,9 +57,8 @@ def draw_accuracies(path: Path, metric: str, name: str) -> None:
 
 def draw_beside_paper(path: Path) -> None:
     """One panel per experiment with all images: POST and GLOBAL by round, and the paper's figures as lines."""
-    names = [name for name in FULL_DATA if (TABLES / f"{name}.csv").exists()]
-    figure, panels = pyplot.subplots(2, len(names), figsize=(4.5 * len(names), 7), squeeze=False, sharex="col")
-    for name, column in zip(names, panels.T, strict=True):
+    figure, panels = pyplot.subplots(2, len(FULL_DATA), figsize=(4.5 * len(FULL_DATA), 7), sharex="col")
+    for name, column in zip(FULL_DATA, panels.T, strict=True):
         for place, ((method, _), seeds) in enumerate(read_runs(name).items()):
             (rows,) = seeds.values()
             title, colour = METHODS[method].strip("*`"), f"C{place}"
@@ -72,7 +71,7 @@ def draw_beside_paper(path: Path) -> None:
         column[0].set(title=FULL_DATA[name][0])
         column[0].legend(fontsize="small")
         for axes in column:
-            axes.set(xlabel="learning round", visible=any(len(line.get_xdata()) for line in axes.lines))
+            axes.set(xlabel="learning round")
             axes.xaxis.get_major_locator().set_params(integer=True)
             axes.tick_params(labelbottom=True)
     figure.tight_layout()
@@ -80,7 +79,7 @@ def draw_beside_paper(path: Path) -> None:
 
 
 def draw_losses(path: Path, names: Sequence[str]) -> None:
-    """A panel an experiment: loss over rounds, mean over seeds."""
+    """Mean loss over seeds by round, with one panel per experiment."""
     figure, panels = pyplot.subplots(1, len(names), figsize=(6 * len(names), 4), squeeze=False)
     for name, axes in zip(names, panels[0], strict=True):
         for (method, _), seeds in read_runs(name).items():
@@ -94,7 +93,7 @@ def draw_losses(path: Path, names: Sequence[str]) -> None:
 
 
 def draw_rewards(path: Path, name: str) -> None:
-    """BFLN's figure 2: rewards over rounds, and the sum of the sizes of a client's clusters; a row a method."""
+    """BFLN's figure 2: rewards over rounds, and the sum of the sizes of a client's clusters; one row per method."""
     payouts = read_payouts(name)
     figure, panels = pyplot.subplots(len(payouts), 2, figsize=(12, 4 * len(payouts)), squeeze=False)
     for (method, clients), (trend, sums) in zip(payouts.items(), panels, strict=True):

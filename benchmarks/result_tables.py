@@ -149,7 +149,7 @@ PAPER_ROWS: Mapping[str, str] = {"paa-5": "BFLN-Cluster-5", "fedavg": "FedAvg"}
 METRICS = ("post", "received", "global")
 
 SHIFTED_GROUPS = 4
-"""Of clients whose features differ: client i is in group i modulo this (`bflnode.fl.simulation.population.Shift`)."""
+"""The number of feature-shift groups; client i is in group i modulo this (`bflnode.fl.simulation.population.Shift`)."""
 
 TOKEN = 10**6
 """Micro-tokens."""
@@ -282,7 +282,7 @@ def differences(metrics: str, *names: str, methods: Mapping[str, str] | None = N
 
 
 def table(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """In Markdown."""
+    """Format a Markdown table."""
     lines = [titles, ["---"] * len(titles), *rows]
     return "\n".join(f"| {' | '.join(line)} |" for line in lines)
 
@@ -304,7 +304,7 @@ def losses(*names: str) -> str:
 
 
 def rewards(name: str) -> str:
-    """What clients earned in all, and how that goes with the sum of the sizes of their clusters."""
+    """Each method's total rewards per client, and their correlation with the client's summed cluster sizes."""
     rows = []
     for method, clients in read_payouts(name).items():
         nets = [sum(net for net, _ in rounds) / TOKEN for rounds in clients.values()]
@@ -325,7 +325,7 @@ def read_payouts(name: str, folder: Path = TABLES) -> Mapping[str, Mapping[int, 
 
 
 def groups(name: str) -> str:
-    """How well each method's clusters are the groups whose features differ: 1 is all, 0 is chance."""
+    """The adjusted Rand index between each method's clusters and the feature-shift groups."""
     found: dict[str, dict[int, list[float]]] = defaultdict(lambda: defaultdict(list))
     with (TABLES / f"{name}-clusters.csv").open(newline="", encoding="utf-8") as file:
         for row in csv.DictReader(file):

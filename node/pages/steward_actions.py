@@ -6,7 +6,10 @@ Each method blocks, takes what its page showed and the form's fields, and return
 import time
 
 from bflnode.consensus.chain.transaction import Body, Transaction, sign_transaction
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.methods import Questions
+from bflnode.node.api.nonces import with_unused_nonce
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import listed
@@ -117,8 +120,12 @@ class StewardActions:
     def _send(self, body: Body) -> None:
         key, chain_id = self._home.load_account_key(), self._home.load_genesis().chain_id
         until_ms = max(self._reader.status()["head_time_ms"], now_ms()) + VALID_FOR_MS
-        nonce = self._reader.account()["next_nonce"]
-        self._submit(sign_transaction(key, chain_id, body, nonce=nonce, valid_until_ms=until_ms))
+        with_unused_nonce(
+            self._reader,
+            self._reader.account()["next_nonce"],
+            lambda nonce: self._submit(sign_transaction(key, chain_id, body, nonce=nonce, valid_until_ms=until_ms)),
+            (Rejection, InspectionError),
+        )
 
     def _submit(self, transaction: Transaction) -> int | None:
         """Send a transaction, and return the height of its block."""

@@ -41,7 +41,8 @@ def require_running(reader: "Reader", home: "Home") -> None:
 def send(reader: "Reader", home: "Home", body: "Body", own: "chain_types.Account", *, wait: bool) -> "chain_types.Sent":
     """Sign a body as the home's account, hand it in, and wait for its block.
 
-    If an earlier command sent the same payment and then timed out or was interrupted, that payment is resumed.
+    If an earlier command sent the same payment and then timed out or was interrupted, that payment is resumed. If
+    another transaction of the account uses the nonce first, the body is signed again with the next one.
 
     Args:
         reader: of the running node.
@@ -57,22 +58,25 @@ def send(reader: "Reader", home: "Home", body: "Body", own: "chain_types.Account
     from bflnode.consensus.chain.transaction import sign_transaction
     from bflnode.consensus.codec.types import ChainId
     from bflnode.node.api.errors import RpcError
+    from bflnode.node.api.nonces import with_unused_nonce
 
     from .unconfirmed import attempts_at
 
     chain = reader.status()
     now_ms = max(chain["head_time_ms"], time.time_ns() // 1_000_000)
     with attempts_at(home, chain["chain_id"], body) as attempts:
+
+        def attempt(nonce: int) -> "chain_types.Sent":
+            key, chain_id = home.load_account_key(), ChainId(bytes.fromhex(chain["chain_id"]))
+            transaction = sign_transaction(key, chain_id, body, nonce=nonce, valid_until_ms=now_ms + VALID_FOR_MS)
+            attempts.add(transaction)
+            return hand_in(reader, transaction, wait=wait)
+
         answer = _resume(reader, attempts.earlier, own["nonce"], now_ms)
         if answer is None:
-            key, chain_id = home.load_account_key(), ChainId(bytes.fromhex(chain["chain_id"]))
-            transaction = sign_transaction(
-                key, chain_id, body, nonce=own["next_nonce"], valid_until_ms=now_ms + VALID_FOR_MS
-            )
-            attempts.add(transaction)
             try:
-                answer = hand_in(reader, transaction, wait=False)
-            except RpcError:
+                answer = with_unused_nonce(reader, own["next_nonce"], attempt, (RpcError, CommandError))
+            except RpcError:  # refused, and so in no mempool
                 if not attempts.earlier:
                     attempts.clear()
                 raise
@@ -82,8 +86,8 @@ def send(reader: "Reader", home: "Home", body: "Body", own: "chain_types.Account
                 "To pay a second time, repeat the command once it is confirmed.",
                 err=True,
             )
-        if wait:
-            answer = wait_for_block(reader, answer["id"])
+            if wait:
+                answer = wait_for_block(reader, answer["id"])
         if answer["status"] == "included" or not attempts.earlier:
             attempts.clear()
         return answer

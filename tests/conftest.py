@@ -118,6 +118,7 @@ def _own_log() -> Iterator[None]:
     root = logging.getLogger()
     level, handlers = root.level, tuple(root.handlers)
     yield
-    root.setLevel(level)
+    if root.level != level:  # setting it visits every logger
+        root.setLevel(level)
     for handler in set(root.handlers).difference(handlers):
         root.removeHandler(handler)

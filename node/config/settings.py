@@ -5,6 +5,7 @@ Only what a node may choose by itself; what all nodes must agree on is in the ge
 
 import re
 from collections.abc import Mapping
+from functools import lru_cache
 from ipaddress import ip_network
 from pathlib import Path
 from typing import Annotated, Any, Literal, Self
@@ -298,17 +299,23 @@ def load_configuration(home: Home, flags: dict[str, Any] | None = None) -> Confi
     file = home.configuration_file
     if file.exists() and not file.is_file():
         raise HomeError(f"{file} is not a file: move it away, or put a configuration file in its place")
-
-    class FromFile(Configuration):
-        model_config = SettingsConfigDict(toml_file=file)
-
     try:
-        return FromFile(**(flags or {}))
+        return _configuration_class(file)(**(flags or {}))
     except ValidationError as error:
         where, fault = first_fault(error)
         raise HomeError(f"setting {where or 'value'}: {fault} (flags, BFLNODE_* or {file})") from error
     except SettingsError as error:
         raise HomeError(f"{error}: write lists as JSON, or with commas between their items") from error
+
+
+@lru_cache(maxsize=64)  # a process reads one home, or those of a testnet
+def _configuration_class(file: Path) -> type[Configuration]:
+    """The class whose instances read `file` anew. Building it takes longer than reading the settings."""
+
+    class FromFile(Configuration):
+        model_config = SettingsConfigDict(toml_file=file)
+
+    return FromFile
 
 
 def change_settings(home: Home, changes: Mapping[str, Any]) -> None:

@@ -24,7 +24,7 @@ from tests.node.command_line import read, run
 
 from .comparison import changes
 from .formats import Description
-from .released import FORMAT_3, FORMAT_4, RELEASES
+from .released import FORMAT_3, FORMAT_4, FORMAT_5, RELEASES
 
 NETWORK = ("--validators", 2, "--rounds", 2, "--epochs", 2)
 
@@ -135,6 +135,7 @@ ROUTES_OF_FORMAT_4 = ("/rounds/", "/tasks/0/")
 ADDED: dict[str, tuple[tuple[tuple[str, dict[str, Any]], ...], tuple[str, ...], tuple[str, ...]]] = {
     FORMAT_3: (METHODS_OF_FORMAT_3, VERBS_OF_FORMAT_3, ROUTES_OF_FORMAT_3),
     FORMAT_4: (METHODS_OF_FORMAT_4, VERBS_OF_FORMAT_4, ROUTES_OF_FORMAT_4),
+    FORMAT_5: ((), (), ()),
 }
 """The RPC methods, commands and routes that each release added."""
 

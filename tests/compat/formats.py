@@ -41,8 +41,8 @@ KINDS = "consensus.transaction.Kind"
 
 LATEST_EDITION = "consensus.edition.LATEST_EDITION"
 
-NEEDS_FLOWER = "fl.recipes.runner.flower"
-"""Prefix of the modules that import Flower. They run in a recipe's interpreter, and cannot be imported here."""
+NEED_FRAMEWORK = ("fl.recipes.runner.flower", "fl.recipes.runner.flare")
+"""Prefixes of the modules that import Flower or NVFlare. Only a recipe's interpreter can import them."""
 
 PROSE = re.compile(r"[A-Za-z]{2,}[,:;.]? [a-z]+[,:;.]? [a-z]{2,}")
 """Three words in a row: a text for people, whose wording is not frozen."""
@@ -134,7 +134,7 @@ def loaded_modules(places: Iterable[str]) -> Iterator[types.ModuleType]:
         parent = importlib.import_module(f"bflnode.{place}")
         yield parent
         for found in pkgutil.walk_packages(getattr(parent, "__path__", ()), f"{parent.__name__}."):
-            if not found.name.startswith(f"bflnode.{NEEDS_FLOWER}"):
+            if not found.name.removeprefix("bflnode.").startswith(NEED_FRAMEWORK):
                 yield importlib.import_module(found.name)
 
 

@@ -20,7 +20,10 @@ FORMAT_3 = "3fb9324"
 FORMAT_4 = "84671556"
 """Version 0.3.0, whose new chains have edition 4."""
 
-RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4)
+FORMAT_5 = "682a2664"
+"""Version 0.4.0, whose new chains have edition 5."""
+
+RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5)
 """Oldest first. Each has its formats and its surface in `releases/`."""
 
 PACKAGES = ("node", "consensus", "fl", "storage")

@@ -13,6 +13,7 @@ import symtable
 import types
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import Enum
+from itertools import product
 from pathlib import Path
 from typing import Annotated, Any, NewType, get_args, get_origin
 
@@ -23,7 +24,7 @@ from bflnode.node.configuration import Configuration
 from bflnode.node.experiments.file import Experiment
 
 from .comparison import changes
-from .formats import NEEDS_FLOWER, Description, constant_text, loaded_modules, member_at, sources
+from .formats import NEED_FRAMEWORK, Description, constant_text, loaded_modules, member_at, sources
 
 PACKAGES = ("consensus", "fl", "node", "storage")
 
@@ -127,7 +128,7 @@ def _model(facts: Mapping[str, Any]) -> str:
 
 
 def _public(released: Iterable[str] | None) -> Iterator[tuple[str, Any]]:
-    unimportable = set(_flower_paths())
+    unimportable = set(_framework_paths())
     for path in (*_declared_paths(), *unimportable) if released is None else released:
         if path in unimportable:
             yield path, None
@@ -135,21 +136,23 @@ def _public(released: Iterable[str] | None) -> Iterator[tuple[str, Any]]:
             yield path, member
 
 
-def _flower_paths() -> Iterator[str]:
-    """The public names of the modules that need Flower, read from their source."""
-    package, _, prefix = NEEDS_FLOWER.rpartition(".")
-    for folder in importlib.import_module("bflnode.fl").__path__:
+def _framework_paths() -> Iterator[str]:
+    """The public names of the modules that need Flower or NVFlare, read from their source."""
+    for modules, folder in product(NEED_FRAMEWORK, importlib.import_module("bflnode.fl").__path__):
+        package, _, prefix = modules.rpartition(".")
         for file in Path(folder, *package.split(".")[1:]).glob(f"{prefix}*.py"):
             yield from (f"{package}.{file.stem}.{name}" for name in public_names(file.read_text()))
 
 
 def _declared_paths() -> Iterator[str]:
     root = importlib.import_module("bflnode")
-    places = {*PACKAGES, *(found.name for found in pkgutil.iter_modules(root.__path__))}
+    places = {*PACKAGES, *(found.name for found in pkgutil.iter_modules(root.__path__))} - {"_compat"}
     for module in (root, *loaded_modules(sorted(places))):
         if module.__file__ is not None:
             names = public_names(Path(module.__file__).read_text()) | {*getattr(module, "__all__", ())}
             yield from (f"{module.__name__}.{name}".removeprefix("bflnode.") for name in names)
+    for module_path, retired in member_at("_compat.retired.RETIRED", {}).items():
+        yield from (f"{module_path}.{name}" for name in retired if not name.startswith("_"))
 
 
 def public_names(source: str) -> set[str]:

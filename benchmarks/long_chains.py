@@ -40,8 +40,8 @@ from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Synchronisation
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import cost_of
-from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.runtime.disk_use import disk_use
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.privacy_ledger import Approval, Event

@@ -26,7 +26,7 @@ def bflnode_seconds(clients: int, numbers: int) -> float:
     from bflnode.consensus.codec.types import AccountId, BlobId, ChainId, Hash
     from bflnode.consensus.rounds.duties import CohortMember
     from bflnode.fl.sums.ring import encode
-    from bflnode.node.privacy.masks import masked, public_key, view_of
+    from bflnode.node.privacy.outputs.masks import masked, public_key, view_of
 
     def member(index: int, secret: bytes) -> CohortMember:
         return CohortMember(AccountId(index.to_bytes(32)), public_key(secret), 1)

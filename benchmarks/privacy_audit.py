@@ -60,9 +60,9 @@ from bflnode.node.data.datasets import registration
 from bflnode.node.duties.client import private_noise
 from bflnode.node.founding.network_file import NetworkFile, first_task
 from bflnode.node.privacy.context import NO_TASK, Context, TaskView
-from bflnode.node.privacy.enrolment import register
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.privacy.owner.enrolment import register
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import Noise, TrainJob

@@ -71,11 +71,11 @@ from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, write_seed
 from bflnode.node.founding.network_file import NetworkFile, first_task
 from bflnode.node.privacy.context import Context, TaskView
-from bflnode.node.privacy.enrolment import register
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.masking import MaskingClient
-from bflnode.node.privacy.masks import masked, public_key, view_of
-from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.privacy.outputs.masking import MaskingClient
+from bflnode.node.privacy.outputs.masks import masked, public_key, view_of
+from bflnode.node.privacy.owner.enrolment import register
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.workers.sum_jobs import round_start, run_statistic, sum_task
@@ -163,7 +163,7 @@ def plant(fault: Fault, patches: ExitStack) -> None:
     elif fault is Fault.IGNORED_UNITS:
         patches.enter_context(patch("bflnode.node.workers.sum_jobs.load_shard", without_units))
     elif fault is not Fault.NONE:
-        patches.enter_context(patch("bflnode.node.privacy.masking.noisy_words", broken_noise))
+        patches.enter_context(patch("bflnode.node.privacy.outputs.masking.noisy_words", broken_noise))
 
 
 def build_task(folder: Path, number: int, settings: dict[str, Any]) -> Task:

@@ -22,7 +22,7 @@ from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from bflnode.fl.tables.schemas.schema import ROWS, Schema
 from bflnode.fl.tables.views.roles import Roles, with_roles
 from bflnode.node.config.home import Home, make_home
-from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.storage.blob_store import BlobStore
 
 SAMPLING_S = 0.005

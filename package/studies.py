@@ -12,13 +12,13 @@ It imports neither PyTorch nor pandas. See docs/reference/python-api.md.
 from bflnode.fl.sums.analyses.regressions.inference import InferenceError
 from bflnode.fl.support.labelled import Frame, Series
 from bflnode.node.api.errors import UnreachableError
-from bflnode.node.api.result_table import ResultTable
-from bflnode.node.pages.analysis_plots import Figure
+from bflnode.node.reports.analysis_plots import Figure
+from bflnode.node.reports.result_table import ResultTable
+from bflnode.node.reports.summary import Summary
 from bflnode.node.studies.errors import AnalysisFailed, PublicationError, SettingsError, StudyError
 from bflnode.node.studies.publication import Quote
 from bflnode.node.studies.results import Results, WaldTest
 from bflnode.node.studies.study import Node, Plan, Study, connect
-from bflnode.node.studies.summary import Summary
 from bflnode.node.studies.task import AnalysisTask
 
 __all__ = [

@@ -22,7 +22,7 @@ from bflnode.fl.sums.analyses.engine import AnalysisSteps
 from bflnode.fl.sums.analyses.regression import Family
 from bflnode.fl.sums.analyses.results import no_findings
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, load
-from bflnode.node.api.analysis_tables import summary, title
+from bflnode.node.reports.analysis_tables import summary, title
 from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
 from tests.consensus.chain.test_edition import genesis_with
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, network, publish

@@ -15,10 +15,10 @@ from bflnode.fl.tables.schemas.labels import doubtful_classes
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.privacy.findings import findings
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.setup import genesis_context
-from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.privacy.owner.findings import findings
+from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.state.journal import Journal
 from bflnode.storage.errors import StorageError
 

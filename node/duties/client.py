@@ -33,12 +33,12 @@ from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.fl.train.interpolation import INTERPOLATION, share_of_training
 from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.node.data.task_dependencies import training_obstacle
-from bflnode.node.privacy.differencing import with_overlaps
-from bflnode.node.privacy.enrolment import register_by_node, registered_dataset
+from bflnode.node.privacy.disclosure.differencing import with_overlaps
+from bflnode.node.privacy.disclosure.objections import record_objections, site_rules
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.held import ensure_folder, own_model_path
-from bflnode.node.privacy.objections import record_objections, site_rules
+from bflnode.node.privacy.owner.enrolment import register_by_node, registered_dataset
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import UpdateFormat, task_profile

@@ -24,8 +24,8 @@ from bflnode.node.data.datasets import DataSets, data_salt
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.p2p.peers import Peers
 from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate, Plan
-from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.state.journal import Journal
 from bflnode.node.sync.exchange import Exchange
 from bflnode.node.workers.trainer import JobRunner

@@ -17,7 +17,7 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.data.datasets import summary
-from bflnode.node.privacy.withdrawal_list import load_withdrawals
+from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.trainer import Trainer
 from bflnode.node.workers.worker_protocol import EvaluateJob, Noise

@@ -28,7 +28,7 @@ from bflnode.fl.sums.ring import OutOfRangeError
 from bflnode.fl.sums.site_vector import parse_statistic
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.gate import Plan
-from bflnode.node.privacy.masking import DropoutError, MaskingClient
+from bflnode.node.privacy.outputs.masking import DropoutError, MaskingClient
 from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.worker_protocol import CompressJob
 from bflnode.storage.errors import disk_errors

@@ -12,8 +12,8 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.rounds.duties import MaskUpdate, Train
 from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.node.data.datasets import recipe_input
-from bflnode.node.privacy.masking import MaskingClient
-from bflnode.node.privacy.metric_reports import NoReportError, Reporter, ReportPlan
+from bflnode.node.privacy.outputs.masking import MaskingClient
+from bflnode.node.privacy.outputs.metric_reports import NoReportError, Reporter, ReportPlan
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.node.workers.trainer import JobError
 from bflnode.node.workers.worker_protocol import ScoreJob

@@ -59,9 +59,9 @@ from bflnode.node.config.settings import Tasks
 from bflnode.node.exception_groups import first_leaf
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.keys.signer_messages import SignerError
+from bflnode.node.privacy.accounting.history import import_history
 from bflnode.node.privacy.context import Context, ContextReader
 from bflnode.node.privacy.guarantee import epsilon_asked
-from bflnode.node.privacy.history import import_history
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.participation import registration_refusal
 from bflnode.node.state.privacy_ledger import Event

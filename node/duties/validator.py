@@ -29,8 +29,8 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.aggregation import clustered
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
-from bflnode.node.privacy.enrolment import registered_dataset, usable_datasets
 from bflnode.node.privacy.gate import Plan
+from bflnode.node.privacy.owner.enrolment import registered_dataset, usable_datasets
 from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.round_schemes import (

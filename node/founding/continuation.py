@@ -29,9 +29,9 @@ from bflnode.node.config.home import FOUNDING, Home, read_founded_genesis
 from bflnode.node.config.settings import change_settings, load_configuration
 from bflnode.node.formatting import listed, short
 from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.privacy.accounting.history import import_history
 from bflnode.node.privacy.context import ContextReader
-from bflnode.node.privacy.history import import_history
-from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.served_task import choice_file
 from bflnode.node.state.stored_chain import open_store

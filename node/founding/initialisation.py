@@ -41,9 +41,9 @@ from bflnode.node.data.ingest import (
 from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on
 from bflnode.node.p2p.transport.network_key import read_network_key
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import epsilon_asked
-from bflnode.node.privacy.setup import approve_founding_tasks, set_approval
-from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.privacy.owner.setup import approve_founding_tasks, set_approval
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import sync_tree, write_durably

@@ -25,8 +25,8 @@ from bflnode.node.data.label_mapping import own_names
 from bflnode.node.formatting import listed
 from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on, is_wildcard
 from bflnode.node.p2p.transport.peer_identity import public_key
-from bflnode.node.privacy.setup import member_rows, set_approval
-from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.owner.setup import member_rows, set_approval
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.tasks.publish import Draft
 from bflnode.storage.blob_store import BlobStore

@@ -17,7 +17,7 @@ from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, HomeError, write_seed
 from bflnode.node.config.settings import change_settings
 from bflnode.node.privacy.guarantee import limit_agreed
-from bflnode.node.privacy.setup import consent_to_sums
+from bflnode.node.privacy.owner.setup import consent_to_sums
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import write_durably

@@ -22,16 +22,17 @@ from jinja2 import DictLoader, Environment, StrictUndefined
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from bflnode.node.api import analysis_export, analysis_tables, comparison_text
+from bflnode.node.api import comparison_text
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import JournalEntry
 from bflnode.node.api.methods import Questions
 from bflnode.node.api.named_metrics import format_metric, has_custom_metrics, metric_names, stage_values
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_names import with_names
+from bflnode.node.reports import analysis_export, analysis_files, analysis_plots, analysis_tables
 from bflnode.storage.task_archives import MissingArchiveError
 
-from . import analysis_files, analysis_plots, contribution, shown
+from . import contribution, shown
 from .calibration import calibration_plot
 from .chart import chart, pooled_chart
 from .forms import USER

@@ -26,7 +26,7 @@ from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.methods import Questions
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.keys.signer_messages import SignerError
-from bflnode.node.privacy.withdrawing import plan_json
+from bflnode.node.privacy.datasets.withdrawing import plan_json
 from bflnode.node.state.actors import acting_as
 from bflnode.node.stewardship import descriptions
 from bflnode.node.stewardship.pending_decisions import decision_key

@@ -13,8 +13,8 @@ from bflnode.node.api.nonces import with_unused_nonce
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import listed
-from bflnode.node.privacy.withdrawal_plan import WithdrawalPlan, plan_withdrawal
-from bflnode.node.privacy.withdrawing import withdraw
+from bflnode.node.privacy.datasets.withdrawal_plan import WithdrawalPlan, plan_withdrawal
+from bflnode.node.privacy.datasets.withdrawing import withdraw
 from bflnode.node.state.decision_file import MAX_FILE_BYTES, DecisionFile, parse_decision
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.stewardship import decisions

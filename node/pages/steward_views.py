@@ -17,11 +17,12 @@ from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import summary
 from bflnode.node.formatting import short
+from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
+from bflnode.node.privacy.disclosure.objections import own_objections
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.objections import own_objections
-from bflnode.node.privacy.overview import budget_json
-from bflnode.node.privacy.report import policy_json, signed_report
-from bflnode.node.privacy.withdrawal_list import load_withdrawals
+from bflnode.node.privacy.owner.overview import budget_json
+from bflnode.node.privacy.owner.report import policy_json, signed_report
+from bflnode.node.reports.analysis_files import result_files
 from bflnode.node.state.decision_file import DecisionFile
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.stewardship import decisions
@@ -31,8 +32,6 @@ from bflnode.node.stewardship.pending_decisions import awaits_signature, decisio
 from bflnode.node.stewardship.query_report import query_facts
 from bflnode.node.stewardship.task_review import review_task
 from bflnode.storage.task_archives import MissingArchiveError
-
-from .analysis_files import result_files
 
 LISTED = 100
 """Tasks, uses or actions on a page; the report has all of them."""

@@ -25,18 +25,18 @@ from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.state.privacy_ledger import RELEASES, Approval, Entry, Event
 from bflnode.node.workers.worker_protocol import Noise
 
-from .budget import TOLERANCE, balance, last_registration, models_cost, round_cost
-from .cohorts import check_masked, check_unmasked_sums
-from .consent import check_consent, check_metrics_consent, check_training_filters
+from .accounting.budget import TOLERANCE, balance, last_registration, models_cost, round_cost
+from .accounting.recovery import recover
 from .context import NO_TASK, Context, TaskView
-from .exact import check_analysis
+from .datasets.store import DatasetStore, budget_name, version_of
+from .datasets.table_content import with_view_digest
+from .datasets.withdrawal_checks import check_withdrawals
+from .disclosure.cohorts import check_masked, check_unmasked_sums
+from .disclosure.consent import check_consent, check_metrics_consent, check_training_filters
+from .disclosure.exact import check_analysis
 from .guarantee import is_of_table, update_share
 from .policy import PolicyError
 from .preparation import manifest_model
-from .recovery import recover
-from .store import DatasetStore, budget_name, version_of
-from .table_content import with_view_digest
-from .withdrawal_checks import check_withdrawals
 
 MIN_ROUND_SHARE = 0.01
 """With less than this share of a round's privacy budget a model would be mere noise, and none is trained."""

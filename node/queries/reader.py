@@ -402,10 +402,10 @@ class HomeReader(Reader):
 
         from bflnode.node.config.settings import load_configuration
         from bflnode.node.p2p.transport.peer_identity import peer_id_text
+        from bflnode.node.privacy.accounting.history import import_history
+        from bflnode.node.privacy.datasets.store import DatasetStore
         from bflnode.node.privacy.gate import Gate
-        from bflnode.node.privacy.history import import_history
-        from bflnode.node.privacy.overview import privacy_status
-        from bflnode.node.privacy.store import DatasetStore
+        from bflnode.node.privacy.owner.overview import privacy_status
 
         configuration = load_configuration(self._home)
         store, context = DatasetStore.of(self._home), self._context()

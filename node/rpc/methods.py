@@ -26,7 +26,7 @@ from bflnode.node.config.account_names import Names
 from bflnode.node.config.settings import shard_path
 from bflnode.node.data.datasets import DataSets
 from bflnode.node.privacy.guarantee import is_of_table
-from bflnode.node.privacy.overview import privacy_status
+from bflnode.node.privacy.owner.overview import privacy_status
 from bflnode.node.queries.analyses import locate_analysis
 from bflnode.node.queries.decisions import display_names
 from bflnode.node.queries.dispatch import INSPECTIONS, bind

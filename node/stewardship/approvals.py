@@ -10,19 +10,19 @@ from bflnode.node.api.chain_types import PendingTask
 from bflnode.node.api.methods import Questions
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import short
-from bflnode.node.privacy.cohort_rules import absent_sites, abstain_command
-from bflnode.node.privacy.cohorts import names_text, released_cohort
-from bflnode.node.privacy.consent import approve_command, needed_consents, with_consents
+from bflnode.node.privacy.accounting.history import import_history
+from bflnode.node.privacy.accounting.recovery import recover
 from bflnode.node.privacy.context import Context, TaskView
-from bflnode.node.privacy.enrolment import Consent, approval_entry, approve, reject, usable_datasets
-from bflnode.node.privacy.exact import other_analyses
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, abstain_command
+from bflnode.node.privacy.disclosure.cohorts import names_text, released_cohort
+from bflnode.node.privacy.disclosure.consent import approve_command, needed_consents, with_consents
+from bflnode.node.privacy.disclosure.exact import other_analyses
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.history import import_history
-from bflnode.node.privacy.overview import offer
+from bflnode.node.privacy.owner.enrolment import Consent, approval_entry, approve, reject, usable_datasets
+from bflnode.node.privacy.owner.overview import offer
+from bflnode.node.privacy.owner.query import task_query
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.privacy.query import task_query
-from bflnode.node.privacy.recovery import recover
-from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.privacy_ledger import Entry
 

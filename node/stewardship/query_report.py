@@ -16,7 +16,7 @@ MAX_LINE = 4000
 
 def queries_of(gate: "Gate", context: "Context", datasets: Mapping[str, str]) -> dict[str, Query]:
     """The queries of the tasks on tables among `datasets`, which maps task ids to dataset names or empty texts."""
-    from bflnode.node.privacy.query import task_query
+    from bflnode.node.privacy.owner.query import task_query
 
     tasks = filter(None, map(context.task, datasets))
     return {task.key: query for task in tasks if (query := task_query(gate, context, task, datasets[task.key]))}
@@ -49,7 +49,7 @@ def _facts(query: Query) -> Iterator[tuple[str, str]]:
         size = " to ".join(map(str, dict.fromkeys((cohort["minimum"], cohort["maximum"]))))
         members = ", ".join(cohort["members"]) or "nobody"
         yield "sites", f"{size}, collusion threshold {cohort['colluders']}; registered: {members}"
-    from bflnode.node.privacy.consent import with_consents
+    from bflnode.node.privacy.disclosure.consent import with_consents
 
     for name, risk in query["consents"].items():
         yield "own consent", f"{risk} ({with_consents('', [name]).strip()})"

@@ -8,12 +8,12 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api.chain_types import PendingTask
 from bflnode.node.formatting import short
-from bflnode.node.privacy.cohort_rules import absent_sites
-from bflnode.node.privacy.consent import NAMED_CONSENTS, needed_consents
 from bflnode.node.privacy.context import Context, TaskView
-from bflnode.node.privacy.enrolment import Consent, candidates, usable_datasets
-from bflnode.node.privacy.exact import other_analyses
+from bflnode.node.privacy.disclosure.cohort_rules import absent_sites
+from bflnode.node.privacy.disclosure.consent import NAMED_CONSENTS, needed_consents
+from bflnode.node.privacy.disclosure.exact import other_analyses
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.owner.enrolment import Consent, candidates, usable_datasets
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Entry
 

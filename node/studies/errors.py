@@ -10,7 +10,7 @@ from bflnode.node.commands.console.options import UNREACHABLE, CommandError
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import TomlFileError
 from bflnode.node.keys.signer_messages import SignerError
-from bflnode.node.pages.analysis_plots import FigureError
+from bflnode.node.reports.analysis_plots import FigureError
 from bflnode.node.tasks.builder import OrderError
 from bflnode.storage.errors import StorageError
 

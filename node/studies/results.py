@@ -10,16 +10,16 @@ from bflnode.fl.sums.analyses.regressions import inference
 from bflnode.fl.sums.analyses.regressions.inference import Estimate, InferenceError
 from bflnode.fl.sums.analyses.results import INTERCEPT, Findings, JointTest, analysis_label, combined
 from bflnode.fl.support.labelled import Frame, Series
-from bflnode.node.api.analysis_export import export_tables, members
-from bflnode.node.api.analysis_tables import RATIOS, title
-from bflnode.node.api.result_table import ResultTable
 from bflnode.node.config.home import expanded
-from bflnode.node.pages import analysis_plots
-from bflnode.node.pages.analysis_files import result_files, write_files
-from bflnode.node.pages.analysis_plots import Figure
+from bflnode.node.reports import analysis_plots
+from bflnode.node.reports.analysis_export import export_tables, members
+from bflnode.node.reports.analysis_files import result_files, write_files
+from bflnode.node.reports.analysis_plots import Figure
+from bflnode.node.reports.analysis_tables import RATIOS, title
+from bflnode.node.reports.result_table import ResultTable
+from bflnode.node.reports.summary import Summary
 
 from .errors import AnalysisFailed, StudyError, translated
-from .summary import Summary
 
 _ESTIMATE_KEYS = ("coef", "se", "coef_low", "coef_high", "p")
 _RATIO_KEYS = ("ratio", "ratio_low", "ratio_high")

@@ -15,7 +15,7 @@ from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.commands.console.options import DEFAULT_HOME
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.datasets import summary
-from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks.task_file import merge_settings, setting_schemas
 

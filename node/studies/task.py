@@ -10,7 +10,7 @@ from bflnode.node.commands.console.output import printable
 from bflnode.node.commands.training.tasks import cancel_task
 from bflnode.node.config.account_names import Names, named_account
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.objections import own_objections
+from bflnode.node.privacy.disclosure.objections import own_objections
 from bflnode.node.queries.reader import Reader, open_reader
 
 from .errors import AnalysisFailed, PublicationError, StudyError, translated

@@ -58,7 +58,7 @@ from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.sealing import seal
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.privacy.guarantee import limit_agreed
-from bflnode.node.privacy.setup import consent_to_sums, give_named_consents
+from bflnode.node.privacy.owner.setup import consent_to_sums, give_named_consents
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.assembly import assemble, check_for_venue, task_inputs
 from bflnode.node.tasks.builder import MOST_PARTICIPANTS, manifest_setting, needs_probe_set

@@ -38,7 +38,7 @@ from bflnode.node.founding.sites import (
     stated_settings,
 )
 from bflnode.node.keys.private_files import make_private_folder
-from bflnode.node.privacy.setup import give_named_consents
+from bflnode.node.privacy.owner.setup import give_named_consents
 from bflnode.node.tasks.assembly import resolve
 from bflnode.node.tasks.builder import OrderError, with_default_participants
 from bflnode.node.tasks.declared import explaining

@@ -48,40 +48,40 @@ RETIRED = {
         "dismiss": "consensus.rounds.replacement",
     },
     "consensus.rounds.registration": {
-        "waits": "_compat.names.rounds_registration",
+        "waits": "_compat.names.consensus.rounds_registration",
     },
     "consensus.tendermint.messages": {
         "Evidence": "consensus.tendermint.messages:Contradiction",
         "Status": "consensus.tendermint.messages:AgreementStatus",
     },
     "consensus.validators.leaders": {
-        "aggregators": "_compat.names.validators_leaders",
+        "aggregators": "_compat.names.consensus.validators_leaders",
     },
     "fl.aggregate.prototypes": {
         "Probe": "fl.aggregate.prototypes:ProbeChoice",
     },
     "fl.aggregate.robust": {
-        "clipped_mean": "_compat.names.aggregate_robust",
-        "krum": "_compat.names.aggregate_robust",
-        "multi_krum": "_compat.names.aggregate_robust",
+        "clipped_mean": "_compat.names.fl.aggregate_robust",
+        "krum": "_compat.names.fl.aggregate_robust",
+        "multi_krum": "_compat.names.fl.aggregate_robust",
     },
     "fl.aggregate.strategies": {
         "Rule": "fl.aggregate.strategies:AggregationRule",
     },
     "fl.dp.accounting": {
-        "epsilon_of": "_compat.names.dp_accounting",
-        "exposure_of": "_compat.names.dp_accounting",
-        "noise_of": "_compat.names.dp_accounting",
+        "epsilon_of": "_compat.names.fl.dp_accounting",
+        "exposure_of": "_compat.names.fl.dp_accounting",
+        "noise_of": "_compat.names.fl.dp_accounting",
     },
     "fl.dp.dp_sgd": {
         "CHUNK": "fl.dp.clipping",
     },
     "fl.images.file": {
-        "FAINT": "_compat.names.images_file",
-        "decode": "_compat.names.images_file",
+        "FAINT": "_compat.names.fl.images_file",
+        "decode": "_compat.names.fl.images_file",
     },
     "fl.images.file_tree": {
-        "files_of": "_compat.names.images_file_tree",
+        "files_of": "_compat.names.fl.images_file_tree",
     },
     "fl.images.folder": {
         "GREY_MODES": "fl.images.file",
@@ -91,14 +91,14 @@ RETIRED = {
         "MAX_IMAGE_FILE_SIZE": "fl.images.file_tree",
         "MAX_THREADS": "fl.images.reader",
         "SPLITS": "fl.images.layout",
-        "UNREAD_SUFFIXES": "_compat.names.images_folder",
+        "UNREAD_SUFFIXES": "_compat.names.fl.images_folder",
     },
     "fl.loaders.encoded": {
         "load_encoded": "fl.loaders.datasets",
         "read_records": "fl.loaders.datasets",
     },
     "fl.methods.method": {
-        "frozen": "_compat.names.methods_method",
+        "frozen": "_compat.names.fl.methods_method",
         "squared_distance": "fl.train.fitting",
     },
     "fl.methods.prior_rows": {
@@ -107,17 +107,17 @@ RETIRED = {
         "SIMILARITIES": "fl.methods.paa",
     },
     "fl.serving.export": {
-        "FORMATS": "_compat.names.serving_export",
+        "FORMATS": "_compat.names.fl.serving_export",
     },
     "fl.serving.unlabelled_text": {
-        "read_text_rows": "_compat.names.serving_unlabelled_text",
+        "read_text_rows": "_compat.names.fl.serving_unlabelled_text",
     },
     "fl.sums.analyses.engine": {
-        "Analysis": "_compat.names.analyses_engine",
+        "Analysis": "_compat.names.fl.analyses_engine",
     },
     "fl.sums.analyses.limits": {
-        "MIN_ROUNDS": "_compat.names.analyses_limits",
-        "ROUNDS": "_compat.names.analyses_limits",
+        "MIN_ROUNDS": "_compat.names.fl.analyses_limits",
+        "ROUNDS": "_compat.names.fl.analyses_limits",
     },
     "fl.tables.checks.checking": {
         "FEWEST": "fl.tables.schemas.findings",
@@ -125,13 +125,13 @@ RETIRED = {
         "SHOWN_VALUES": "fl.tables.schemas.findings",
     },
     "fl.tables.draft.drafting": {
-        "LIMIT_SCALES": "_compat.names.draft_drafting",
+        "LIMIT_SCALES": "_compat.names.fl.draft_drafting",
     },
     "fl.tables.readers.parquet": {
-        "START": "_compat.names.readers_parquet",
+        "START": "_compat.names.fl.readers_parquet",
     },
     "fl.tables.readers.workbook": {
-        "rows_of_workbook": "_compat.names.readers_workbook",
+        "rows_of_workbook": "_compat.names.fl.readers_workbook",
     },
     "fl.tables.schemas.persons": {
         "MIN_PERSONS": "fl.tables.values.table",
@@ -144,12 +144,12 @@ RETIRED = {
         "fit": "fl.train.fitting",
     },
     "node.audit.reexecution": {
-        "COPY_BYTES": "_compat.names.audit_reexecution",
-        "RoundAudit": "_compat.names.audit_reexecution",
-        "file_id": "_compat.names.audit_reexecution",
+        "COPY_BYTES": "_compat.names.node.audit_reexecution",
+        "RoundAudit": "_compat.names.node.audit_reexecution",
+        "file_id": "_compat.names.node.audit_reexecution",
     },
     "node.audit.verify": {
-        "COPY_BYTES": "_compat.names.audit_reexecution",
+        "COPY_BYTES": "_compat.names.node.audit_reexecution",
     },
     "node.bft.driver": {
         "MAX_EARLY_PROPOSALS": "node.bft.message_filter",
@@ -168,11 +168,11 @@ RETIRED = {
         "task_show": "node.commands.training.tasks",
     },
     "node.commands.operations.testnet": {
-        "MICRO": "_compat.names.operations_testnet",
-        "MILLE": "_compat.names.operations_testnet",
+        "MICRO": "_compat.names.commands.operations_testnet",
+        "MILLE": "_compat.names.commands.operations_testnet",
     },
     "node.commands.proofs.proof": {
-        "COPY_BYTES": "_compat.names.proofs_proof",
+        "COPY_BYTES": "_compat.names.commands.proofs_proof",
     },
     "node.commands.training.models": {
         "SHOWN_PREDICTIONS": "node.commands.training.predictions",
@@ -180,14 +180,14 @@ RETIRED = {
     },
     "node.commands.training.tasks": {
         "RESULT_WAIT_S": "node.commands.training.task_result",
-        "WHOLE": "_compat.names.training_tasks",
+        "WHOLE": "_compat.names.commands.training_tasks",
     },
     "node.data.datasets": {
-        "has_exact_values": "_compat.names.data_datasets",
-        "registration": "_compat.names.data_datasets",
+        "has_exact_values": "_compat.names.node.data_datasets",
+        "registration": "_compat.names.node.data_datasets",
     },
     "node.data.model_files": {
-        "as_program": "_compat.names.data_model_files",
+        "as_program": "_compat.names.node.data_model_files",
     },
     "node.diagnosis.doctor": {
         "FILES_BESIDE_CONNECTIONS": "node.diagnosis.machine",
@@ -197,10 +197,10 @@ RETIRED = {
         "private_data_check": "node.diagnosis.machine",
     },
     "node.duties.acceptance": {
-        "known_architecture": "_compat.names.duties_acceptance",
+        "known_architecture": "_compat.names.duties.duties_acceptance",
     },
     "node.duties.client": {
-        "private_noise": "_compat.names.duties_client",
+        "private_noise": "_compat.names.duties.duties_client",
     },
     "node.duties.handlers": {
         "CUT_OFF": "node.duties.validator",
@@ -209,18 +209,18 @@ RETIRED = {
         "MOMENTUM_PATIENCE_S": "node.duties.client",
         "PATIENCE_FLOOR_S": "node.duties.validator",
         "Tools": "node.duties.context",
-        "differing": "_compat.names.duties_validator",
+        "differing": "_compat.names.duties.duties_validator",
         "training_job": "node.duties.client",
     },
     "node.duties.runner": {
         "Participant": "node.duties.runner:DutyRunner",
     },
     "node.duties.validator": {
-        "Format": "_compat.names.duties_validator",
-        "differing": "_compat.names.duties_validator",
+        "Format": "_compat.names.duties.duties_validator",
+        "differing": "_compat.names.duties.duties_validator",
     },
     "node.experiments.chain": {
-        "ChainOptions": "_compat.names.experiments_chain",
+        "ChainOptions": "_compat.names.node.experiments_chain",
     },
     "node.experiments.file": {
         "MAX_FILE_BYTES": "node.config.toml_file",
@@ -235,7 +235,7 @@ RETIRED = {
         "NO_BLOB": "consensus.chain.terms",
     },
     "node.keys.sealing": {
-        "OVERHEAD_BYTES": "_compat.names.keys_sealing",
+        "OVERHEAD_BYTES": "_compat.names.node.keys_sealing",
     },
     "node.p2p.adapters.libp2p_repairs": {
         "MAX_PROTOCOL_LINE": "node.p2p.adapters.negotiation",
@@ -261,32 +261,32 @@ RETIRED = {
         "GOSSIP": "node.p2p.transport.rate_limits",
     },
     "node.p2p.transport.tunnel": {
-        "STATUS_LINE": "_compat.names.transport_tunnel",
+        "STATUS_LINE": "_compat.names.node.transport_tunnel",
     },
-    "node.pages.analysis_plots": {
-        "BOTTOM": "_compat.names.pages_analysis_plots",
-        "Bar": "_compat.names.pages_analysis_plots",
-        "CURVE_STYLES": "_compat.names.pages_analysis_plots",
-        "FOREST_LEFT": "_compat.names.pages_analysis_plots",
-        "FOREST_RIGHT": "_compat.names.pages_analysis_plots",
-        "Forest": "_compat.names.pages_analysis_plots",
-        "HISTOGRAM_HEIGHT": "_compat.names.pages_analysis_plots",
-        "HISTOGRAM_WIDTH": "_compat.names.pages_analysis_plots",
-        "Interval": "_compat.names.pages_analysis_plots",
-        "LEFT": "_compat.names.pages_analysis_plots",
-        "MIN_TICK_DISTANCE": "_compat.names.pages_analysis_plots",
-        "RIGHT": "_compat.names.pages_analysis_plots",
-        "ROW_HEIGHT": "_compat.names.pages_analysis_plots",
-        "Steps": "_compat.names.pages_analysis_plots",
-        "SurvivalPlot": "_compat.names.pages_analysis_plots",
-        "TOP": "_compat.names.pages_analysis_plots",
-        "forest_plot": "_compat.names.pages_analysis_plots",
-        "histogram_bars": "_compat.names.pages_analysis_plots",
-        "survival_plots": "_compat.names.pages_analysis_plots",
+    "node.reports.analysis_plots": {
+        "BOTTOM": "_compat.names.node.pages_analysis_plots",
+        "Bar": "_compat.names.node.pages_analysis_plots",
+        "CURVE_STYLES": "_compat.names.node.pages_analysis_plots",
+        "FOREST_LEFT": "_compat.names.node.pages_analysis_plots",
+        "FOREST_RIGHT": "_compat.names.node.pages_analysis_plots",
+        "Forest": "_compat.names.node.pages_analysis_plots",
+        "HISTOGRAM_HEIGHT": "_compat.names.node.pages_analysis_plots",
+        "HISTOGRAM_WIDTH": "_compat.names.node.pages_analysis_plots",
+        "Interval": "_compat.names.node.pages_analysis_plots",
+        "LEFT": "_compat.names.node.pages_analysis_plots",
+        "MIN_TICK_DISTANCE": "_compat.names.node.pages_analysis_plots",
+        "RIGHT": "_compat.names.node.pages_analysis_plots",
+        "ROW_HEIGHT": "_compat.names.node.pages_analysis_plots",
+        "Steps": "_compat.names.node.pages_analysis_plots",
+        "SurvivalPlot": "_compat.names.node.pages_analysis_plots",
+        "TOP": "_compat.names.node.pages_analysis_plots",
+        "forest_plot": "_compat.names.node.pages_analysis_plots",
+        "histogram_bars": "_compat.names.node.pages_analysis_plots",
+        "survival_plots": "_compat.names.node.pages_analysis_plots",
     },
     "node.privacy.guarantee": {
-        "exposure_json": "_compat.names.privacy_guarantee",
-        "reason_against": "_compat.names.privacy_guarantee",
+        "exposure_json": "_compat.names.node.privacy_guarantee",
+        "reason_against": "_compat.names.node.privacy_guarantee",
     },
     "node.queries.inspector": {
         "Json": "node.api.learning_types",
@@ -312,28 +312,28 @@ RETIRED = {
         "COMPRESSED_SHARE": "node.tasks.task_file",
         "check_model_settings": "node.tasks.conflicts",
         "check_settings": "node.tasks.conflicts",
-        "sized_terms": "_compat.names.tasks_builder",
+        "sized_terms": "_compat.names.node.tasks_builder",
         "unused_settings": "node.tasks.conflicts",
     },
     "node.tasks.publish": {
         "AS_ONE_MODEL": "node.tasks.builder",
         "LARGEST_START": "node.tasks.initial_model",
         "MOST_PARTICIPANTS": "node.tasks.builder",
-        "check_publishable": "_compat.names.tasks_publish",
-        "read_start": "_compat.names.tasks_publish",
+        "check_publishable": "_compat.names.node.tasks_publish",
+        "read_start": "_compat.names.node.tasks_publish",
     },
     "node.tasks.sums": {
-        "REGRESSIONS": "_compat.names.tasks_sums",
+        "REGRESSIONS": "_compat.names.node.tasks_sums",
     },
     "node.tasks.task_file": {
-        "ClassName": "_compat.names.tasks_task_file",
+        "ClassName": "_compat.names.node.tasks_task_file",
         "Learning": "node.tasks.task_file:TaskSettings",
     },
     "node.tasks.recipe_task": {
-        "recipe_start": "_compat.names.tasks_recipe_task",
+        "recipe_start": "_compat.names.node.tasks_recipe_task",
     },
     "node.testnets.models": {
-        "describe_for_dataset": "_compat.names.tasks_recipe_task",
+        "describe_for_dataset": "_compat.names.node.tasks_recipe_task",
     },
     "node.testnets.homes": {
         "FIRST_PORT": "node.testnets.folder",
@@ -345,7 +345,7 @@ RETIRED = {
         "load_testnet": "node.testnets.folder",
     },
     "node.testnets.processes": {
-        "end_processes": "_compat.names.testnets_processes",
+        "end_processes": "_compat.names.node.testnets_processes",
     },
     "node.testnets.task": {
         "REGISTRATION_S": "node.tasks.venues",

@@ -11,9 +11,9 @@ from bflnode._compat.retired import RETIRED
 from bflnode.consensus.chain.block import BlockCommit
 from bflnode.node.config.home import Home
 
-from .released import REPOSITORY
+from .released import PACKAGES, REPOSITORY
 
-MAX_MODULES = 20
+MAX_MODULES = 22
 
 
 def test_a_released_path_gives_the_same_module():
@@ -43,7 +43,7 @@ def test_an_unknown_module_or_name_is_not_found():
     assert not hasattr(import_module("bflnode.consensus.block"), "nothing")
 
 
-def test_no_folder_of_the_grouped_packages_has_too_many_modules():
-    roots = ("consensus", "fl", "node/commands", "node/p2p")
+def test_no_source_folder_has_too_many_modules():
+    roots = (*PACKAGES, "package")
     counts = Counter(path.parent for root in roots for path in (REPOSITORY / root).rglob("[!_]*.py"))
     assert {folder: count for folder, count in counts.items() if count > MAX_MODULES} == {}

@@ -23,7 +23,9 @@ from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.rounds import phases as learning_round
 from bflnode.fl.sums import ring
 from bflnode.node.duties.client import ClientWork
-from bflnode.node.privacy import budget, cohorts, exact, masking
+from bflnode.node.privacy.accounting import budget
+from bflnode.node.privacy.disclosure import cohorts, exact
+from bflnode.node.privacy.outputs import masking
 from tests.consensus.economy.contract_harness import cancel
 
 from .masking_world import Site, World

@@ -33,9 +33,9 @@ from bflnode.node.duties.client import ClientWork
 from bflnode.node.duties.context import Tools
 from bflnode.node.duties.errors import CannotFulfilError
 from bflnode.node.privacy.context import OPEN, ContextReader
+from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import Policy
-from bflnode.node.privacy.store import DatasetStore, version_of
 from bflnode.node.state.journal import Journal
 from bflnode.node.workers.sum_jobs import sum_task
 from bflnode.node.workers.worker_jobs import run_job

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 import click
 
 from bflnode.fl.sums.analyses.results import Findings, analysis_label
-from bflnode.node.api.analysis_tables import plan_tables, result_tables, summary, survival_table, title
 from bflnode.node.api.analysis_types import AnalysisInfo
-from bflnode.node.api.result_table import ResultTable
+from bflnode.node.reports.analysis_tables import plan_tables, result_tables, summary, survival_table, title
+from bflnode.node.reports.result_table import ResultTable
 
 from .options import NOT_READY, CommandError
 from .output import facts, printable, table

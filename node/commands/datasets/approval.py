@@ -117,8 +117,8 @@ def task_approve(
     The node registers as soon as it runs and the task is open. Approval never overrides a dataset's policy or budget.
     `task show` shows the query of a task on tables beforehand.
     """
-    from bflnode.node.privacy.consent import METRICS_CONSENTS, NAMED_CONSENTS, needed_consents
-    from bflnode.node.privacy.enrolment import Consent
+    from bflnode.node.privacy.disclosure.consent import METRICS_CONSENTS, NAMED_CONSENTS, needed_consents
+    from bflnode.node.privacy.owner.enrolment import Consent
     from bflnode.node.stewardship.approvals import Choices, prepare_approval
 
     if (allow_differencing or allow) and not exact:
@@ -258,9 +258,9 @@ def offer_text(home: "Home", offer: "chain_types.PendingTask") -> str:
 
 def approval_json(home: "Home") -> dict[str, Any]:
     """The approval mode and the privacy limit of a home that has just got its genesis."""
-    from bflnode.node.privacy.budget import balance
-    from bflnode.node.privacy.setup import genesis_context
-    from bflnode.node.privacy.store import DatasetStore
+    from bflnode.node.privacy.accounting.budget import balance
+    from bflnode.node.privacy.datasets.store import DatasetStore
+    from bflnode.node.privacy.owner.setup import genesis_context
 
     context = genesis_context(home, home.load_genesis())
     return {

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from bflnode.node.config.home import Home
     from bflnode.node.data.datasets import DataSets, Summary
     from bflnode.node.privacy.context import Context
-    from bflnode.node.privacy.store import DatasetStore
+    from bflnode.node.privacy.datasets.store import DatasetStore
 
 
 @click.group(
@@ -80,7 +80,7 @@ def data_list(home: "Home", as_json: bool) -> None:
 def _list_data(home: "Home", as_json: bool) -> None:
     from bflnode.fl.data.samples import DatasetError
     from bflnode.node.data.datasets import summary
-    from bflnode.node.privacy.report import policy_json
+    from bflnode.node.privacy.owner.report import policy_json
 
     sets = data_sets(home)
     with reading(home) as reader:
@@ -214,10 +214,10 @@ def data_add(
     from bflnode.node.data.dataset_choice import choice_note
     from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place, summary
     from bflnode.node.data.ingest import own_folder
+    from bflnode.node.privacy.datasets.withdrawal import require_identifiers
     from bflnode.node.privacy.gate import Gate
-    from bflnode.node.privacy.inheritance import Relatives
-    from bflnode.node.privacy.report import policy_json
-    from bflnode.node.privacy.withdrawal import require_identifiers
+    from bflnode.node.privacy.owner.inheritance import Relatives
+    from bflnode.node.privacy.owner.report import policy_json
 
     if not re.fullmatch(NAME_PATTERN, name):
         fault = f"{name!r} is not a valid dataset name: use letters, digits, dots and dashes"
@@ -297,8 +297,8 @@ def data_add(
 def open_store(home: "Home", *, is_writing: bool = True) -> "tuple[DatasetStore, Context]":
     """The datasets to change. A person can be withdrawn even while the node does not answer or its chain is damaged."""
     from bflnode.node.api.errors import UnreachableError
-    from bflnode.node.privacy.setup import genesis_context
-    from bflnode.node.privacy.store import DatasetStore
+    from bflnode.node.privacy.datasets.store import DatasetStore
+    from bflnode.node.privacy.owner.setup import genesis_context
     from bflnode.storage.errors import StorageError
 
     if home.chain.exists():
@@ -400,7 +400,7 @@ def fitting_data(home: "Home", task: "learning_types.Task", name: str = "") -> P
     from bflnode.consensus.chain.terms import Terms
     from bflnode.consensus.codec.record_json import parse_record
     from bflnode.fl.data.samples import DatasetError
-    from bflnode.node.privacy.store import DatasetStore
+    from bflnode.node.privacy.datasets.store import DatasetStore
 
     specification = parse_record(TaskSpecification, json.dumps(task["specification"]), "task")
     terms = None if task["terms"] is None else parse_record(Terms, json.dumps(task["terms"]), "terms")

@@ -12,16 +12,16 @@ if TYPE_CHECKING:
     from bflnode.fl.dp.people import People
     from bflnode.node.data.ingest import Source
     from bflnode.node.privacy.context import Context
+    from bflnode.node.privacy.datasets.store import DatasetStore
     from bflnode.node.privacy.gate import Gate
-    from bflnode.node.privacy.inheritance import Relatives
-    from bflnode.node.privacy.store import DatasetStore
+    from bflnode.node.privacy.owner.inheritance import Relatives
 
 
 def source_people(relatives: "Relatives", name: str, source: "Source") -> "People":
     """The evidence in a source before it is encoded: its place, and all columns of its table or labels table."""
     from bflnode.fl.dp.people import People
     from bflnode.node.data.datasets import TABLE
-    from bflnode.node.privacy.people import source_table
+    from bflnode.node.privacy.datasets.people import source_table
 
     kind, path = source.data or ("", None)
     if not relatives.others(name):
@@ -72,8 +72,8 @@ def exact_sums_warnings(gate: "Gate", context: "Context", name: str, before: "Sh
     """
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.tables.views.content import has_same_rows
-    from bflnode.node.privacy.store import version_of
-    from bflnode.node.privacy.table_content import with_view_digest
+    from bflnode.node.privacy.datasets.store import version_of
+    from bflnode.node.privacy.datasets.table_content import with_view_digest
     from bflnode.node.state.privacy_ledger import Event
 
     version, warnings = version_of(gate.store.path(name)), []

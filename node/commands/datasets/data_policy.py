@@ -109,8 +109,8 @@ def changed_policy(
 ) -> "Policy":
     """A dataset's policy with the given options applied."""
     from bflnode.consensus.chain.sum_terms import MAX_COHORT
+    from bflnode.node.privacy.datasets.store import DatasetStore
     from bflnode.node.privacy.policy import load_policies
-    from bflnode.node.privacy.store import DatasetStore
 
     store, changes = DatasetStore.of(home), dict[str, Any]()
     if disjoint and budget is not None:
@@ -148,7 +148,7 @@ def inherited_policy(
 ) -> "Policy":
     """The policy of a new dataset, with the restrictions of stored datasets that have some of the same records."""
     from bflnode.fl.dp.people import People
-    from bflnode.node.privacy.inheritance import Relatives
+    from bflnode.node.privacy.owner.inheritance import Relatives
     from bflnode.node.privacy.policy import PolicyError
 
     chosen = chosen_fields({"privacy": policy.privacy, "requesters": has_requesters or None})
@@ -220,9 +220,9 @@ def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
     No task can weaken a policy. A change applies at once, also to running tasks. NAME defaults to `shard`, the dataset
     from `init`.
     """
-    from bflnode.node.privacy.inheritance import Relatives
-    from bflnode.node.privacy.overview import budget_json
-    from bflnode.node.privacy.report import policy_json
+    from bflnode.node.privacy.owner.inheritance import Relatives
+    from bflnode.node.privacy.owner.overview import budget_json
+    from bflnode.node.privacy.owner.report import policy_json
 
     is_changing = given["disjoint"] or any(value is not None for key, value in given.items() if key != "disjoint")
     with reading(home) as reader:

@@ -53,7 +53,7 @@ def data_report(output: Path | None, force: bool, given: Path | None, home: "Hom
     The report has exact row counts and dataset hashes, which differential privacy does not cover: do not send it to
     other members.
     """
-    from bflnode.node.privacy.report import signed_report
+    from bflnode.node.privacy.owner.report import signed_report
     from bflnode.storage.durable import atomic_file
 
     if given is not None:
@@ -83,7 +83,7 @@ def data_report(output: Path | None, force: bool, given: Path | None, home: "Hom
 
 def _verified(path: Path) -> dict[str, Any]:
     from bflnode.fl.support.text_file import TextFileError, read_text
-    from bflnode.node.privacy.report import is_genuine
+    from bflnode.node.privacy.owner.report import is_genuine
 
     try:
         document: dict[str, Any] = json.loads(read_text(path, MAX_REPORT_BYTES))

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from bflnode.fl.data.samples import Shard
     from bflnode.node.data.datasets import Summary
     from bflnode.node.data.ingest import Source
-    from bflnode.node.privacy.store import DatasetStore
+    from bflnode.node.privacy.datasets.store import DatasetStore
 
 STORED = "dataset:"
 """Begins a source that names a dataset of the same home."""
@@ -108,7 +108,7 @@ def key_warnings(shard: "Shard | None") -> list[str]:
 def table_json(found: "Summary", path: Path) -> dict[str, Any] | None:
     """A registered table's offered columns and their definitions; None for other datasets."""
     from bflnode.fl.tables.schemas.schema import Schema
-    from bflnode.node.privacy.table_content import empty_columns
+    from bflnode.node.privacy.datasets.table_content import empty_columns
 
     if not found.is_table:
         return None

@@ -17,7 +17,7 @@ from .data import open_store
 
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home
-    from bflnode.node.privacy.withdrawal_plan import WithdrawalPlan
+    from bflnode.node.privacy.datasets.withdrawal_plan import WithdrawalPlan
 
 MAX_FILE_BYTES = 16 * 1024 * 1024
 """Enough for the identifiers of several hundred thousand people."""
@@ -79,9 +79,9 @@ def data_withdraw(
 
 
 def _withdraw(home: "Home", given: Sequence[str], unit: str, as_json: bool, flags: dict[str, bool]) -> None:
-    from bflnode.node.privacy.withdrawal_checks import finish_withdrawal
-    from bflnode.node.privacy.withdrawal_plan import plan_withdrawal
-    from bflnode.node.privacy.withdrawing import plan_json, withdraw
+    from bflnode.node.privacy.datasets.withdrawal_checks import finish_withdrawal
+    from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
+    from bflnode.node.privacy.datasets.withdrawing import plan_json, withdraw
 
     store, context = open_store(home, is_writing=not flags["dry_run"])
     if not flags["dry_run"]:
@@ -105,8 +105,8 @@ def _withdraw(home: "Home", given: Sequence[str], unit: str, as_json: bool, flag
 
 
 def _undo(home: "Home", given: Sequence[str], unit: str, as_json: bool, flags: dict[str, bool]) -> None:
-    from bflnode.node.privacy.store import DatasetStore
-    from bflnode.node.privacy.withdrawing import reinstate
+    from bflnode.node.privacy.datasets.store import DatasetStore
+    from bflnode.node.privacy.datasets.withdrawing import reinstate
 
     store = DatasetStore.of(home)
     count = reinstate(store, given, unit, is_dry_run=True)

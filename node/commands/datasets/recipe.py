@@ -335,7 +335,7 @@ def _trial_data(home: "Home", source: str) -> Iterator[Path]:
     from bflnode.fl.loaders.options import LoadOptions
     from bflnode.node.config.home import expanded
     from bflnode.node.data.datasets import SUFFIX, read_data, recipe_input
-    from bflnode.node.privacy.store import DatasetStore
+    from bflnode.node.privacy.datasets.store import DatasetStore
 
     path = expanded(source.removeprefix("folder:"))
     if home.configuration_file.is_file() and source in (store := DatasetStore.of(home)).names():

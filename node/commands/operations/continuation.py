@@ -82,7 +82,7 @@ def join_continued(path: Path, home: "Home", *, yes: bool, as_json: bool, approv
     """Move a member's home to a continued network; False if the genesis founds a new one."""
     from bflnode.node.config.home import read_genesis
     from bflnode.node.founding.continuation import check_continuation, read_continuation, switch_chain
-    from bflnode.node.privacy.setup import set_approval
+    from bflnode.node.privacy.owner.setup import set_approval
     from bflnode.node.state.privacy_ledger import Approval
     from bflnode.node.state.stored_chain import stopped
 

@@ -308,7 +308,7 @@ def join(
     from bflnode.node.founding.founding_file import comparison_code
     from bflnode.node.founding.joining import check_genesis, record_consent
     from bflnode.node.founding.joining import join as take
-    from bflnode.node.privacy.setup import approve_founding_tasks, chosen_approval, set_approval
+    from bflnode.node.privacy.owner.setup import approve_founding_tasks, chosen_approval, set_approval
     from bflnode.node.state.privacy_ledger import Approval
 
     if join_continued(genesis, home, yes=yes, as_json=as_json, approval=approval):
@@ -344,7 +344,7 @@ def _terms(joining: "Joining") -> dict[str, Any]:
     """What a founder gets into, beside who the others are."""
     from bflnode.fl.tables.schemas.schema import Schema
     from bflnode.node.config.dataset_names import FIRST
-    from bflnode.node.privacy.query import founding_parts
+    from bflnode.node.privacy.owner.query import founding_parts
     from bflnode.node.tasks.notes import approval_command
 
     manifest = joining.agreement.task.model.manifest

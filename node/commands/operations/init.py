@@ -117,7 +117,7 @@ def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **g
     from bflnode.node.data.datasets import kind_and_place
     from bflnode.node.founding.initialisation import NewHome, initialise
     from bflnode.node.privacy.guarantee import founding_privacy_text
-    from bflnode.node.privacy.setup import genesis_context
+    from bflnode.node.privacy.owner.setup import genesis_context
     from bflnode.storage import failpoints
 
     failpoints.arm()
@@ -165,7 +165,7 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
     from bflnode.node.data.ingest import Source
     from bflnode.node.founding.introducing import NewFounder, introduce
     from bflnode.node.p2p.transport.hosts import is_loopback
-    from bflnode.node.privacy.setup import founding_context
+    from bflnode.node.privacy.owner.setup import founding_context
 
     superfluous = next((name for name in _FOR_JOINING if given.pop(name)), None)
     if superfluous is not None:
@@ -202,9 +202,9 @@ def _dataset_json(home: "Home", context: "Context") -> dict[str, Any]:
     from bflnode.fl.tables.views.keys import NO_IDENTIFIER_WARNING
     from bflnode.node.config.dataset_names import FIRST
     from bflnode.node.data.datasets import summary
+    from bflnode.node.privacy.datasets.store import DatasetStore
     from bflnode.node.privacy.gate import Gate
-    from bflnode.node.privacy.report import policy_json
-    from bflnode.node.privacy.store import DatasetStore
+    from bflnode.node.privacy.owner.report import policy_json
 
     if not home.shard.is_file():
         return {**dict.fromkeys(("encoder", "folder", "policy")), "text_warnings": []}

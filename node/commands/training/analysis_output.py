@@ -6,11 +6,11 @@ from pathlib import Path
 import click
 
 from bflnode.fl.sums.analyses.results import Findings
-from bflnode.node.api.analysis_export import members
 from bflnode.node.commands.console.options import CommandError
 from bflnode.node.commands.console.output import printable
-from bflnode.node.pages.analysis_files import check_free, result_files, write_files
-from bflnode.node.pages.analysis_plots import FigureError, without_terms
+from bflnode.node.reports.analysis_export import members
+from bflnode.node.reports.analysis_files import check_free, result_files, write_files
+from bflnode.node.reports.analysis_plots import FigureError, without_terms
 
 Folders = list[tuple[str, Path, dict[str, bytes]]]
 """For "tables" and "figures": the folder, and its files by name."""

@@ -12,7 +12,7 @@ from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import summary
-from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.task_file import MILLI

@@ -175,7 +175,7 @@ def _evaluation_result(task: "learning_types.Task", as_json: bool) -> None:
 
 def _show_own_objections(home: "Home", task: str) -> None:
     """Tell the owner why this site objected. Standard output, which may be passed on, does not show that it did."""
-    from bflnode.node.privacy.objections import own_objections
+    from bflnode.node.privacy.disclosure.objections import own_objections
 
     for reason in own_objections(home, task):
         click.echo(printable(f"Only at this site: it objected anonymously to {reason}."), err=True)

@@ -346,7 +346,7 @@ def task_register(reference: str, name: str, wait: bool, home: "Home", as_json: 
 def _registration(home: "Home", reader: "Reader", found: "learning_types.Task", name: str) -> "TaskRegister":
     """Register the named dataset, else the one that the task is bound to, else the first usable one."""
     from bflnode.node.commands.datasets.approval import NEXT_ROUND, next_step, open_gate, refusals, require_dataset
-    from bflnode.node.privacy.enrolment import register, usable_datasets
+    from bflnode.node.privacy.owner.enrolment import register, usable_datasets
     from bflnode.node.state.privacy_ledger import Approval
 
     gate, context = open_gate(home, reader)

@@ -7,7 +7,7 @@ import pytest
 from bflnode.node.commands.datasets.approval import NEXT_ROUND, next_step
 from bflnode.node.config.settings import change_settings
 from bflnode.node.privacy.context import ContextReader
-from bflnode.node.privacy.overview import pending_tasks
+from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.queries.tasks import task_json
 from tests.consensus.rounds.test_sums import ALL, masked, settle
 from tests.node.command_line import complaint, run

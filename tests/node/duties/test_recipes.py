@@ -18,7 +18,7 @@ from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties import runner
 from bflnode.node.duties.client import ClientWork
 from bflnode.node.duties.models import check_model
-from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.tasks.task_file import STANDARD_TASK
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec

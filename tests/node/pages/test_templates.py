@@ -13,7 +13,8 @@ from starlette.testclient import TestClient
 from bflnode.fl.sums.analyses.results import Findings
 from bflnode.node.api.learning_types import CalibrationBin
 from bflnode.node.api.methods import Questions
-from bflnode.node.pages import analysis_plots, shown, site
+from bflnode.node.pages import shown, site
+from bflnode.node.reports import analysis_plots
 
 
 class Record(dict[str, Any]):

@@ -21,10 +21,10 @@ from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.loading import TableOptions, read_site
 from bflnode.node.config.home import Home, write_seed
 from bflnode.node.privacy.context import Context, TaskView
-from bflnode.node.privacy.differencing import with_overlaps
-from bflnode.node.privacy.enrolment import Consent, approve, register
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.disclosure.differencing import with_overlaps
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.privacy.owner.enrolment import Consent, approve, register
 from bflnode.node.state.privacy_ledger import Approval, Event
 from bflnode.node.workers.sum_jobs import sum_task
 from bflnode.storage.blob_store import BlobStore

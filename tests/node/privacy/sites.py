@@ -6,11 +6,11 @@ from dataclasses import replace
 
 from bflnode.consensus.chain.task import Participant
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.enrolment import register, registered_dataset
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.overview import budget_json
-from bflnode.node.privacy.setup import genesis_context
-from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.privacy.owner.enrolment import register, registered_dataset
+from bflnode.node.privacy.owner.overview import budget_json
+from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.testnets.folder import free_ports
 from tests.node.command_line import read

@@ -11,10 +11,10 @@ from bflnode.consensus.chain.transaction import TaskAbstain
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.formulas.plan import Analysis, Plan
 from bflnode.fl.formulas.terms import Factor
-from bflnode.node.privacy.cohort_rules import absent_sites
-from bflnode.node.privacy.enrolment import Consent, approve
+from bflnode.node.privacy.disclosure.cohort_rules import absent_sites
+from bflnode.node.privacy.owner.enrolment import Consent, approve
+from bflnode.node.privacy.owner.query import task_query
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.privacy.query import task_query
 from tests.consensus.economy.contract_harness import cancel
 from tests.simulation import masking_world
 from tests.simulation.masking_world import World

@@ -9,15 +9,15 @@ from bflnode.consensus.chain.sum_terms import Method
 from bflnode.fl.data.splitting import all_records
 from bflnode.fl.formulas.terms import Condition, Factor
 from bflnode.node.config.home import Home
-from bflnode.node.privacy import consent as rules
-from bflnode.node.privacy.enrolment import Consent, approve, candidates, reject
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.disclosure import consent as rules
+from bflnode.node.privacy.disclosure.objections import site_rules
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.objections import site_rules
-from bflnode.node.privacy.overview import pending_tasks
+from bflnode.node.privacy.owner.enrolment import Consent, approve, candidates, reject
+from bflnode.node.privacy.owner.overview import pending_tasks
+from bflnode.node.privacy.owner.report import signed_report
+from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.privacy.report import signed_report
-from bflnode.node.privacy.setup import genesis_context
-from bflnode.node.privacy.store import DatasetStore
 from tests.node.command_line import complaint, run
 from tests.simulation.masking_world import ROWS, World, table
 

@@ -10,9 +10,9 @@ from bflnode.fl.sums.analyses.differencing import overlaps
 from bflnode.fl.sums.plans.building import build_plan
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.privacy.enrolment import Consent, approve
+from bflnode.node.privacy.owner.enrolment import Consent, approve
+from bflnode.node.privacy.owner.query import task_query
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.privacy.query import task_query
 from tests.simulation import masking_world
 
 from .consortium import Consortium, colon_rows

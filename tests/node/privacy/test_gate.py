@@ -13,10 +13,10 @@ from bflnode.fl.data.samples import LabelledData, joined, load_shard, save_shard
 from bflnode.fl.dp.accounting import COUNT_COST, cost_at, delta_of, noise_of, noisy_count, task_cost
 from bflnode.fl.loaders.options import split_off_tests
 from bflnode.node.founding.member import read_members
-from bflnode.node.privacy.enrolment import approve, register, reject
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.owner.enrolment import approve, register, reject
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Approval, Event
 from tests.node.command_line import complaint, run
 

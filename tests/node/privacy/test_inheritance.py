@@ -25,9 +25,9 @@ from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import schema_blob
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.diagnosis.debug_dump import write_dump
-from bflnode.node.privacy.inheritance import RULES
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.owner.inheritance import RULES
 from bflnode.node.privacy.policy import Policy, PolicyError
-from bflnode.node.privacy.store import DatasetStore
 from tests.fl.encoders.tiny import install_tiny
 from tests.node.command_line import complaint, read, run
 

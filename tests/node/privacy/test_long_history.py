@@ -7,10 +7,10 @@ import pytest
 
 from bflnode.consensus.store.tree import StateView
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.budget import EVERY_BUDGET, balance, unaccounted_tasks
+from bflnode.node.privacy.accounting.budget import EVERY_BUDGET, balance, unaccounted_tasks
+from bflnode.node.privacy.accounting.recovery import recover
 from bflnode.node.privacy.context import ContextReader
-from bflnode.node.privacy.recovery import recover
-from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Entry, Event
 from tests.consensus import old_tasks
 from tests.consensus.economy.contract_harness import network

@@ -16,7 +16,7 @@ from bflnode.fl.sums.engine import Statistic
 from bflnode.fl.sums.noise import noisy_words, variance_share
 from bflnode.fl.sums.ring import GRID, OutOfRangeError, SpoiltSumError, encode, total
 from bflnode.fl.sums.site_vector import PIECE_WORDS, serialize_update, update_words
-from bflnode.node.privacy.masks import masked, public_key, view_of
+from bflnode.node.privacy.outputs.masks import masked, public_key, view_of
 
 SLOT = Slot(b"t" * 32, 1, 0)
 

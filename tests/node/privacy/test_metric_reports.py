@@ -11,8 +11,8 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.rounds.duties import CohortMember, MaskUpdate
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.scoring.site_metric import bounded_metric, metric_bound
-from bflnode.node.privacy.masks import masked_report, public_key, view_of
-from bflnode.node.privacy.metric_reports import NoReportError, Reporter, noisy_report
+from bflnode.node.privacy.outputs.masks import masked_report, public_key, view_of
+from bflnode.node.privacy.outputs.metric_reports import NoReportError, Reporter, noisy_report
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.tasks.assembly import resolve
 from bflnode.node.tasks.builder import OrderError

@@ -17,8 +17,8 @@ from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.diagnosis.debug_dump import write_dump
-from bflnode.node.privacy.findings import findings
-from bflnode.node.privacy.overview import pending_tasks
+from bflnode.node.privacy.owner.findings import findings
+from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.journal import Journal
 from bflnode.node.tasks.recipe_task import described_model

@@ -1,7 +1,7 @@
 """Consent given while joining never weakens what the owner has set."""
 
+from bflnode.node.privacy.owner.setup import consent_to_sums
 from bflnode.node.privacy.policy import load_policies
-from bflnode.node.privacy.setup import consent_to_sums
 from tests.node.nodes import small_network
 
 

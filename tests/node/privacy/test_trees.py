@@ -15,9 +15,9 @@ from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.tables.views.roles import Roles, with_roles
-from bflnode.node.privacy.enrolment import Consent, approve, candidates, register
+from bflnode.node.privacy.owner.enrolment import Consent, approve, candidates, register
+from bflnode.node.privacy.owner.query import task_query
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.privacy.query import task_query
 from bflnode.node.state.privacy_ledger import Approval, Event
 from bflnode.node.workers.sum_jobs import sum_task
 

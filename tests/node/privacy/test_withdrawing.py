@@ -23,15 +23,15 @@ from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.commands.datasets import data_withdraw
 from bflnode.node.config.home import Home, HomeError, write_seed
-from bflnode.node.privacy.enrolment import Consent, approve
+from bflnode.node.privacy.accounting.recovery import recover
+from bflnode.node.privacy.datasets.store import DatasetStore, version_of
+from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
+from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
+from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
+from bflnode.node.privacy.datasets.withdrawing import withdraw
+from bflnode.node.privacy.owner.enrolment import Consent, approve
+from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.privacy.recovery import recover
-from bflnode.node.privacy.setup import genesis_context
-from bflnode.node.privacy.store import DatasetStore, version_of
-from bflnode.node.privacy.withdrawal_checks import check_withdrawals
-from bflnode.node.privacy.withdrawal_list import load_withdrawals
-from bflnode.node.privacy.withdrawal_plan import plan_withdrawal
-from bflnode.node.privacy.withdrawing import withdraw
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.storage import durable
 from tests.fl.encoders.tiny import install_tiny

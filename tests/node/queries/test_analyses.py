@@ -18,7 +18,7 @@ from bflnode.consensus.lightclient.proof_file import AnalysisClaim, decode_proof
 from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.sums.analyses.curves.kaplan_meier import MAX_LEVELS
-from bflnode.node.pages.analysis_plots import CURVE_STYLES, forest_plot
+from bflnode.node.reports.analysis_plots import CURVE_STYLES, forest_plot
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
 from tests.consensus.rounds.test_sums import ALL, SHAPE, aggregate, release, settle, terms, vote

@@ -12,8 +12,8 @@ import trio
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import Dashboard, change_settings
 from bflnode.node.pages.forms import FORM_LIFETIME_S, FormError, Forms, User
-from bflnode.node.privacy.report import is_genuine
-from bflnode.node.privacy.withdrawal_list import load_withdrawals
+from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
+from bflnode.node.privacy.owner.report import is_genuine
 from bflnode.node.rpc.logins import Logins
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import make_application

@@ -6,9 +6,9 @@ import pytest
 
 from bflnode.fl.formulas.terms import Condition
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.enrolment import reject
+from bflnode.node.privacy.owner.enrolment import reject
+from bflnode.node.privacy.owner.report import recorded_actions
 from bflnode.node.privacy.policy import PolicyError
-from bflnode.node.privacy.report import recorded_actions
 from bflnode.node.state.actors import acting_as
 from bflnode.node.stewardship.approvals import reject_task
 from bflnode.node.stewardship.task_review import StaleReviewError, approve_reviewed, review_task

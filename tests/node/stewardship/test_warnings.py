@@ -3,10 +3,10 @@
 import pytest
 
 from bflnode.node.pages.advice import page_advice
-from bflnode.node.privacy.enrolment import Consent
-from bflnode.node.privacy.query import task_query
-from bflnode.node.privacy.withdrawal_plan import plan_withdrawal
-from bflnode.node.privacy.withdrawing import plan_json, withdraw
+from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
+from bflnode.node.privacy.datasets.withdrawing import plan_json, withdraw
+from bflnode.node.privacy.owner.enrolment import Consent
+from bflnode.node.privacy.owner.query import task_query
 from bflnode.node.stewardship.descriptions import withdrawal_consequences
 from tests.node.privacy.consortium import Consortium, colon_rows
 from tests.node.privacy.test_differencing import DICTIONARY, DONE, EVERYONE, EXPOSED, OLDER, TRICK

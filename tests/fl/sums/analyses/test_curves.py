@@ -7,7 +7,7 @@ from scipy.stats import CensoredData, ecdf
 from bflnode.fl.sums.analyses import analysis_engine
 from bflnode.fl.sums.analyses.footprint import conflicts, footprint
 from bflnode.fl.sums.engine import UnsupportedTaskError
-from bflnode.node.pages.analysis_plots import figures
+from bflnode.node.reports.analysis_plots import figures
 from tests.fl.sums.analyses.sites import Study
 from tests.fl.sums.analyses.trials import ENDS, Trial, trial
 

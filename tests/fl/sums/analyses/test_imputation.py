@@ -17,7 +17,7 @@ from bflnode.fl.sums.analyses.regressions.inference import barnard_rubin, contra
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.analysis_registry import IMPUTATION_SWEEPS
 from bflnode.fl.sums.engine import UnsupportedTaskError
-from bflnode.node.api.analysis_tables import result_tables, summary
+from bflnode.node.reports.analysis_tables import result_tables, summary
 from tests.fl.sums.analyses.clinical import read
 from tests.fl.sums.analyses.imputed import MICE, MODELS, ImputedStudy
 from tests.fl.sums.analyses.sites import values_of

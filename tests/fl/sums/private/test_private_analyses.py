@@ -21,8 +21,8 @@ from bflnode.fl.sums.ring import Total
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse
-from bflnode.node.api.analysis_tables import result_tables, summary
-from bflnode.node.api.noisy_tables import estimate_text
+from bflnode.node.reports.analysis_tables import result_tables, summary
+from bflnode.node.reports.noisy_tables import estimate_text
 from tests.fl.sums.analyses.sites import Study
 
 NO_NOISE = 1e9

@@ -11,7 +11,7 @@ from scipy.optimize import linprog
 from bflnode.fl.sums.analyses.comparisons.suppression import hidden_cells
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.engine import UnsupportedTaskError
-from bflnode.node.api.analysis_tables import result_tables
+from bflnode.node.reports.analysis_tables import result_tables
 from tests.fl.sums.analyses.clinical import FOLDER, SPLINE, PlannedStudy, read
 
 EXPECTED = json.loads((FOLDER / "comparisons.json").read_text())

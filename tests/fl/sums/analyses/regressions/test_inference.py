@@ -14,7 +14,7 @@ from bflnode.fl.sums.analyses.regressions.inference import (
     wald_test,
     with_reference,
 )
-from bflnode.node.api.analysis_tables import result_tables, summary, title
+from bflnode.node.reports.analysis_tables import result_tables, summary, title
 from tests.fl.sums.analyses.clinical import COLON, REFERENCES, PlannedStudy, read, study_result
 from tests.fl.sums.analyses.sites import Study, patients
 

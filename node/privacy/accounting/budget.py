@@ -1,0 +1,262 @@
+"""Privacy accounting: the budget spent and reserved, from the ledger and from what the chain knows beyond it.
+
+All amounts are mu² of Gaussian differential privacy, which adds up. The chain fills the gaps that a restored backup
+leaves in the ledger, always in favour of privacy.
+"""
+
+from bisect import insort
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from math import sqrt
+
+from bflnode.fl.dp.accounting import cost_at, delta_for, epsilon_at
+from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.state.privacy_ledger import Entry, Event
+
+from .history import IMPORT_NOTE
+
+EVERY_BUDGET = "*"
+"""The budget of a charge whose dataset is not known."""
+
+MIN_SIGNAL = 6
+"""Standard deviations of its noise that a count must reach to say something about a dataset's size."""
+
+MODELS = (Event.MODEL, Event.RECOVERED)
+
+TOLERANCE = 1 + 1e-9
+"""Allows for floating-point rounding when the rounds of a task add up to exactly its cost."""
+
+
+@dataclass(frozen=True, slots=True)
+class Balance:
+    """The state of one privacy budget.
+
+    Attributes:
+        spent: by releases so far.
+        reserved: for the remaining rounds of approved and registered tasks.
+        counts: the part of `spent` that published counts took.
+        count: the largest count registered for a private task; 0 if there is none.
+        delta: at which the limit holds, and at which epsilons are shown.
+        limit: infinite if the owner has set none.
+        unprotected: ids of tasks that got something without noise, which no epsilon covers.
+    """
+
+    spent: float
+    reserved: float
+    counts: float
+    count: int
+    delta: float
+    limit: float
+    unprotected: tuple[str, ...]
+
+    @property
+    def committed(self) -> float:
+        """The privacy loss once all approved and registered tasks have ended."""
+        return self.spent + self.reserved
+
+    @property
+    def left(self) -> float:
+        """The amount available for further tasks."""
+        return max(0.0, self.limit - self.committed)
+
+    def epsilon(self, cost: float) -> float:
+        """An amount as epsilon at this budget's delta."""
+        return epsilon_at(cost, self.delta)
+
+
+@dataclass(slots=True)
+class _Sums:
+    """The entries of one budget, added up in their order.
+
+    Attributes:
+        registered: the count, whether it is exact, and the task of each entry with a reservation, ascending.
+        unprotected: as in `Balance`.
+    """
+
+    spent: float = 0.0
+    counts: float = 0.0
+    registered: list[tuple[int, bool, str]] = field(default_factory=list)
+    unprotected: dict[str, None] = field(default_factory=dict)
+
+    def add(self, entry: Entry) -> None:
+        self.spent += entry.cost or 0.0
+        self.counts += (entry.cost or 0.0) if entry.event is Event.COUNT else 0.0
+        if entry.reserved:
+            insort(self.registered, (entry.count, entry.note == IMPORT_NOTE, entry.task))
+        if entry.cost is None:
+            self.unprotected[entry.task] = None
+
+    def copy(self) -> "_Sums":
+        return _Sums(self.spent, self.counts, self.registered.copy(), self.unprotected.copy())
+
+
+class _Totals:
+    """The running totals of a ledger, and the ended tasks that it does not account for.
+
+    Attributes:
+        budgets: the sums of each budget that has an entry of its own, and of `EVERY_BUDGET`.
+        checked: the list of ended tasks that was compared with the ledger, and how many of them.
+        unaccounted: those among them of which the chain knew more.
+    """
+
+    def __init__(self) -> None:
+        self.budgets = {EVERY_BUDGET: _Sums()}
+        self.checked: tuple[Sequence[TaskView], int] = (), 0
+        self.unaccounted: list[TaskView] = []
+
+    def add(self, entry: Entry) -> None:
+        if entry.budget not in self.budgets:
+            self.budgets[entry.budget] = self.budgets[EVERY_BUDGET].copy()
+        for sums in self.budgets.values() if entry.budget == EVERY_BUDGET else (self.budgets[entry.budget],):
+            sums.add(entry)
+
+
+def unaccounted_tasks(store: DatasetStore, context: Context) -> Sequence[TaskView]:
+    """The tasks that may cost more than the ledger says: the open ones, and ended ones of which it lacks something.
+
+    The ledger only grows, so an ended task that it accounts for is not looked at again.
+    """
+    index = context.task_index()
+    if index is None:
+        return context.tasks
+    with store.ledger.tally(_Totals) as totals:
+        source, start = totals.checked
+        if source is not index.ended:
+            totals.unaccounted, start = [], 0
+        elif start > index.ended_count:  # another thread has a newer snapshot
+            return context.tasks
+        candidates = (*totals.unaccounted, *index.ended[start : index.ended_count])
+        totals.unaccounted = [task for task in candidates if not _is_accounted(store, task)]
+        totals.checked = index.ended, index.ended_count
+        return (*totals.unaccounted, *index.open)
+
+
+def _is_accounted(store: DatasetStore, task: TaskView) -> bool:
+    if task.participant is None:
+        return True
+    known = store.ledger.entries(task.key)
+    return is_registration_recorded(task, known) and bool(last_registration(known)) and not missing_rounds(task, known)
+
+
+def is_registration_recorded(task: TaskView, entries: Sequence[Entry]) -> bool:
+    """Whether a task's entries have the very registration that the chain has."""
+    assert task.participant is not None, "the account has registered"
+    wanted = task.participant.data_commitment.hex(), task.participant.samples
+    return any((entry.commitment, entry.count) == wanted for entry in entries)
+
+
+def balance(store: DatasetStore, context: Context, budget: str, planned: Entry | None = None) -> Balance:
+    """Add up one budget, optionally as it would be with one more entry."""
+    extra = () if planned is None else (planned,)
+    # The tasks' entries come first: what is recorded meanwhile then counts twice, instead of not at all.
+    tasks = [(task, store.ledger.entries(task.key)) for task in unaccounted_tasks(store, context)]
+    with store.ledger.tally(_Totals) as totals:
+        sums = totals.budgets.get(budget, totals.budgets[EVERY_BUDGET]).copy()
+    if planned is not None and planned.budget in (budget, EVERY_BUDGET):
+        sums.add(planned)
+    spent, reserved = sums.spent, 0.0
+    registered = reversed(sums.registered)
+    counts = [next((n for n, is_exact, task in registered if is_exact or _is_precise(n, context.task(task))), 0)]
+    for task, recorded in tasks:
+        is_planned = planned is not None and planned.task == task.key
+        known = (*recorded, *extra) if is_planned else recorded
+        registration = last_registration(known)
+        if task.participant is not None and registration is None:
+            recognised = store.recognise(task.id, task.participant.data_commitment)
+            if recognised is None or recognised[1] == budget:
+                if task.is_private:
+                    spent += unrecorded_cost(task, (*store.ledger.entries(), *extra)) - _recorded(known)
+                    counts += [task.participant.samples] if _is_precise(task.participant.samples, task) else []
+                else:
+                    sums.unprotected[task.key] = None
+            continue
+        if registration is not None and registration.budget == budget:
+            spent += recovered_cost(task, known)
+        if task.is_open and (task.participant is None or task.takes_part or is_planned):
+            reserved += _reservation(task, known, budget)
+    count = max(counts)
+    delta = context.delta or delta_for(count, is_fixed=context.began_with_fixed_delta)
+    return Balance(
+        spent=spent,
+        reserved=reserved,
+        counts=sums.counts,
+        count=count,
+        delta=delta,
+        limit=cost_at(context.limit, delta) if context.limit else float("inf"),
+        unprotected=tuple(sums.unprotected),
+    )
+
+
+def last_registration(entries: Sequence[Entry]) -> Entry | None:
+    """The latest registration among a task's entries."""
+    return next((entry for entry in reversed(entries) if entry.event is Event.REGISTRATION), None)
+
+
+def models_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+    """The privacy loss of all models that this account has released for a task, given the task's entries."""
+    return _recorded(entries) + recovered_cost(task, entries)
+
+
+def round_cost(entries: Sequence[Entry], update: Entry) -> float:
+    """The privacy loss that an update's budget was charged for its round, given the task's entries."""
+    wanted = (Event.MODEL, update.round, update.budget)
+    return sum(entry.cost or 0.0 for entry in entries if (entry.event, entry.round, entry.budget) == wanted)
+
+
+def shared_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+    """The further privacy loss of a task with shared noise if all other sites collude, given its entries.
+
+    A release that only the chain knows counts as shared among everybody who was ever in the cohort.
+    """
+    profile = task.profile
+    if not profile.offers_shared_noise or profile.colluders is None or task.participant is None:
+        return 0.0
+    unknown = set(task.revealed) - {entry.round for entry in entries if entry.event is Event.MASKED}
+    others = max(0, min(len(task.cohort), task.specification.clients_max) - profile.colluders - 1)
+    return sum(entry.shared_cost for entry in entries) + others * task.cost(0).models * task.share(unknown)
+
+
+def missing_rounds(task: TaskView, entries: Sequence[Entry]) -> list[int]:
+    """The rounds in which the chain has a model of this account, and the task's entries have none."""
+    return sorted(set(task.revealed) - {entry.round for entry in entries if entry.event in MODELS})
+
+
+def recovered_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+    """The privacy loss of the rounds that the chain knows and the task's entries lack."""
+    missing = missing_rounds(task, entries)
+    if task.participant is None or not missing:
+        return 0.0
+    whole = task.cost(task.participant.samples).models
+    return min(whole * task.share(missing), max(0.0, whole - _recorded(entries)))
+
+
+def unrecorded_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+    """The whole cost of a private task whose registration only the chain knows, given all entries."""
+    assert task.participant is not None, "only a registration can be missing from the ledger"
+    return task.cost(task.participant.samples).models + unrecorded_count_cost(task, entries)
+
+
+def unrecorded_count_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+    """The cost of the count that such a task registered, unless the ledger has charged that count."""
+    assert task.participant is not None, "only a registration has a count"
+    count = task.participant.samples
+    is_charged = any(entry.cost and entry.count == count for entry in entries)
+    return 0.0 if is_charged else task.cost(count).count
+
+
+def _is_precise(count: int, task: TaskView | None) -> bool:
+    """Whether a count may set the limit's delta. A task with a tiny epsilon gets a count that is mostly noise."""
+    return task is None or not task.is_private or count * sqrt(task.cost(0).count) >= MIN_SIGNAL
+
+
+def _recorded(entries: Sequence[Entry]) -> float:
+    return sum(entry.cost or 0.0 for entry in entries if entry.event in MODELS)
+
+
+def _reservation(task: TaskView, entries: Sequence[Entry], budget: str) -> float:
+    events = (Event.APPROVED, Event.REGISTRATION, Event.REJECTED)
+    last = next((entry for entry in reversed(entries) if entry.event in events), None)
+    if last is None or last.budget != budget:
+        return 0.0
+    return max(0.0, last.reserved - models_cost(task, entries))

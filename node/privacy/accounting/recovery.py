@@ -1,0 +1,64 @@
+"""After a restore: writes the registrations and rounds that only the chain knows into the privacy ledger.
+
+`budget` counts them in any case. They are made durable before anything else is recorded, because a new model for the
+same round, or a registration with another dataset, would otherwise hide them.
+"""
+
+from dataclasses import replace
+
+from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.datasets.withdrawal_checks import finish_withdrawal
+from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+
+from .budget import (
+    EVERY_BUDGET,
+    is_registration_recorded,
+    last_registration,
+    missing_rounds,
+    models_cost,
+    recovered_cost,
+    unaccounted_tasks,
+    unrecorded_count_cost,
+)
+
+
+def recover(store: DatasetStore, context: Context) -> None:
+    """Complete the ledger from the chain, and an interrupted withdrawal. Raises as `DatasetStore` does."""
+    with store.ledger.locked():
+        finish_withdrawal(store)
+        for task in unaccounted_tasks(store, context):
+            if entries := _missing_entries(store, task):
+                store.ledger.append(*entries)
+
+
+def _missing_entries(store: DatasetStore, task: TaskView) -> list[Entry]:
+    if task.participant is None:
+        return []
+    known, commitment = store.ledger.entries(task.key), task.participant.data_commitment
+    whole = task.cost(task.participant.samples).models if task.is_private else 0.0
+    before = now = last_registration(known)
+    found = []
+    if not is_registration_recorded(task, known) and (recognised := store.recognise(task.id, commitment)):
+        now = Entry(
+            event=Event.REGISTRATION,
+            time_ms=0,
+            task=task.key,
+            dataset=recognised[0],
+            budget=recognised[1],
+            approval=Approval.UNKNOWN,
+            count=task.participant.samples,
+            commitment=commitment.hex(),
+            cost=unrecorded_count_cost(task, store.ledger.entries()) if task.is_private else None,
+            reserved=whole,
+        )
+        found.append(now)
+    charge = Entry(event=Event.RECOVERED, time_ms=0, task=task.key, budget=EVERY_BUDGET)
+    if now is not None and (before is None or before.budget == now.budget):
+        charge = replace(charge, dataset=now.dataset, budget=now.budget)
+    rounds, cost = missing_rounds(task, known), recovered_cost(task, known)
+    share = task.share(rounds)
+    found += [replace(charge, round=number, cost=cost * task.share([number]) / share) for number in rounds]
+    if before is None and now is not None and whole and not task.is_open:
+        found.append(replace(charge, cost=max(0.0, whole - models_cost(task, known))))
+    return found

@@ -1,0 +1,1 @@
+"""Stored datasets, their views, the people in them, and withdrawals."""

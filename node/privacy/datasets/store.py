@@ -1,0 +1,500 @@
+"""The datasets of a home by name: storing them with a keyed split, and keeping their privacy budgets disjoint."""
+
+import hashlib
+import logging
+import secrets
+from contextlib import suppress
+from dataclasses import replace
+from functools import lru_cache
+from pathlib import Path
+from typing import Any, Self
+
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.folder_dataset import FolderDataset, save_folder_dataset, stored_folder
+from bflnode.fl.data.overlap import fingerprints, merged, shared_records
+from bflnode.fl.data.samples import DatasetError, Shard, load_shard, save_shard
+from bflnode.fl.data.splitting import is_split_by, split_by_key
+from bflnode.fl.dp.former_people import Former, former_file, load_former
+from bflnode.fl.tables.values.table import Table
+from bflnode.fl.tables.views import keys
+from bflnode.fl.tables.views.derivation import Derivation, Filter, NotDerivableError
+from bflnode.fl.tables.views.rows import filtered_rows
+from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.config.home import KEY_MODE, Home, read_seed, write_seed
+from bflnode.node.config.settings import load_configuration, shard_path
+from bflnode.node.data.datasets import MAX_REMEMBERED, SUFFIX, DataSets, Summary, schema_blob, summary
+from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.privacy.policy import Policy, PolicyError, load_policies, save_policy
+from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event, Ledger
+from bflnode.storage.durable import atomic_file, write_durably
+from bflnode.storage.errors import disk_errors
+
+from .views import ViewCache, task_derivation
+from .withdrawal_checks import Filtered, finish_withdrawal, staged_path, without_withdrawn
+
+TAG_BYTES = 16
+"""Length of the part of a data commitment from which a restored home recognises the dataset's name and budget."""
+
+_log = logging.getLogger(__name__)
+
+
+class DatasetStore:
+    """The datasets of one home. Methods raise `DatasetError`, `HomeError` or `StorageError`."""
+
+    def __init__(self, home: Home, first: Path | None = None, folder: Path | None = None) -> None:
+        self.home = home
+        self.ledger = Ledger(home.privacy_ledger)
+        self._first = first or home.shard
+        self._folder = folder or home.data_sets
+        self._copies = home.privacy_ledger.parent / "split"
+        self._former = home.privacy_ledger.parent / "former"
+        self.sets = DataSets(self._first, self._folder)
+        self.views = ViewCache(home.data_sets.with_name("views"))
+
+    @classmethod
+    def of(cls, home: Home) -> Self:
+        """The datasets where the home's settings say they are."""
+        return cls(home, shard_path(home, load_configuration(home)))
+
+    def names(self) -> tuple[str, ...]:
+        """The datasets that exist, the first one first."""
+        return tuple(FIRST if path == self._first else path.stem for path in self.sets.files() if path.is_file())
+
+    def path(self, name: str) -> Path:
+        """The file of a dataset, which may be missing."""
+        return self._first if name == FIRST else self._folder / f"{name}{SUFFIX}"
+
+    def folders(self) -> dict[str, Path]:
+        """The folder datasets by name; a damaged file is skipped."""
+        found = {}
+        for name in self.names():
+            with suppress(DatasetError):
+                if folder := stored_folder(self.path(name)):
+                    found[name] = folder
+        return found
+
+    def table_names(self) -> list[str]:
+        """The registered tables; a damaged file is skipped."""
+        found = []
+        for name in self.names():
+            with suppress(DatasetError):
+                found += [name] if summary(self.path(name)).is_table else []
+        return found
+
+    def policy(self, name: str) -> Policy:
+        """The policy of a dataset."""
+        return load_policies(self.home).get(name, Policy())
+
+    @property
+    def has_only_had_first(self) -> bool:
+        """Whether no further dataset was ever added: their folder stays when they are removed."""
+        return not self._folder.exists()
+
+    def derivation(self, name: str, terms: Terms | None) -> Derivation | None:
+        """How a task's view follows from a registered table; None for other datasets. Raises `NotDerivableError`."""
+        dictionary = summary(self.path(name)).dictionary
+        return task_derivation(self.home, dictionary, terms) if dictionary else None
+
+    def misfit(
+        self, name: str, specification: TaskSpecification, terms: Terms | None, *, is_named: bool = False
+    ) -> str:
+        """As `Summary.misfit`. For a registered table, the answer depends on its dictionary and never on its rows."""
+        try:
+            derived = self.derivation(name, terms)
+        except NotDerivableError as error:
+            return str(error)
+        if derived is None:
+            return summary(self.path(name)).misfit(specification, terms, is_named=is_named)
+        schema = derived.schema
+        view = Summary((1, 1, schema.features), schema.class_names, (), 0, schema_blob(schema.to_bytes()))
+        return view.misfit(specification, terms)
+
+    def fitting(self, specification: TaskSpecification, terms: Terms | None) -> str:
+        """The name of the first dataset that fits a task; raises `DatasetError` with the reason of each."""
+        reasons = []
+        for name in self.names() or (FIRST,):
+            try:
+                misfit = self.misfit(name, specification, terms)
+            except DatasetError as error:
+                reasons.append(str(error))
+                continue
+            if not misfit:
+                return name
+            reasons.append(f"{f'dataset {name}' if summary(self.path(name)).is_table else self.path(name)} {misfit}")
+        raise DatasetError("; ".join(reasons))
+
+    def view(self, name: str, terms: Terms | None) -> Path:
+        """The file that a task computes on: the dataset itself, or the cached view of a registered table."""
+        table = self.path(name)
+        if not summary(table).is_table:
+            return table
+        self._require_own_keys(name)
+        if terms is not None and self.views.use(path := self.views.path(name, version_of(table), terms.schema)):
+            return path
+        with self.views.locked():
+            try:
+                derived = self.derivation(name, terms)
+            except NotDerivableError as error:
+                raise DatasetError(f"dataset {name} {error}") from error
+            if derived is None or terms is None:
+                return table
+            if not self.views.use(path := self.views.path(name, version_of(table), terms.schema)):
+                self.views.derive(path, table, derived, _write)
+        return path
+
+    def filtered_rows(self, name: str, terms: Terms | None) -> dict[Filter, Any]:
+        """For each filter of a task's view, a mask over the table's records whose value it discards."""
+        derived = self.derivation(name, terms)
+        return filtered_rows(load_shard(self.path(name)), derived) if derived and derived.filters else {}
+
+    def load(self, name: str, *, exact: bool = True) -> Shard:
+        """A dataset for comparisons with others: the identifiers of a registered table are hashed as theirs are."""
+        return self.comparable(load_shard(self.path(name), exact=exact))
+
+    def keyed(self, path: Path) -> Shard:
+        """A dataset or view with its person and row keys, unless it has neither identifiers nor exact values."""
+        self._ensure_key()
+        return keys.with_keys(load_shard(path), self._secret("keys"))
+
+    def person_keys(self, units: keys.Keys) -> keys.Keys:
+        """The person keys of identifiers that are hashed as in `LabelledData.units`."""
+        self._ensure_key()
+        return keys.person_keys(units, self._secret("keys"))
+
+    def comparable(self, shard: Shard) -> Shard:
+        """A dataset of this home in the form of `load`."""
+        has_keys = shard.train.person_keys is not None and self.home.data_key_file.exists()
+        return keys.with_unkeyed_units(shard, self._secret("keys")) if has_keys else shard
+
+    def _registered(self, name: str, table: Shard) -> Shard:
+        """A table as it is stored. If it has keys, it comes from a dataset of this home and keeps its split."""
+        if table.train.person_keys is not None:
+            return keys.with_keyed_units(table)
+        previous = None
+        with suppress(DatasetError):
+            if is_split_by(summary(self.path(name)).split, self._secret("split")):
+                previous = self.keyed(self.path(name))
+        return keys.registered(table, self._secret("keys"), self._secret("split"), previous)
+
+    def _require_own_keys(self, name: str) -> None:
+        self._ensure_key()
+        if not is_split_by(summary(self.path(name)).split, self._secret("split")):
+            raise DatasetError(
+                f"dataset {name} was not registered with this home's data key: restore {self.home.data_key_file}, or "
+                f"register its file again with `bflnode data add {name} FILE --schema DICTIONARY --force`"
+            )
+
+    def describe_view(self, event: Event, name: str, terms: Terms | None) -> Entry:
+        """As `describe`, for a task: a registered table has the encoding of the task's view. Derives no rows."""
+        entry, derived = self.describe(event, name), self.derivation(name, terms)
+        if derived is None or terms is None:
+            return entry
+        return replace(entry, encoding=_encoding(terms.schema, derived.schema.class_names))
+
+    def describe(self, event: Event, name: str, path: Path | None = None) -> Entry:
+        """A ledger entry about a dataset in its present state."""
+        path = path or self.path(name)
+        found = summary(path)
+        return Entry(
+            event=event,
+            dataset=name,
+            budget=self.policy(name).budget,
+            version=version_of(path),
+            encoding=_encoding(found.schema, found.class_names),
+            rows=sum(found.histogram),
+            unit=found.unit,
+        )
+
+    def add(self, name: str, shard: Shard, policy: Policy | None = None, *, is_private: bool = False) -> Shard:
+        """Store a dataset, or replace it, and return it as stored.
+
+        As with `data add`, it inherits the restrictions of datasets with the same people, except in the fields that
+        `policy` sets, and people who have withdrawn are left out. Warnings are logged.
+        """
+        from bflnode.node.privacy.owner.direct_import import inherited_policy  # which compares the datasets of a store
+
+        policy, warnings = inherited_policy(self, name, self.comparable(shard), policy)
+        stored = self.save(name, shard, policy, is_private=is_private)
+        for warning in filter(None, (*warnings, stored.warning)):
+            _log.warning("%s", warning)
+        return stored.shard
+
+    def save(
+        self, name: str, shard: Shard, policy: Policy, *, is_private: bool = False, source: Table | None = None
+    ) -> Filtered:
+        """`add` with a policy that has inherited already; `source` is the dataset's file with all its columns.
+
+        Tables and private datasets get the keyed split at once; others get it before their first private task.
+        """
+        self._ensure_key()
+        if shard.is_table:
+            shard = self._registered(name, shard)
+        elif is_private or shard.schema:
+            shard = split_by_key(shard, self._secret("split"))
+        with self.ledger.locked():
+            finish_withdrawal(self)
+            stored = without_withdrawn(self, name, shard, source)
+            self._set_policy(name, policy.model_copy(update={"unit": shard.unit or policy.unit}), stored.shard)
+            self._replace(name, stored.shard)
+        return stored
+
+    def version(self, name: str) -> str:
+        """The `version_of` a dataset's file."""
+        return version_of(self.path(name))
+
+    def owns(self, name: str) -> bool:
+        """Whether a dataset's file is the home's own, and not a link or a file that `training.shard` names."""
+        path = self.path(name)
+        return not path.is_symlink() and (name != FIRST or path == self.home.shard)
+
+    def copies(self, name: str) -> list[Path]:
+        """The copies that `for_private_use` has made of a dataset."""
+        return sorted((self._copies / name).glob(f"*{SUFFIX}"))
+
+    def stage(self, name: str, shard: Shard) -> None:
+        """Write a dataset's next content beside it, for a withdrawal; the caller holds the ledger's lock."""
+        self._keep_fingerprints(name)
+        _write(staged_path(self.path(name)), shard)
+
+    def check_folder(self, dataset: FolderDataset) -> None:
+        """Refuse a folder through which a recipe would get other datasets, past their policies, or the keys."""
+        for own in (self._first, self._folder, self._copies, self.views.folder, self.home.data_key_file):
+            if own.resolve().is_relative_to(dataset.path):
+                raise PolicyError(f"{dataset.path} contains this node's datasets or keys: give a folder with only data")
+
+    def add_folder(self, name: str, dataset: FolderDataset, policy: Policy | None = None) -> None:
+        """Register a folder for recipes, in place of any dataset of that name."""
+        self.check_folder(dataset)
+        self._ensure_key()
+        with self.ledger.locked():
+            self._set_policy(name, policy or self.policy(name), None)
+            self._replace(name, dataset)
+
+    def _replace(self, name: str, dataset: Shard | FolderDataset) -> None:
+        self._retire(name)
+        note = "replaced" if self.path(name).exists() else ""
+        _write(self.path(name), dataset)
+        self.views.clear(name)  # again, in case a view of the earlier content was derived meanwhile
+        self.ledger.append(replace(self.describe(Event.ADDED, name), note=note))
+
+    def remove(self, name: str) -> None:
+        """Delete a dataset. Its policy and its spent budget stay."""
+        self._ensure_key()
+        with self.ledger.locked(), disk_errors(self.path(name), "removing a dataset"):
+            finish_withdrawal(self)
+            self._retire(name)
+            self.path(name).unlink()
+            self.views.clear(name)
+            self.ledger.append(Entry(event=Event.REMOVED, dataset=name))
+
+    def set_policy(self, name: str, policy: Policy) -> None:
+        """Change the policy of a stored dataset."""
+        self._ensure_key()
+        with self.ledger.locked():
+            moves = policy.budget != self.policy(name).budget and not stored_folder(self.path(name))
+            self._set_policy(name, policy, load_shard(self.path(name)) if moves else None)
+
+    def for_private_use(self, name: str) -> Path:
+        """The dataset's file with the keyed split. A file that is not the home's own is copied, never changed."""
+        self._ensure_key()
+        path, key = self.path(name), self._secret("split")
+        if summary(path).is_table:
+            self._require_own_keys(name)
+        if is_split_by(summary(path).split, key):
+            return path
+        with self.ledger.locked():
+            finish_withdrawal(self)
+            target = path
+            if not self.owns(name):
+                target = self._copies / name / f"{version_of(path)}{SUFFIX}"
+                if target.exists():
+                    return target
+                self.drop_copies(name)
+            _write(target, split_by_key(load_shard(path), key))
+        return target
+
+    def overlaps(self, shard: Shard, name: str) -> bool:
+        """Whether new data detectably shares records with a stored dataset."""
+        stored = summary(self.path(name))
+        has_digests = shard.train.digests is not None or stored.preprocessing.encoder is not None
+        if stored.folder is not None or (stored.input_shape != shard.input_shape and not has_digests):
+            return False
+        key = secrets.token_bytes(32)
+        return shared_records(fingerprints(shard, key), fingerprints(self.load(name, exact=False), key)) > 0
+
+    def former_names(self) -> tuple[str, ...]:
+        """The names under which a dataset was replaced or removed."""
+        return tuple(sorted(path.name for path in self._former.glob("*")))
+
+    def former(self, name: str) -> tuple[Former, ...]:
+        """The fingerprints of the datasets that were replaced or removed under a name."""
+        has_key = self.home.data_key_file.exists()
+        return load_former(self._former / name, self._secret("fingerprints")) if has_key else ()
+
+    def used_budget(self, name: str) -> str | None:
+        """The budget under which a dataset of this name was registered; None if it never was."""
+        newest_first = reversed(self.ledger.entries())
+        return next(
+            (one.budget for one in newest_first if one.event is Event.REGISTRATION and one.dataset == name), None
+        )
+
+    def commitment(self, task: Hash, entry: Entry) -> Hash:
+        """The data commitment of a registration: a salted hash of the dataset's content, then one of its name."""
+        self._ensure_key()
+        content = self._secret("content", task, bytes.fromhex(entry.version))
+        return Hash(content[:-TAG_BYTES] + self._tag(task, entry.dataset, entry.budget))
+
+    def commits_to(self, task: Hash, commitment: Hash, version: str) -> bool:
+        """Whether a commitment of this home is to this content, under any dataset name."""
+        has_key = self.home.data_key_file.exists()
+        return has_key and self._secret("content", task, bytes.fromhex(version))[:-TAG_BYTES] == commitment[:-TAG_BYTES]
+
+    def recognise(self, task: Hash, commitment: Hash) -> tuple[str, str] | None:
+        """The dataset name and budget behind a commitment of this home; None if it cannot tell."""
+        if not self.home.data_key_file.exists():
+            return None
+        policies = load_policies(self.home)
+        for name in dict.fromkeys((FIRST, *self.names(), *policies)):
+            for budget in dict.fromkeys(("", name, policies.get(name, Policy()).budget)):
+                if self._tag(task, name, budget) == commitment[-TAG_BYTES:]:
+                    return name, budget
+        return None
+
+    def _tag(self, task: Hash, name: str, budget: str) -> bytes:
+        return self._secret("name", task, f"{name}/{budget}".encode())[:TAG_BYTES]
+
+    def _secret(self, purpose: str, *parts: bytes) -> Hash:
+        return tagged_hash(f"dataset-{purpose}", read_seed(self.home.data_key_file), *parts)
+
+    def _ensure_key(self) -> None:
+        """Homes of earlier formats have no data key."""
+        path = self.home.data_key_file
+        if not path.exists():
+            with self.ledger.locked(), disk_errors(path, "writing the data key"):
+                if not path.exists():
+                    path.parent.mkdir(exist_ok=True)
+                    write_seed(path, secrets.token_bytes(32))
+
+    def _set_policy(self, name: str, policy: Policy, shard: Shard | None) -> None:
+        before = self.policy(name)
+        if policy.budget != before.budget and self._is_used(name):
+            raise PolicyError(
+                f"dataset {name} has been used under {budget_name(before.budget)} and cannot move to another budget: "
+                "add new people as a dataset with a new name"
+            )
+        if shard is not None:
+            self.require_disjoint(name, policy.budget, shard)
+        if policy != before:
+            save_policy(self.home, name, policy)
+            note = f"privacy {policy.privacy}; requesters: {', '.join(policy.requesters) or 'any'}"
+            if policy.exact or policy.asks_exact:
+                note += "; exact analyses allowed" + ("" if policy.exact else " with consent per task")
+            if (policy.min_cell, policy.max_leverage) != (Policy().min_cell, Policy().max_leverage):
+                note += f"; min_cell {policy.min_cell}; max_leverage {policy.max_leverage:g}"
+            if policy.peers or policy.min_colluders != Policy().min_colluders:
+                note += f"; peers: {', '.join(policy.peers) or 'none'}; min_colluders {policy.min_colluders}"
+            self.ledger.append(Entry(event=Event.POLICY, dataset=name, budget=policy.budget, note=note))
+
+    def _is_used(self, name: str) -> bool:
+        """Whether a task has used the dataset or is approved for it; older homes did not record which dataset."""
+        entries = self.ledger.entries()
+        is_new = not self.path(name).exists() or any(
+            entry.event is Event.ADDED and entry.dataset == name and not entry.note for entry in entries
+        )
+        names = (name,) if is_new else (name, "")
+        return any(entry.event in (*RELEASES, Event.APPROVED) and entry.dataset in names for entry in entries)
+
+    def require_disjoint(self, name: str, budget: str, shard: Shard) -> None:
+        """Refuse records that are, or were when it was used, in a dataset of another budget."""
+        self._ensure_key()
+        key = self._secret("fingerprints")
+        known = [
+            (
+                f"dataset {other}",
+                self.policy(other).budget,
+                fingerprints(self.load(other, exact=False), key),
+            )
+            for other in self.names()
+            if other != name and self.policy(other).budget != budget and not stored_folder(self.path(other))
+        ]
+        known += [
+            ("a dataset that was used earlier", used, path.read_bytes())
+            for path in sorted(self.ledger.path.parent.glob("used-*.fingerprints"))
+            if (used := path.stem.removeprefix("used-")) != budget
+        ]
+        own = fingerprints(self.comparable(shard), key) if known else b""
+        for place, other, theirs in known:
+            if shared := shared_records(own, theirs):
+                remedy = f"give --budget {other}" if other else "do not declare the dataset disjoint"
+                raise PolicyError(
+                    f"{shared} records of dataset {name} are also in {place}, which has {budget_name(other)}: "
+                    f"leave these records out, or {remedy}"
+                )
+
+    def _retire(self, name: str) -> None:
+        """Before a dataset is replaced or removed, keep fingerprints: with its name, and if used with its budget."""
+        self.drop_copies(name)
+        self._keep_fingerprints(name)
+
+    def _keep_fingerprints(self, name: str) -> None:
+        key = self._secret("fingerprints")
+        try:
+            shard = self.load(name)
+        except DatasetError:
+            return  # a damaged file must stay replaceable
+        with suppress(DatasetError):
+            file, content = former_file(self._former / name, shard, key)
+            with disk_errors(file, "writing fingerprints of a dataset"):
+                make_private_folder(self._former)
+                make_private_folder(file.parent)
+                write_durably(file, content, mode=KEY_MODE)
+        if not self._is_used(name):
+            return
+        own = fingerprints(shard, key)
+        path = self.ledger.path.with_name(f"used-{self.policy(name).budget}.fingerprints")
+        with disk_errors(path, "writing fingerprints of a dataset"):
+            write_durably(path, merged(path.read_bytes(), own) if path.exists() else own, mode=KEY_MODE)
+
+    def drop_copies(self, name: str) -> None:
+        """Delete the cached views and the copies of a dataset."""
+        self.views.clear(name)
+        with disk_errors(self._copies, "removing an outdated copy of a dataset"):
+            for path in (self._copies / name).glob("*"):
+                path.unlink()
+
+
+def budget_name(budget: str) -> str:
+    """A budget's name in a message."""
+    return f"the privacy budget {budget}" if budget else "the home's privacy budget"
+
+
+def _encoding(schema: bytes, class_names: tuple[str, ...]) -> str:
+    return tagged_hash("encoding", schema, repr(class_names).encode()).hex()[:16]
+
+
+def version_of(path: Path) -> str:
+    """The SHA-256 of a dataset's file; raises `DatasetError`."""
+    try:
+        status = path.stat()
+        return _version(path, status.st_mtime_ns, status.st_size)
+    except OSError as error:
+        raise DatasetError(f"{path}: {error.strerror}") from error
+
+
+@lru_cache(maxsize=MAX_REMEMBERED)
+def _version(path: Path, _written_ns: int, _size_bytes: int) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+def _write(path: Path, dataset: Shard | FolderDataset) -> None:
+    with disk_errors(path, "writing a dataset"):
+        make_private_folder(path.parent)
+        with atomic_file(path) as file:
+            if isinstance(dataset, Shard):
+                save_shard(Path(file.name), dataset)
+            else:
+                save_folder_dataset(Path(file.name), dataset)

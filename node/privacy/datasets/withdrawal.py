@@ -1,0 +1,57 @@
+"""Withdrawals in the light of record linkage: imports that would undo one, and replacements that miss a dataset."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.dp.people import People
+from bflnode.fl.dp.replacement import Replacement
+from bflnode.node.privacy.policy import PolicyError
+
+from .people import Holder, Match, datasets_text
+from .store import DatasetStore
+from .withdrawal_list import load_withdrawals
+
+
+def require_identifiers(store: DatasetStore, new: People) -> None:
+    """Raise `PolicyError` if data without identifiers may be an old export, which would bring withdrawn people back."""
+    listed = load_withdrawals(store.home)
+    if not listed.people or len(new.units):
+        return
+    for name in dict.fromkeys(name for change in listed.history for name in change.rows):
+        holder = Holder(store, name)
+        if holder.unit and holder.match(new) in (Match.SAME, Match.FORMER):
+            raise PolicyError(
+                f"some of these records are of dataset {name}, from which people have withdrawn, and without "
+                f"identifiers they cannot be left out: give --unit {holder.unit}, with data that has this identifier"
+            )
+
+
+def withdrawal_warnings(store: DatasetStore, replaced: Holder, new: People, others: Sequence[Holder]) -> list[str]:
+    """Before a replacement: the stored datasets that hold, or may hold, people who are not in the new content."""
+    if not others or replaced.people.shard is None:
+        return []
+    change, name = Replacement(replaced.people, new), replaced.name
+    found: dict[str, bool | None] = dict.fromkeys(one.name for one in others)
+    with suppress(DatasetError):  # a damaged schema must not stop a withdrawal
+        if not change.removes_people():
+            return []
+        for one in others:
+            found[one.name] = change.leaves_people_in(one.people)
+    budget, warnings = store.policy(name).budget, []
+    if holding := [other for other, holds in found.items() if holds]:
+        text = f"people or records that were removed from dataset {name} are still in {datasets_text(holding)}"
+        warnings.append(f"{text}, where tasks can use them. If they have withdrawn, {_advice(holding)}")
+    # A dataset with another budget is declared disjoint.
+    if unknown := [other for other, holds in found.items() if holds is None and store.policy(other).budget == budget]:
+        text = f"cannot tell whether people who were removed from dataset {name} are still in {datasets_text(unknown)}"
+        warnings.append(f"{text}. If they are, and have withdrawn, {_advice(unknown)}")
+    return warnings
+
+
+def _advice(names: Sequence[str]) -> str:
+    source, name = ("that dataset's", names[0]) if len(names) == 1 else ("each such dataset's", "NAME")
+    return (
+        f"give their identifiers to `data withdraw`. Without identifiers, delete them from {source} source "
+        f"and repeat its `data add` command with `--force`, or run `bflnode data remove {name}`"
+    )

@@ -1,0 +1,219 @@
+"""Enforces the withdrawal list: at each import, at each release, and after an interrupted withdrawal.
+
+`DatasetStore` and the gate call these functions, which raise as `DatasetStore` does.
+"""
+
+import logging
+from dataclasses import dataclass, replace
+from itertools import compress
+from pathlib import Path
+from typing import Protocol
+
+from bflnode.fl.data.samples import DatasetError, Shard, load_shard
+from bflnode.fl.data.splitting import held_out
+from bflnode.fl.dp.row_matching import identifier_hashes, without_rows
+from bflnode.fl.encoders.cache import clear_cache
+from bflnode.fl.tables.schemas.persons import hash_identifiers
+from bflnode.fl.tables.values.table import Table
+from bflnode.fl.tables.views.keys import Keys
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.data.datasets import MAX_REMEMBERED, summary
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
+from bflnode.storage.durable import sync_folder
+from bflnode.storage.errors import disk_errors
+
+from .withdrawal_list import WithdrawalList, load_withdrawals, save_withdrawals
+
+STAGED_SUFFIX = ".staged"
+"""Added to the name of a dataset's file for its next content, until the withdrawal is committed."""
+
+_cleared: set[object] = set()
+"""Dataset versions that hold nobody of a given list: each status asks the gate again, and must not load them."""
+
+_log = logging.getLogger(__name__)
+
+
+class Datasets(Protocol):
+    """The part of `DatasetStore` that this module uses; the store imports it."""
+
+    home: Home
+    ledger: Ledger
+
+    def path(self, name: str) -> Path:
+        """The file of a dataset."""
+
+    def version(self, name: str) -> str:
+        """The hash of that file."""
+
+    def describe(self, event: Event, name: str) -> Entry:
+        """A ledger entry about a dataset."""
+
+    def person_keys(self, units: Keys) -> Keys:
+        """The keyed hashes of identifiers."""
+
+    def drop_copies(self, name: str) -> None:
+        """Delete the cached views and the copies of a dataset."""
+
+
+@dataclass(frozen=True, slots=True)
+class Filtered:
+    """A dataset that is being imported, without the people who have withdrawn.
+
+    Attributes:
+        rows: the number that were left out.
+        warning: says so, or that the dataset could not be checked; otherwise empty.
+    """
+
+    shard: Shard
+    rows: int = 0
+    warning: str = ""
+
+
+def key_check(store: Datasets) -> int:
+    """The value of `WithdrawalList.key_check` under the home's present data key."""
+    return int(store.person_keys(identifier_hashes(["1"]))[0])
+
+
+def withdrawals(store: Datasets) -> WithdrawalList:
+    """The list; raises `HomeError` if its hashes have another key, since they would then match nobody."""
+    listed, home = load_withdrawals(store.home), store.home
+    if listed.people and listed.key_check != key_check(store):
+        raise HomeError(
+            f"the withdrawal list {home.withdrawal_file} was made with another data key: restore {home.data_key_file}, "
+            "or delete the list and give all withdrawn people to `bflnode data withdraw --allow-unknown` again"
+        )
+    return listed
+
+
+def identified_keys(store: Datasets, shard: Shard) -> list[int] | None:
+    """The person key of each row of `all_records`; None for a dataset without identifiers."""
+    keys: list[int] = []
+    for part in (shard.train, held_out(shard)):
+        if part.units is None:
+            return None
+        keys += (store.person_keys(part.units) if part.person_keys is None else part.person_keys).tolist()
+    return keys
+
+
+def without_withdrawn(store: Datasets, name: str, shard: Shard, source: Table | None = None) -> Filtered:
+    """Leave the listed people out of a dataset that is about to be stored.
+
+    Args:
+        store: the home's datasets.
+        name: of the dataset.
+        shard: its content.
+        source: its file with all columns, in which an undeclared column may have a listed identifier.
+
+    Raises:
+        PolicyError: no training row would remain.
+    """
+    listed = withdrawals(store)
+    if not listed.people:
+        return Filtered(shard)
+    keys = identified_keys(store, shard)
+    if keys is None:
+        text = f"dataset {name} has no identifiers, so people who have withdrawn cannot be left out of it"
+        return Filtered(shard, warning=f"{text}: if it may hold some, add it again with --force --unit COLUMN")
+    found = set(compress(keys, listed.contains(keys, shard.unit)))
+    for column in listed.columns:
+        if source is not None and source.has(column) and source.has(shard.unit):
+            own, other = (store.person_keys(hash_identifiers(source.column(one))) for one in (shard.unit, column))
+            found.update(compress(own.tolist(), listed.contains(other.tolist(), column)))
+    is_listed = [key in found for key in keys]
+    if not any(is_listed):
+        return Filtered(shard)
+    rows, people = sum(is_listed), len(found.intersection(keys))
+    try:
+        kept = without_rows(shard, is_listed)
+    except DatasetError as error:
+        raise PolicyError(f"without the people who have withdrawn, {error} in dataset {name}: add more data") from error
+    if shard.preprocessing.encoder is not None:  # encoding has cached their embeddings again
+        _clear_embeddings()
+    who = "1 person who has" if people == 1 else f"{people} people who have"
+    text = f"left {rows} {'row' if rows == 1 else 'rows'} of {who} withdrawn out of dataset {name} (by {shard.unit})"
+    return Filtered(kept, rows, f"{text}: delete them from its source too")
+
+
+def check_withdrawals(store: Datasets, entry: Entry) -> None:
+    """Raise `PolicyError` if an output may contain a person who has withdrawn."""
+    listed, name, path = withdrawals(store), entry.dataset, store.path(entry.dataset)
+    if not entry.version or not path.is_file():
+        return
+    if summary(path).is_table and not store.home.has_confirmed_withdrawals():
+        raise PolicyError(
+            "this home was restored or copied, so its withdrawal list may be out of date: check it with "
+            "`bflnode data withdraw --confirm-list`"
+        )
+    if not listed.people:
+        return
+    current = store.version(name)
+    if listed.forbids(current) or _holds_listed(store, listed, path, current):
+        raise PolicyError(f"dataset {name} holds people who have withdrawn: run `bflnode data withdraw --resume`")
+    if listed.forbids(entry.version):
+        raise PolicyError(f"people were withdrawn from dataset {name} during the round: trying again")
+
+
+def _holds_listed(store: Datasets, listed: WithdrawalList, path: Path, version: str) -> bool:
+    """A file can be put in place without an import: from a backup, or by the setting `training.shard`."""
+    found = summary(path)
+    state = (version, listed.key_check, listed.history[-1:] and listed.history[-1].time_ms, len(listed.people))
+    if found.unit and state not in _cleared:
+        keys = identified_keys(store, load_shard(path, exact=False))
+        if keys is not None and any(listed.contains(keys, found.unit)):
+            return True
+        if len(_cleared) >= MAX_REMEMBERED:
+            _cleared.clear()
+        _cleared.add(state)
+    return False
+
+
+def staged_path(path: Path) -> Path:
+    """The place of a dataset's next content."""
+    return path.with_name(path.name + STAGED_SUFFIX)
+
+
+def finish_withdrawal(store: Datasets) -> None:
+    """Do the pending work of a committed withdrawal, if there is any; the caller holds the ledger's lock."""
+    listed = load_withdrawals(store.home)
+    if listed.pending is None:
+        return
+    for name, version in listed.pending.datasets.items():
+        path = store.path(name)
+        with disk_errors(path, "replacing a dataset"):
+            if path.is_file() and staged_path(path).exists() and store.version(name) == version:
+                staged_path(path).replace(path)
+                sync_folder(path.parent)
+        store.drop_copies(name)
+        if path.is_file():
+            entry = replace(store.describe(Event.ADDED, name), note="withdrawal")
+            last = next((one for one in reversed(store.ledger.entries("")) if one.dataset == name), None)
+            if entry.version != version and (last is None or last.version != entry.version):
+                store.ledger.append(entry)
+    with disk_errors(store.home.root, "deleting files of withdrawn people"):
+        files = [path for pattern in listed.pending.files for path in store.home.root.glob(pattern)]
+        for path in files:
+            path.unlink(missing_ok=True)
+        for folder in {path.parent for path in files}:
+            sync_folder(folder)
+    if listed.pending.clears_cache:
+        _clear_embeddings()
+    discard_unfinished_files(store)
+    save_withdrawals(store.home, replace(listed, pending=None))
+
+
+def discard_unfinished_files(store: Datasets) -> None:
+    """Delete staged datasets, and those that a crash left half written; the caller holds the ledger's lock."""
+    home = store.home
+    with disk_errors(home.root, "deleting unfinished datasets"):
+        for path in (*home.shard.parent.glob(f"{home.shard.name}.*"), *home.data_sets.glob("*.npz.*")):
+            if path.suffix in (STAGED_SUFFIX, ".partial"):
+                path.unlink(missing_ok=True)
+
+
+def _clear_embeddings() -> None:
+    """The cache is keyed by raw records, which the node does not keep, so it cannot delete single entries."""
+    try:
+        clear_cache()
+    except OSError as error:
+        _log.warning("cannot delete %s (%s): run `bflnode encoder clear-cache`", error.filename, error.strerror)

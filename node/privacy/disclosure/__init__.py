@@ -1,0 +1,1 @@
+"""Disclosure control for outputs without noise: consent, cohorts, filters and differencing."""

@@ -1,0 +1,191 @@
+"""The gate's rules for the sites of an exact analysis: no published result may give away one site's totals.
+
+Two results whose cohorts differ in one site differ by exactly that site's data, so that site is the one to decide. A
+newcomer's own node refuses to join. For a site that is left out, the other sites refuse until it has abstained on the
+chain.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.tables.views.derivation import listed
+from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.datasets.table_content import empty_columns, has_rows
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.state.privacy_ledger import Entry, Event
+
+from .cohorts import names_text, released_cohort, strangers
+from .consent import approve_command, is_overridden, latest_approval
+from .requests import RequestedAnalysis, request_of
+from .site_intercepts import check_site_intercepts
+
+
+def check_cohort_policy(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+    """Raise `PolicyError` unless the dataset's policy allows the task's collusion threshold and its sites."""
+    assert task.sums is not None, "an analysis sums vectors"
+    name, policy = entry.dataset, store.policy(entry.dataset)
+    if task.sums.colluders < policy.min_colluders:  # the disclosure checks count sites by the task's threshold
+        raise PolicyError(
+            f"it may publish sums over {task.sums.min_cohort} sites, and dataset {name} needs "
+            f"{policy.min_colluders + 2}: ask for a task with colluders = {policy.min_colluders}, or see "
+            f"`bflnode data policy {name} --min-colluders`"
+        )
+    if policy.peers and (unknown := strangers(policy, task, _cohort(task, entry))):
+        raise PolicyError(
+            f"the peers of dataset {name} do not include {names_text(store.home, unknown)}: see "
+            f"`bflnode data policy {name} --peers`"
+        )
+
+
+def check_empty_columns(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+    """Raise `PolicyError` if a column without values leaves an analysis none of this site's rows.
+
+    The site would count as one of the cohort and be absent from the sums, so it must give the consent of an absent one.
+    """
+    if not empty_columns(store.path(entry.dataset)):
+        return
+    analyses, lacking = request_of(store, task).analyses, list[tuple[str, ...]]()
+    for analysis in analyses:
+        lacking += filter(None, [_emptying_columns(store, task, entry.dataset, analysis)])
+    if not lacking:
+        return
+    names = listed(list(dict.fromkeys(name for names in lacking for name in names)))
+    reason, approval = f"dataset {entry.dataset} has no values of {names}", latest_approval(store, task, entry)
+    if len(lacking) == len(analyses):
+        raise PolicyError(
+            f"{reason}, so this site has no rows for the task: stay out with `bflnode task reject {task.key[:12]}`"
+        )
+    if approval is None or not approval.allows_differencing:
+        raise PolicyError(
+            f"{reason}, so this site has no rows for {len(lacking)} of the task's {len(analyses)} analyses. "
+            "Subtracting them from other results can give this site's totals (a differencing attack): to accept that "
+            f"risk, run `{approve_command(task)} --allow-differencing`"
+        )
+
+
+def check_site_totals(
+    store: DatasetStore, context: Context, task: TaskView, entry: Entry, others: Sequence[TaskView]
+) -> None:
+    """Raise `PolicyError` if the task's results, with those of other analyses, would give away a site's totals.
+
+    Args:
+        store: the home's datasets.
+        context: the chain and the settings.
+        task: an exact analysis.
+        entry: the step that is checked.
+        others: this site's other analyses, except those whose differencing the owner has accepted.
+    """
+    # A cohort is pinned on the chain before its first release, so of two analyses the later one sees the earlier.
+    has_released = any(one.event is Event.MASKED for one in store.ledger.entries(task.key))
+    if not (has_released and task.takes_abstentions):
+        for other in others:
+            _check_same_sites(store, task, other, entry)
+    if not has_released:
+        _check_newcomer(store, context, task, entry)
+        check_site_intercepts(store, task, entry, others)
+
+
+def analyses_without_site(store: DatasetStore, context: Context, task: TaskView) -> list[TaskView]:
+    """The exact analyses that have got sums from other sites, but none from this one."""
+    return [
+        other
+        for other in context.tasks
+        if other.pinned and other.id != task.id and other.profile.counts_in_pins and not released_cohort(store, other)
+    ]
+
+
+def newcomer_warning(store: DatasetStore, context: Context, task: TaskView) -> str:
+    """The risk of joining sites that have run an analysis without this one; empty if the cohort cannot expose it."""
+    assert task.sums is not None, "an analysis sums vectors"
+    earlier = analyses_without_site(store, context, task)
+    if not earlier or task.specification.clients_min - len(_sites_of(earlier)) >= task.sums.min_cohort:
+        return ""
+    return (
+        f"{_ran_without_site(store, earlier[-1])}. If they take part again, subtracting the two results can give this "
+        "site's totals (differencing)"
+    )
+
+
+def absent_sites(store: DatasetStore, task: TaskView, others: Sequence[TaskView]) -> set[str]:
+    """The other sites of earlier analyses that have neither registered for a task nor abstained from it."""
+    earlier = {account for other in others for account in released_cohort(store, other)}
+    own = {account_text(other.participant.account) for other in others if other.participant is not None}
+    return earlier - own - set(map(account_text, (*task.members, *task.abstained)))
+
+
+def abstain_command(task: TaskView) -> str:
+    """The command by which a site consents to being left out of a task."""
+    return f"bflnode task reject {task.key[:12]} --allow-differencing"
+
+
+def _emptying_columns(store: DatasetStore, task: TaskView, name: str, analysis: RequestedAnalysis) -> tuple[str, ...]:
+    """The empty columns of an analysis that has no rows at this site; otherwise none."""
+    used = {analysis.time, *analysis.summed_columns, *(analysis.task.planned.columns if analysis.task.planned else ())}
+    empty = tuple(column for column in empty_columns(store.path(name)) if column in used)
+    if not empty or analysis.task.analysis.evaluates_model:
+        return ()
+    return () if has_rows(store.view(name, task.terms), analysis.task) else empty
+
+
+def _check_same_sites(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> None:
+    if found := list(_cohort_differences(store, task, other, entry)):
+        theirs = abstain_command(task).removeprefix("bflnode ")  # a whole command would get this site's --home
+        ask = f"wait for the missing sites, or ask each to consent with `{theirs}`. To decide for them"
+        raise PolicyError(
+            f"compared with the analysis {other.specification.name!r} ({other.key[:12]}), {'; '.join(found)}. "
+            "Subtracting their exact sums can expose the totals of the sites in which they differ (a differencing "
+            f"attack): {ask if task.takes_abstentions else 'to accept that risk for them'}, run "
+            f"`{approve_command(task)} --allow-differencing`"
+        )
+
+
+def _cohort_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Iterator[str]:
+    """Until the cohort is known the registered sites stand for it, so that a refusal comes before the COMMIT."""
+    pinned, cohort = released_cohort(store, other), _cohort(task, entry)
+    # On earlier editions a newcomer may run a version that does not protect it.
+    if pinned and not task.takes_abstentions and (added := cohort - pinned):
+        yield f"the cohort also has {names_text(store.home, added)}"
+    needed = pinned - set(map(account_text, task.abstained))
+    if task.specification.clients_max < len(needed):
+        yield (
+            f"the cohort has at most {task.specification.clients_max} sites instead of {len(needed)} "
+            f"({names_text(store.home, needed)})"
+        )
+    elif entry.event in (Event.MODEL, Event.MASKED) and (missing := needed - cohort):
+        yield f"the cohort lacks {names_text(store.home, missing)}"
+
+
+def _check_newcomer(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
+    """The results of all earlier analyses can be subtracted at once, so only sites that were in none hide this one."""
+    assert task.sums is not None, "an analysis sums vectors"
+    cohort = _cohort(task, entry) - ({account_text(task.participant.account)} if task.participant else set())
+    earlier = [other for other in analyses_without_site(store, context, task) if cohort & _sites_of([other])]
+    newcomers = len(cohort - _sites_of(earlier)) + 1
+    if entry.event not in (Event.MODEL, Event.MASKED):
+        newcomers = max(newcomers, task.specification.clients_min - len(_sites_of(earlier)))
+    if newcomers >= task.sums.min_cohort:
+        return
+    # An owner who has accepted the risk once is still asked for each task, but need not lift all other pins again.
+    accepted = {key for one in store.ledger.entries() if one.budget == entry.budget for key in one.overrides}
+    is_approved = latest_approval(store, task, entry) is not None
+    for other in earlier:
+        if not is_overridden(store, task, other, entry) and not (is_approved and other.key in accepted):
+            raise PolicyError(
+                f"{_ran_without_site(store, other)}, so subtracting the two results can give this site's totals (a "
+                f"differencing attack): to accept that risk, run `{approve_command(task)}"
+                f"{'' if other.key in accepted else ' --allow-differencing'}`"
+            )
+
+
+def _ran_without_site(store: DatasetStore, other: TaskView) -> str:
+    sites = names_text(store.home, _sites_of([other]))
+    return f"{sites} ran the analysis {other.specification.name!r} ({other.key[:12]}) without this site"
+
+
+def _sites_of(analyses: Sequence[TaskView]) -> set[str]:
+    return {account_text(account) for one in analyses for account in one.pinned}
+
+
+def _cohort(task: TaskView, entry: Entry) -> set[str]:
+    return set(entry.cohort or map(account_text, task.members))

@@ -1,0 +1,176 @@
+"""The owner's consent to exact sums: blanket consent in a dataset's policy, and consent per task in the ledger.
+
+Blanket consent covers only what its first givers could know: the five original analyses of plain columns, and Newton's
+method without noise. Everything else needs consent per task, and some options also a named consent.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from types import MappingProxyType
+
+from bflnode.consensus.chain.terms import selection_of
+from bflnode.fl.formulas.plan import Analysis
+from bflnode.node.privacy.context import TaskView
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.policy import Policy, PolicyError
+from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+
+from .filters import check_filter_sizes, filter_texts
+from .requests import Request, request_of
+
+BLANKET_KINDS = frozenset({"describe", "linear", "logistic", "cox", "evaluate"})
+"""The analyses of version 0.3.0. Never add to it: owners gave their consent before later analyses existed."""
+
+BLANKET_OPTIONS = frozenset({"site_effects=none"})
+"""The options of a plan that those analyses had."""
+
+UNSTAGED = (
+    "the disclosure checks of analysis version 1, which come only after sums have left and ignore raised thresholds"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class NamedConsent:
+    """A risk that `--exact` does not cover, and that an owner accepts for one task with `--allow NAME`.
+
+    Attributes:
+        risk: what the task then discloses, as a clause.
+        is_needed: whether a task has this risk, from its public definition alone.
+    """
+
+    risk: str
+    is_needed: Callable[[TaskView, Request], bool]
+
+
+NAMED_CONSENTS: Mapping[str, NamedConsent] = MappingProxyType(
+    {
+        "per-site": NamedConsent(
+            "this site's own estimates are published",
+            lambda _, request: any(analysis.per_site for analysis in request.planned),
+        ),
+        "histograms": NamedConsent(
+            "exact histograms of every tree node are summed, and members can read single rows in the deep ones",
+            lambda task, _: task.profile.reveals_rows,
+        ),
+        "site-metrics": NamedConsent(
+            "this site's own test count and metric of every global model are published permanently",
+            lambda task, _: selection_of(task.terms) is not None and task.profile.colluders is None,
+        ),
+        "pooled-metrics": NamedConsent(
+            "this site's test count and metric of every global model go into sums that are published permanently",
+            lambda task, _: selection_of(task.terms) is not None and task.profile.colluders is not None,
+        ),
+    }
+)
+"""The gate, `task approve --allow`, the query and the audit report all read this table."""
+
+METRICS_CONSENTS = ("site-metrics", "pooled-metrics")
+"""The consents that `task approve --share-metrics` stands for."""
+
+
+def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+    """Raise `PolicyError` unless the owner has consented to the exact sums of this task.
+
+    Consent is checked first, so that the reason of a site that has not been asked never depends on its data.
+    """
+    name, policy = entry.dataset, store.policy(entry.dataset)
+    if not (policy.exact or policy.asks_exact) and policy.privacy == "required":
+        raise PolicyError(
+            f"exact sums are not differentially private, which dataset {name} requires: to decide for each task, run "
+            f"`bflnode data policy {name} --ask-exact`; to allow plain analyses, `bflnode data policy {name} --exact`"
+        )
+    needed = needed_consents(store, task)
+    command = with_consents(approve_command(task), needed)
+    if latest_approval(store, task, entry) is None:
+        if not policy.exact:
+            raise PolicyError(f"exact sums are not differentially private, and need your consent: run `{command}`")
+        # `join --exact` is given for the founding task.
+        if not task.is_founding and (beyond := beyond_blanket_consent(store, task, name)):
+            raise PolicyError(f"it has {beyond[0]}, which needs your consent to this task: run `{command}`")
+    given = {one for approval in _decisions(store, task, entry) for one in approval.consents}
+    if lacking := [NAMED_CONSENTS[one].risk for one in needed if one not in given]:
+        raise PolicyError(f"{' and '.join(lacking)}, which needs its own consent: run `{command}`")
+    check_filter_sizes(store, task, name)
+
+
+def check_metrics_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+    """Raise `PolicyError` if a task pools test metrics without the owner's consent, also if it is a founding task."""
+    if selection_of(task.terms) is None:
+        if entry.event is Event.METRIC:
+            raise PolicyError("it asks for no metrics")
+        return
+    if entry.event is Event.COUNT:  # a founder's member file precedes the task
+        return
+    given = {one for approval in _decisions(store, task, entry) for one in approval.consents}
+    if lacking := [one for one in needed_consents(store, task) if one in METRICS_CONSENTS and one not in given]:
+        command = f"bflnode task approve {task.key[:12]} --share-metrics"
+        raise PolicyError(f"{NAMED_CONSENTS[lacking[0]].risk}, which needs your consent: run `{command}`")
+
+
+def with_consents(command: str, names: Iterable[str]) -> str:
+    """A `task approve` command with the options that give these consents."""
+    return " ".join((command, *("--share-metrics" if one in METRICS_CONSENTS else f"--allow {one}" for one in names)))
+
+
+def check_training_filters(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+    """Raise `PolicyError` if a task trains without noise on a filtered view that the owner has not approved."""
+    if task.is_founding or not (filters := filter_texts(store, task, entry.dataset)):
+        return
+    if not any(one.approval is Approval.MANUAL for one in _decisions(store, task, entry)):
+        raise PolicyError(
+            f"it has the filter {filters[0]}, which needs your approval: run `bflnode task approve {task.key[:12]}`"
+        )
+    check_filter_sizes(store, task, entry.dataset)
+
+
+def needed_consents(store: DatasetStore, task: TaskView) -> list[str]:
+    """The names of the further consents that a task needs."""
+    request = Request() if task.profile.has_model else request_of(store, task)
+    return [name for name, consent in NAMED_CONSENTS.items() if consent.is_needed(task, request)]
+
+
+def beyond_blanket_consent(store: DatasetStore, task: TaskView, name: str) -> list[str]:
+    """The parts of a task that only consent per task covers, as noun phrases."""
+    found = [f"the filter {text}" for text in filter_texts(store, task, name)]
+    policy, default = store.policy(name), Policy()
+    is_stricter = (policy.min_cell, policy.max_leverage) != (default.min_cell, default.max_leverage)
+    if task.is_unstaged and (is_stricter or name in store.table_names()):  # earlier consent was given to version 1
+        found.append(UNSTAGED)
+    request = Request() if task.profile.has_model else request_of(store, task)
+    found += [f"a {one.task.analysis.label}" for one in request.analyses if one.task.method not in BLANKET_KINDS]
+    return list(dict.fromkeys((*found, *(part for analysis in request.planned for part in _new_parts(analysis)))))
+
+
+def approve_command(task: TaskView) -> str:
+    """The command that consents to the exact sums of a task."""
+    return f"bflnode task approve {task.key[:12]} --exact"
+
+
+def latest_approval(store: DatasetStore, task: TaskView, entry: Entry) -> Entry | None:
+    """The owner's latest consent to this task for this dataset, unless a rejection followed it."""
+    return next((known for known in _decisions(store, task, entry) if known.is_exact), None)
+
+
+def is_overridden(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> bool:
+    """Whether the owner has accepted the differencing of two analyses, in the approval of either."""
+    approval = latest_approval(store, task, entry)
+    if approval is not None and approval.has_data_of(entry) and other.key in approval.overrides:
+        return True
+    return task.takes_part and any(task.key in one.overrides for one in store.ledger.entries(other.key))
+
+
+def _decisions(store: DatasetStore, task: TaskView, entry: Entry) -> Iterator[Entry]:
+    """An entry, then the task's entries for the same dataset since its last rejection, newest first."""
+    for known in (entry, *reversed(store.ledger.entries(task.key))):
+        if known.event is Event.REJECTED:
+            return
+        if known.dataset == entry.dataset:
+            yield known
+
+
+def _new_parts(analysis: Analysis) -> Iterator[str]:
+    for product in analysis.terms:
+        if len(product) > 1 or product[0].kind != "column":
+            yield f"the term {':'.join(factor.text for factor in product)}"
+    for option in sorted(analysis.options - BLANKET_OPTIONS - {"subset"}):
+        yield f"the option {option}"

@@ -1,0 +1,310 @@
+"""How a task gets its dataset: approval, rejection, registration, and finding the binding again after a restore.
+
+A task is bound to a dataset's name, so the owner can withdraw a person by adding the dataset again. Functions raise as
+the methods of `Gate` do.
+"""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from enum import IntEnum
+
+from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
+from bflnode.consensus.chain.transaction import TaskRegister
+from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.tables.views.derivation import NotOfferedError
+from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.data.datasets import data_commitment, summary, uniform_histogram
+from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.formatting import short
+from bflnode.node.privacy.accounting.budget import balance, last_registration, models_cost, unrecorded_count_cost
+from bflnode.node.privacy.accounting.recovery import recover
+from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.datasets.table_content import with_view_digest
+from bflnode.node.privacy.disclosure.cohort_rules import analyses_without_site
+from bflnode.node.privacy.disclosure.exact import other_analyses, with_footprint
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.guarantee import has_fixed_delta
+from bflnode.node.privacy.policy import PolicyError, load_policies
+from bflnode.node.privacy.preparation import missing_dataset_text
+from bflnode.node.state.actors import current_actor
+from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+
+
+class Consent(IntEnum):
+    """The risks of exact sums that an approval accepts."""
+
+    NONE = 0
+    EXACT = 1
+    DIFFERENCING = 2
+    """Exact sums, even though their rows or cohort differ from those of the analyses so far."""
+
+
+def candidates(
+    gate: Gate, context: Context, task: TaskView, consent: Consent = Consent.NONE, *, named: Sequence[str] = ()
+) -> dict[str, str]:
+    """The datasets that fit a task, each with the reason why it may not be used, or an empty text."""
+    found = {}
+    for name in gate.store.names():
+        with suppress(DatasetError):
+            if not gate.store.misfit(name, task.specification, task.terms):
+                try:
+                    gate.check(context, task, approval_entry(gate, context, task, name, consent, named=named))
+                    found[name] = ""
+                except PolicyError as refusal:
+                    found[name] = str(refusal)
+    return found
+
+
+def usable_datasets(
+    gate: Gate, context: Context, task: TaskView, consent: Consent = Consent.NONE, *, named: Sequence[str] = ()
+) -> list[str]:
+    """The datasets that fit a task and whose policy and budget allow it; raises with the reasons if there is none."""
+    found = candidates(gate, context, task, consent, named=named)
+    usable = [name for name, reason in found.items() if not reason]
+    if not found and manifest_id(task.terms) != NO_BLOB:
+        raise DatasetError(missing_dataset_text(gate.store.home, task))
+    if not usable:
+        try:
+            gate.store.fitting(task.specification, task.terms)  # explains why nothing fits
+        except DatasetError as error:
+            raise DatasetError(_with_import_advice(str(error), gate, task, gate.store.table_names())) from error
+        raise PolicyError("; ".join(dict.fromkeys(found.values())))
+    return usable
+
+
+def approval_entry(
+    gate: Gate,
+    context: Context,
+    task: TaskView,
+    name: str,
+    consent: Consent = Consent.NONE,
+    *,
+    named: Sequence[str] = (),
+) -> Entry:
+    """The entry that approves a task for a dataset and reserves its cost.
+
+    Others see whether a node takes part, so the cost is estimated from published counts alone. `named` lists the
+    accepted `NAMED_CONSENTS`.
+    """
+    _require_fit(gate, task, name)
+    entry = replace(gate.store.describe_view(Event.APPROVED, name, task.terms), task=task.key, approval=Approval.MANUAL)
+    entry = replace(entry, consents=tuple(named))
+    entry = with_view_digest(gate.store, task, entry)
+    if task.profile.needs_exact_consent and consent:
+        entry = replace(entry, is_exact=True)
+        if consent is not Consent.DIFFERENCING:
+            return entry
+        others = other_analyses(gate.store, context, task, entry.budget)
+        keys = (other.key for other in (*others, *analyses_without_site(gate.store, context, task)))
+        return replace(entry, overrides=tuple(dict.fromkeys(keys)), allows_differencing=True)
+    if not task.is_private:
+        return entry
+    count = _registered_count(gate, task, name) or gate.published_count(task, entry)
+    cost = task.cost(count or balance(gate.store, context, entry.budget).count)
+    counting = 0.0 if count else cost.count
+    event = Event.REGISTRATION if task.takes_part else Event.APPROVED
+    entry = replace(entry, event=event, count=count, reserved=cost.models + counting)
+    return _within_limit(gate, context, task, entry, counting)
+
+
+def approve(
+    gate: Gate,
+    context: Context,
+    task: TaskView,
+    name: str,
+    consent: Consent = Consent.NONE,
+    *,
+    named: Sequence[str] = (),
+    reviewed: Entry | None = None,
+) -> None:
+    """Approve a task for a dataset; the running node then registers. A task that has lost its binding resumes.
+
+    `reviewed` is the `approval_entry` that the owner saw: the approval may cover no other data and no further analyses.
+    """
+    binding = gate.ledger.binding(task.key)
+    if task.takes_part and binding is not None and binding.dataset not in ("", name):
+        raise PolicyError(
+            f"it is bound to dataset {binding.dataset}: leave it with `bflnode task leave` before you register another"
+        )
+    entry = approval_entry(gate, context, task, name, consent, named=named)
+    if reviewed is not None and (entry.version != reviewed.version or set(entry.overrides) - set(reviewed.overrides)):
+        raise PolicyError("the dataset or its analyses have changed meanwhile: review the task again")
+    if (
+        task.takes_part and not task.profile.needs_exact_consent
+    ):  # which has no reservation, and resumes once it has the consent
+        _resume(gate, context, task, name, Approval.MANUAL, named)
+    gate.release(context, task, replace(entry, event=Event.APPROVED))
+
+
+def reject(gate: Gate, task: TaskView, reason: str) -> None:
+    """Keep the node out of a task, and free the budget that an approval has reserved."""
+    with gate.ledger.locked():
+        binding = gate.ledger.binding(task.key)
+        dataset = "" if binding is None else binding.dataset
+        gate.ledger.append(Entry(event=Event.REJECTED, task=task.key, dataset=dataset, note=reason))
+
+
+def register(
+    gate: Gate, context: Context, task: TaskView, name: str, approval: Approval, *, is_by_owner: bool = False
+) -> TaskRegister:
+    """Bind a task to a dataset, reserve its cost, and release the registration.
+
+    A private task gets the noisy count, spread evenly over the classes. A recipe task has one class. An analysis gets
+    a constant, and other masked tasks get the count without its classes. The rest get the class histogram.
+    """
+    gate.check(context, task, replace(approval_entry(gate, context, task, name), approval=approval))
+    classes, profile = task.specification.classes, task.profile
+    if task.is_private and profile.publishes_count:
+        count = _registered_count(gate, task, name) or gate.release_count(context, task, name)
+        histogram = uniform_histogram(count, classes)
+    elif not profile.publishes_count:
+        histogram = (1,) * classes
+    elif not profile.defines_inputs:
+        histogram = (RecipeStore(gate.store.home).samples(task.specification.architecture, name),)
+    elif not profile.publishes_class_counts:
+        histogram = uniform_histogram(gate.task_data(Event.COUNT, task, name).entry.rows, classes)
+    else:
+        histogram = summary(gate.task_data(Event.COUNT, task, name).path).histogram
+        histogram += (0,) * (classes - len(histogram))
+    entry = _registration_entry(gate, task, name, sum(histogram), approval)
+    entry = replace(entry, actor=current_actor()) if is_by_owner else entry
+    commitment = gate.store.commitment(task.id, entry)
+    gate.release(context, task, _within_limit(gate, context, task, replace(entry, commitment=commitment.hex()), 0.0))
+    return TaskRegister(task.id, entry.count, histogram, commitment)
+
+
+def register_by_node(gate: Gate, context: Context, task: TaskView, old_salt: Callable[[], Hash]) -> TaskRegister:
+    """Register with the dataset that the task is bound to; a new task gets the first usable one."""
+    recover(gate.store, context)
+    binding = gate.ledger.binding(task.key)
+    if task.participant is None and binding is None:
+        return register(gate, context, task, usable_datasets(gate, context, task)[0], Approval.AUTOMATIC)
+    name = _bound_name(gate, task, old_salt)
+    return register(gate, context, task, name, (binding and binding.approval) or Approval.UNKNOWN)
+
+
+def registered_dataset(gate: Gate, context: Context, task: TaskView, old_salt: Callable[[], Hash]) -> str:
+    """The name of the dataset that a task trains on. No other dataset ever takes its place.
+
+    Args:
+        gate: of the home.
+        context: the chain and the settings.
+        task: a task in which this account is a client.
+        old_salt: returns the salt of data commitments of formats 1 to 3, which derived from the account key.
+    """
+    recover(gate.store, context)
+    registration = last_registration(gate.ledger.entries(task.key))
+    if task.participant is None and registration is None:  # a program that trains without registering on a chain
+        register_by_node(gate, context, task, old_salt)
+    name = _bound_name(gate, task, old_salt)
+    if task.participant is not None and (registration is None or registration.dataset != name):
+        _resume(gate, context, task, name, Approval.UNKNOWN)
+    return name
+
+
+def _bound_name(gate: Gate, task: TaskView, old_salt: Callable[[], Hash]) -> str:
+    binding = gate.ledger.binding(task.key)
+    if gate.ledger.decision(task.key) is Event.REJECTED:
+        raise PolicyError("the owner has rejected it: leave it with `bflnode task leave`")
+    name = (binding and binding.dataset) or _recover_name(gate, task, old_salt)
+    approve_again = f"`bflnode task approve {task.key[:12]} --data {name or 'NAME'}`"
+    if not name:
+        raise PolicyError(f"this home has no record of the dataset that was registered for it: run {approve_again}")
+    if name not in gate.store.names():
+        raise PolicyError(f"its dataset {name} is missing: run `bflnode data add {name}`, or `bflnode task leave`")
+    _require_fit(gate, task, name)
+    encoding = gate.store.describe_view(Event.MODEL, name, task.terms).encoding
+    is_unchanged = binding is not None and binding.encoding == encoding
+    if not is_unchanged and (misfit := gate.store.misfit(name, task.specification, task.terms)):
+        raise PolicyError(f"dataset {name} now {misfit}; to use it as it is, run {approve_again}")
+    return name
+
+
+def _recover_name(gate: Gate, task: TaskView, old_salt: Callable[[], Hash]) -> str:
+    """The dataset behind a registration that the ledger lacks, by its commitment; empty if it is not certain."""
+    if task.participant is None:
+        return ""
+    store, commitment = gate.store, task.participant.data_commitment
+    if recognised := store.recognise(task.id, commitment):
+        return recognised[0]
+    # Without the data key the commitment says nothing. The owner gave the first dataset for the founding task, so it
+    # serves unless the policies or the ledger show that there was a choice.
+    names = {*load_policies(store.home), *(entry.dataset for entry in gate.ledger.entries())}
+    if task.is_founding and store.has_only_had_first and names <= {"", FIRST}:
+        return FIRST
+    salt = old_salt()
+    return next((name for name in store.names() if data_commitment(store.path(name), salt) == commitment), "")
+
+
+def _resume(
+    gate: Gate, context: Context, task: TaskView, name: str, approval: Approval, named: Sequence[str] = ()
+) -> None:
+    """Record a registration that is on the chain already."""
+    assert task.participant is not None, "only a registered task resumes"
+    entry = replace(_registration_entry(gate, task, name, task.participant.samples, approval), consents=tuple(named))
+    gate.release(context, task, _within_limit(gate, context, task, entry, entry.cost or 0.0))
+
+
+def _registration_entry(gate: Gate, task: TaskView, name: str, count: int, approval: Approval) -> Entry:
+    if summary(gate.store.path(name)).is_table:
+        entry = gate.task_data(Event.REGISTRATION, task, name).entry
+    else:
+        entry = gate.store.describe(Event.REGISTRATION, name)
+    entry = replace(entry, task=task.key, count=count, approval=approval)
+    entry = with_footprint(gate.store, task, entry)
+    if not task.is_private:
+        return replace(entry, cost=None)
+    is_unrecorded = task.participant is not None and last_registration(gate.ledger.entries(task.key)) is None
+    cost = unrecorded_count_cost(task, gate.ledger.entries()) if is_unrecorded else 0.0
+    return replace(entry, cost=cost, reserved=task.cost(count).models)
+
+
+def _registered_count(gate: Gate, task: TaskView, name: str) -> int:
+    """The count that a private task already has. It stays for the whole task, whose epsilon pays for one count."""
+    if task.participant is not None:
+        return task.participant.samples
+    registration = last_registration(gate.ledger.entries(task.key))
+    return registration.count if registration is not None and registration.dataset == name else 0
+
+
+def _within_limit(gate: Gate, context: Context, task: TaskView, entry: Entry, counting: float) -> Entry:
+    """Lower a reservation, and so add noise, where only the cost of counts would exceed the limit.
+
+    Owners set the limit to exactly the epsilon of their founding task, or of tasks before edition 4, and neither
+    epsilon pays for all counts.
+    """
+    if not entry.reserved or (has_fixed_delta(task.terms) and not task.is_founding):
+        return entry
+    after = balance(gate.store, context, entry.budget, entry)
+    excess, unspent = after.committed - after.limit, entry.reserved - models_cost(task, gate.ledger.entries(task.key))
+    if 0 < excess <= min((after.counts + counting) * (1 + 1e-6), unspent / 2):
+        return replace(entry, reserved=entry.reserved - excess)
+    return entry
+
+
+def _require_fit(gate: Gate, task: TaskView, name: str) -> None:
+    """An owner who names a dataset answers for its class names and schema; the shape must fit in any case."""
+    path = gate.store.path(name)
+    if misfit := gate.store.misfit(name, task.specification, task.terms, is_named=True):
+        place = f"dataset {name}" if summary(path).is_table else path
+        raise DatasetError(_with_import_advice(f"{place} {misfit}", gate, task, [name]))
+
+
+def _with_import_advice(reason: str, gate: Gate, task: TaskView, names: Sequence[str]) -> str:
+    """The reason why data does not fit a task, with the command that imports it unless the reason has one."""
+    command = "bflnode data add"
+    for name in names:
+        try:
+            gate.store.derivation(name, task.terms)
+        except NotOfferedError:  # an import for the task would undo the owner's choice
+            return (
+                f"{reason}: stay out with `bflnode task reject {short(task.key)}`, or to offer more, name all columns "
+                f"in `{command} {name} FILE --schema DICTIONARY --columns NAME,NAME --force`"
+            )
+        except DatasetError:
+            continue
+    if command in reason:
+        return reason
+    return f"{reason}: import your data for this task with `{command} NAME SOURCE --task {short(task.key)}`"

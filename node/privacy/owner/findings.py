@@ -1,0 +1,83 @@
+"""Privacy faults that a home's datasets and ledger show, for `data report` and `doctor`.
+
+Most were left by version 0.3.0 or earlier. A finding names datasets, columns and tasks, and has no values or counts of
+records, because it also goes into the debug dump.
+"""
+
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+
+from bflnode.fl.recipes.installation import SECRET_SEEDS
+from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.state.privacy_ledger import RELEASES, Event
+
+from .inheritance import Gap, Relatives
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """One fault, with the next step.
+
+    Attributes:
+        kind: `weaker-policy`, `public-seed` or `changed-data`.
+        dataset: the affected dataset; empty if the ledger does not name it.
+        tasks: hexadecimal ids of the affected tasks.
+    """
+
+    kind: str
+    dataset: str
+    tasks: tuple[str, ...]
+    text: str
+    advice: str
+
+
+def findings(gate: Gate, context: Context, recipe_tasks: Collection[str] = ()) -> list[Finding]:
+    """All findings; `recipe_tasks` are ids of further recipe tasks that the context lacks. Raises as `Gate` does."""
+    recipes = dict.fromkeys((*(task.key for task in context.tasks if task.profile.needs_code_approval), *recipe_tasks))
+    return [
+        *(_weaker_policy(gate, gap) for gap in Relatives(gate, context).gaps()),
+        *(finding for key in recipes for finding in _public_seeds(gate, context, key)),
+        *_changed_data(gate, context),
+    ]
+
+
+def _weaker_policy(gate: Gate, gap: Gap) -> Finding:
+    used = (one.task for one in gate.ledger.entries() if one.event in RELEASES and one.dataset == gap.name)
+    tasks, text = tuple(key for key in dict.fromkeys(used) if key.strip("0")), gap.text
+    if tasks:
+        text += f"; it was used by {'task' if len(tasks) == 1 else 'tasks'} {', '.join(key[:12] for key in tasks)}"
+    if tasks and "unit" in gap.fields:
+        text += ", where epsilon bounds one row, and not a person with several rows"
+    return Finding("weaker-policy", gap.name, tasks, text, f"unless you intend that, {gap.advice}")
+
+
+def _public_seeds(gate: Gate, context: Context, key: str) -> Iterator[Finding]:
+    rounds = [one for one in gate.ledger.entries(key) if one.event is Event.MODEL and one.note != SECRET_SEEDS]
+    if rounds:
+        task = context.task(key)
+        yield Finding(
+            "public-seed",
+            rounds[0].dataset,
+            (key,),
+            f"recipe task {f'{task.specification.name!r} ({key[:12]})' if task else key[:12]} was trained up to round "
+            f"{max(one.round for one in rounds)} by version 0.3.0, which seeded random generators from public values: "
+            "other members can subtract noise that the recipe adds itself",
+            "if the recipe adds noise, as Opacus and LocalDpMod do, treat these updates as released without it; "
+            "otherwise there is nothing to do",
+        )
+
+
+def _changed_data(gate: Gate, context: Context) -> Iterator[Finding]:
+    for task in context.tasks:
+        sums = [one for one in gate.ledger.entries(task.key) if one.event is Event.MODEL and one.version]
+        is_readable = task.profile.colluders is None
+        if task.profile.pins_data and is_readable and not all(one.has_data_of(sums[0]) for one in sums):
+            yield Finding(
+                "changed-data",
+                sums[-1].dataset,
+                (task.key,),
+                f"task {task.specification.name!r} ({task.key[:12]}) got exact sums before and after dataset "
+                f"{sums[-1].dataset} was replaced, and their difference shows the rows that changed",
+                "treat the values of withdrawn, added or corrected rows as disclosed to all members",
+            )

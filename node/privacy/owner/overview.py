@@ -1,0 +1,170 @@
+"""The privacy budgets and the tasks that wait for approval, as `status`, the dashboard and the metrics show them."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from math import floor
+
+from bflnode.consensus.chain.terms import NO_BLOB, manifest_id, selection_of
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.economy.payment import net_round_pay
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.dp.accounting import delta_for, epsilon_at, right_picks
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.node.api import chain_types
+from bflnode.node.config.home import HomeError
+from bflnode.node.privacy.accounting.budget import balance, last_registration, shared_cost
+from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.disclosure.cohorts import member_names, released_cohort, relies_on_peers
+from bflnode.node.privacy.disclosure.filters import filter_texts
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.guarantee import epsilon_asked, unconditional_epsilon
+from bflnode.node.privacy.policy import load_policies
+from bflnode.node.privacy.preparation import manifest_model, missing_dataset_text
+from bflnode.node.state.privacy_ledger import Entry, Event
+
+from .enrolment import approval_entry, candidates
+
+
+def privacy_status(gate: Gate, context: Context) -> chain_types.PrivacyStatus:
+    """The privacy part of a node's status. A damaged ledger or policy file is reported in it."""
+    status: chain_types.PrivacyStatus = {
+        "approval": "automatic" if context.is_automatic else "manual",
+        "privacy": None,
+        "separate_budgets": {},
+        "pending_tasks": [],
+        "privacy_fault": "",
+    }
+    try:
+        shared = budget_json(gate, context, "")
+        names = sorted({policy.budget for policy in load_policies(gate.store.home).values()} - {""})
+        status["privacy"] = shared if shared["agreed_epsilon"] or shared["tasks_without_noise"] else None
+        status["separate_budgets"] = {name: budget_json(gate, context, name) for name in names}
+        status["pending_tasks"] = pending_tasks(gate, context)
+    except HomeError as error:
+        status["privacy_fault"] = str(error)
+    return status
+
+
+def budget_json(gate: Gate, context: Context, budget: str) -> chain_types.PrivacyBudget:
+    """One budget. `left_epsilon` is at the delta of a new task, and rounded down so that such a task is accepted."""
+    found = balance(gate.store, context, budget)
+    left = epsilon_at(found.left, delta_for(found.count, is_fixed=context.has_fixed_delta))
+    answer: chain_types.PrivacyBudget = {
+        "epsilon": found.epsilon(found.spent),
+        "agreed_epsilon": found.epsilon(found.committed),
+        "delta": found.delta,
+        "right_picks": right_picks(found.committed),
+        "limit": context.limit or None,
+        "left_epsilon": floor(1000 * left + 1e-9) / 1000 if context.limit else None,
+        "tasks_without_noise": list(found.unprotected),
+    }
+    masked = (task for task in context.tasks if task.participant and task.profile.offers_shared_noise)
+    registrations = ((task, last_registration(gate.ledger.entries(task.key))) for task in masked)
+    tasks = (task for task, entry in registrations if entry is None or entry.budget == budget)
+    if shared := shared_noise_json(gate, tasks, found.spent, found.delta):
+        answer["shared_noise"] = shared
+    return answer
+
+
+def shared_noise_json(
+    gate: Gate, tasks: Iterable[TaskView], spent: float, delta: float
+) -> chain_types.SharedNoise | None:
+    """The condition under which these tasks' privacy loss is `spent`; None if they relied on no other site's noise."""
+    accounts, thresholds = set[str](), []
+    for task in tasks:
+        colluders = task.profile.colluders
+        if colluders is not None and task.participant and (cost := shared_cost(task, gate.ledger.entries(task.key))):
+            spent += cost
+            thresholds.append(colluders)
+            cohort = released_cohort(gate.store, task).union(map(account_text, task.cohort))
+            accounts |= cohort - {account_text(task.participant.account)}
+    if not thresholds:
+        return None
+    members = member_names(gate.store.home, accounts)
+    return {"members": members, "colluders": min(thresholds), "unconditional_epsilon": epsilon_at(spent, delta)}
+
+
+def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]:
+    """Open tasks that wait for the owner: for a decision, consent to a recipe or to exact sums, or a dataset."""
+    if not context.is_client:
+        return []
+    pending = []
+    for task in context.open_tasks:
+        decision, has_manifest = gate.ledger.decision(task.key), manifest_id(task.terms) != NO_BLOB
+        profile = task.profile
+        needs_decision = decision is None and (not context.is_automatic or _has_filters(gate, task))
+        needs_consent = profile.needs_code_approval or profile.needs_exact_consent or bool(selection_of(task.terms))
+        has_prerequisite = has_manifest or needs_consent or not profile.has_model
+        may_wait = needs_decision or (has_prerequisite and decision is not Event.REJECTED)
+        if task.refusal or not (may_wait and task.is_open and task.participant is None):
+            continue
+        with suppress(UnknownArchitecture):
+            found = candidates(gate, context, task)
+            if found and (needs_decision or (needs_consent and all(found.values()))):
+                folders = {} if profile.defines_inputs else gate.store.folders()
+                name = min(found, key=lambda name: (bool(found[name]), name not in folders))
+                pending.append(offer(gate, context, task, name, found[name]))
+            elif not found and (has_manifest or not profile.has_model):
+                pending.append(offer(gate, context, task, "", missing_dataset_text(gate.store.home, task)))
+    return pending
+
+
+def _has_filters(gate: Gate, task: TaskView) -> bool:
+    """Whether a task that trains without noise would filter one of the registered tables."""
+    if not task.is_open or task.is_founding or task.is_private or not task.profile.has_model:
+        return False
+    for name in gate.store.names():
+        with suppress(DatasetError):
+            if filter_texts(gate.store, task, name):
+                return True
+    return False
+
+
+def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str = "") -> chain_types.PendingTask:
+    """The privacy cost and the pay of taking part in a task with a dataset; without a name, with a new one."""
+    if name:
+        entry = approval_entry(gate, context, task, name)
+    else:
+        whole = task.cost(0).models + task.cost(0).count if task.is_private else 0.0
+        entry = Entry(event=Event.APPROVED, task=task.key, reserved=whole)
+    model = manifest_model(gate.store.home, task)
+    after = balance(gate.store, context, entry.budget, entry)
+    answer: chain_types.PendingTask = {
+        "task": task.key,
+        "name": task.specification.name,
+        "requester": account_text(task.requester),
+        "dataset": name,
+        "epsilon": epsilon_asked(task.terms) if task.is_private else None,
+        "delta": task.cost(entry.count or after.count).delta if task.is_private else None,
+        "epsilon_after": after.epsilon(after.committed) if task.is_private else None,
+        "limit": context.limit or None,
+        "net_pay": net_pay(task),
+        "obstacle": obstacle,
+        "model_label": task.specification.architecture if model is None else model.label,
+    }
+    profile = task.profile
+    if not profile.has_model:
+        answer["analysis"] = profile.method
+    if profile.colluders is not None or profile.needs_exact_consent:
+        answer["is_exact"] = profile.needs_exact_consent
+    if task.terms is not None and profile.colluders is not None:
+        policy = gate.store.policy(name)
+        answer["members"] = member_names(gate.store.home, map(account_text, task.members))
+        if relies_on_peers(policy, task, ()):
+            peers = set(policy.peers) - {account_text(gate.store.home.load_account())}
+            clients = min(len(peers) + 1, task.specification.clients_max)
+            answer["shared_noise"] = {
+                "members": member_names(gate.store.home, peers),
+                "colluders": profile.colluders,
+                "unconditional_epsilon": unconditional_epsilon(task.terms, clients, entry.count or after.count),
+            }
+    return answer
+
+
+def net_pay(task: TaskView) -> int:
+    """Micro-tokens for the remaining rounds after fees, if all expected participants get equal shares."""
+    specification, terms = task.specification, task.terms
+    if (selection := selection_of(terms)) is not None and not selection.trains:
+        return 0
+    per_round = net_round_pay(specification, terms, task.clients + (not task.takes_part))
+    return per_round * (specification.rounds - task.round + 1)

@@ -1,0 +1,207 @@
+"""What a task on tables asks for, and what that does to this site's rows: the facts behind an owner's consent.
+
+The result has exact counts from the site's data. Show it only to the owner, and never put it into an RPC response that
+other machines can get.
+"""
+
+from contextlib import suppress
+from dataclasses import replace
+
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.terms import plan_id
+from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.data.samples import DatasetError, load_shard
+from bflnode.fl.formulas.terms import number_text, quoted
+from bflnode.fl.formulas.text import analysis_text, formula_text, subset_text
+from bflnode.fl.models.architectures import UnknownArchitecture, architecture
+from bflnode.fl.sums.site_counts.rows import analysis_rows, people_text, training_rows
+from bflnode.fl.tables.schemas.columns import TargetClass, text_of
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.node.api.query_types import Query, QueryPart
+from bflnode.node.privacy.context import NO_TASK, Context, TaskView
+from bflnode.node.privacy.disclosure.cohort_rules import newcomer_warning
+from bflnode.node.privacy.disclosure.cohorts import member_names
+from bflnode.node.privacy.disclosure.consent import NAMED_CONSENTS, UNSTAGED, latest_approval, needed_consents
+from bflnode.node.privacy.disclosure.differencing import warnings as row_set_warnings
+from bflnode.node.privacy.disclosure.exact import check_analysis, other_analyses
+from bflnode.node.privacy.disclosure.filters import filter_effects
+from bflnode.node.privacy.disclosure.requests import Request, RequestedAnalysis, request_for, request_of
+from bflnode.node.privacy.disclosure.site_intercepts import site_intercept_warnings
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.guarantee import is_of_table
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.state.privacy_ledger import Entry
+from bflnode.node.workers.sum_jobs import sum_task
+
+from .enrolment import Consent, approval_entry, candidates
+
+
+def task_query(
+    gate: Gate, context: Context, task: TaskView, dataset: str = "", consent: Consent = Consent.NONE
+) -> Query | None:
+    """The query of an analysis or of a training task on tables; None for other tasks. Records nothing.
+
+    Args:
+        gate: of the home.
+        context: the chain and the settings.
+        task: open or over; only an open task gets figures about this site's rows.
+        dataset: by default the dataset that the task is bound to, or else the first that it could use.
+        consent: of an approval that is being prepared; by default the warnings assume the recorded approval.
+    """
+    if task.profile.has_model and not is_of_table(task.terms):
+        return None
+    specification = task.specification
+    query: Query = {
+        "dataset": "",
+        "parts": [],
+        "classes": {},
+        "cohort": {
+            "minimum": specification.clients_min,
+            "maximum": specification.clients_max,
+            "colluders": task.profile.colluders,
+            "members": member_names(gate.store.home, map(account_text, task.pinned or task.members)),
+        },
+        "filters": [],
+        "consents": {},
+        "warnings": [],
+        "refusal": "",
+    }
+    try:
+        request = request_of(gate.store, task)
+        query["parts"] = [_analysis_part(one) for one in request.analyses] or _model_parts(task, request.schema)
+        query["classes"] = {one.name: _class_text(one) for one in (request.schema.classes if request.schema else ())}
+        query["consents"] = {name: NAMED_CONSENTS[name].risk for name in needed_consents(gate.store, task)}
+        if task.is_open:
+            query["dataset"] = dataset or _likely_dataset(gate, context, task, list(query["consents"]))
+        if query["dataset"]:
+            _add_site_figures(query, gate, task, request)
+            _add_verdict(query, gate, context, task, consent)
+    except (PolicyError, DatasetError, UnknownArchitecture) as error:
+        query["refusal"] = str(error)
+    return query
+
+
+def founding_parts(genesis: Genesis, schema: bytes, plan: bytes) -> list[QueryPart]:
+    """The public part of the founding task's query, before its files are in a home; empty unless it is on tables."""
+    first = genesis.tasks[0]
+    task = TaskView(NO_TASK, first.specification, first.terms, is_founding=True)
+    if not schema or first.terms is None:
+        return []
+    if task.profile.has_model:
+        return _model_parts(task, Schema.from_bytes(schema))
+    files = {first.terms.schema: schema, plan_id(first.terms): plan}
+    request = request_for(sum_task(first.specification, first.terms, lambda blob: files.get(blob, b"")))
+    return [_analysis_part(one) for one in request.analyses]
+
+
+def _likely_dataset(gate: Gate, context: Context, task: TaskView, named: list[str]) -> str:
+    binding = gate.ledger.binding(task.key)
+    if binding is not None and binding.dataset in gate.store.names():
+        return binding.dataset
+    found = candidates(gate, context, task, Consent.EXACT, named=named)
+    return min(found, key=lambda name: bool(found[name]), default="")
+
+
+def _add_site_figures(query: Query, gate: Gate, task: TaskView, request: Request) -> None:
+    store, name = gate.store, query["dataset"]
+    shard, min_cell = load_shard(store.view(name, task.terms)), store.policy(name).min_cell
+    warnings = []
+    for part, analysis in zip(query["parts"], request.analyses, strict=False):
+        with suppress(DatasetError, ValueError):  # the gate gives the reason
+            part["rows"], clauses = analysis_rows(analysis.task, shard, min_cell)
+            warnings += [f"at this site the analysis {part['name']} {clause}" for clause in clauses]
+    if task.profile.has_model:
+        query["parts"][0]["rows"] = training_rows(shard)
+    for effect in filter_effects(store, task, name):
+        if effect.is_stated:
+            query["filters"].append({"text": effect.text, "kept": effect.kept, "excluded": effect.excluded})
+        if effect.is_stated and effect.both:
+            query["filters"][-1]["both"] = effect.both
+        if effect.is_stated and effect.singles_out(min_cell):
+            few = people_text(min(filter(None, (effect.kept, effect.excluded))))
+            warnings.append(f"at this site the filter {effect.text} singles out {few}")
+    query["warnings"] += () if task.is_private else warnings  # noise protects small groups too
+
+
+def _add_verdict(query: Query, gate: Gate, context: Context, task: TaskView, consent: Consent) -> None:
+    """Add the warnings that involve other tasks, and raise the gate's refusal of an approval."""
+    store = gate.store
+    entry = approval_entry(gate, context, task, query["dataset"], Consent.EXACT, named=list(query["consents"]))
+    if task.profile.counts_in_pins:
+        others = list(other_analyses(store, context, task, entry.budget))
+        query["warnings"] += [f"it has {UNSTAGED}"] * task.is_unstaged
+        query["warnings"] += filter(None, [newcomer_warning(store, context, task)])
+        query["warnings"] += site_intercept_warnings(store, task, others)
+        with suppress(PolicyError):  # the check below gives the reason
+            has_override = _has_override(gate, context, task, entry, consent)
+            query["warnings"] += row_set_warnings(store, context, task, entry, has_override=has_override)
+    if gate.ledger.binding(task.key) is None:  # otherwise the node reports its obstacle, given the owner's overrides
+        gate.check(context, task, entry)
+
+
+def _has_override(gate: Gate, context: Context, task: TaskView, entry: Entry, consent: Consent) -> bool:
+    """Whether the owner gives the differencing override, has given it, or cannot approve the task without it."""
+    recorded = None if consent else latest_approval(gate.store, task, replace(entry, is_exact=False))
+    if consent is Consent.DIFFERENCING or (recorded is not None and recorded.allows_differencing):
+        return True
+    try:
+        check_analysis(gate.store, context, task, entry)
+    except PolicyError as error:
+        return "--allow-differencing" in str(error)
+    return False
+
+
+def _analysis_part(analysis: RequestedAnalysis) -> QueryPart:
+    task, planned = analysis.task, analysis.task.planned
+    roles = {"outcome": analysis.outcome, "time": analysis.time}
+    if planned is not None:
+        formula, subset, text = formula_text(planned), subset_text(planned), analysis_text(planned)
+        roles |= {"entry": planned.entry, "strata": ", ".join(planned.strata), "weights": planned.weights}
+        roles |= {"offset": planned.offset.column if planned.offset else "", "by": planned.by}
+    else:
+        formula, subset = _formula(analysis.outcome, analysis.time, analysis.columns), ""
+        text = f"{task.method}, {formula}" if formula else task.analysis.label
+        text += "; no site effects" * (task.analysis.is_regression and not task.has_site_effects)
+        text += f"; survival at {', '.join(map(number_text, task.report_times))}" * bool(task.report_times)
+    return {
+        "name": task.name,
+        "kind": task.method,
+        "formula": formula,
+        "columns": list(analysis.columns),
+        "roles": {role: column for role, column in roles.items() if column},
+        "subset": subset,
+        "text": text,
+        "rows": None,
+    }
+
+
+def _model_parts(task: TaskView, schema: Schema | None) -> list[QueryPart]:
+    assert schema is not None, "the task trains on a table"
+    columns = tuple(column.name for column in schema.columns)
+    formula, model = _formula(schema.target, "", columns), "prediction model"
+    if task.profile.reveals_rows:
+        with suppress(UnknownArchitecture):  # no dataset fits such a task
+            network = architecture(task.specification.architecture)
+            model = f"{network.trees} boosted trees of depth {network.depth}"
+    return [
+        {
+            "name": task.specification.name,
+            "kind": task.profile.method,
+            "formula": formula,
+            "columns": list(columns),
+            "roles": {"outcome": schema.target},
+            "subset": "",
+            "text": f"{model}, {formula}",
+            "rows": None,
+        }
+    ]
+
+
+def _formula(outcome: str, time: str, columns: tuple[str, ...]) -> str:
+    response = f"Surv({quoted(time)}, {quoted(outcome)})" if time else outcome and quoted(outcome)
+    return " ~ ".join(filter(None, (response, " + ".join(map(quoted, columns)))))
+
+
+def _class_text(target: TargetClass) -> str:
+    ends = (("at least", target.at_least), ("below", target.below))
+    return ", ".join(target.values) or " and ".join(f"{word} {text_of(end)}" for word, end in ends if end is not None)

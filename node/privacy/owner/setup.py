@@ -1,0 +1,111 @@
+"""Privacy in a home whose node has not started yet: the count in a member file, and the approval mode."""
+
+import logging
+from collections.abc import Iterable
+from dataclasses import replace
+
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.terms import selection_of, terms_in_force
+from bflnode.consensus.chain.transaction import TaskPublish
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.ledger import genesis_state
+from bflnode.fl.loaders.options import TEST_SHARE
+from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import Training, change_settings, load_configuration
+from bflnode.node.data.datasets import summary
+from bflnode.node.privacy.context import NO_TASK, Context, ContextReader, TaskView
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.disclosure.consent import needed_consents
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.guarantee import limit_agreed
+from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+from bflnode.storage.errors import disk_errors
+
+from .enrolment import Consent, approval_entry, approve, candidates
+
+_log = logging.getLogger(__name__)
+
+
+def founding_context(founding: TaskPublish) -> Context:
+    """The gate's context before there is a genesis, with the limit that joining is going to set."""
+    terms = terms_in_force(founding.terms, rules_of(LATEST_EDITION))
+    task, limit = TaskView(NO_TASK, founding.specification, terms, is_founding=True), limit_agreed(terms)
+    return Context(tasks=(task,), limit=Training().epsilon if limit is None else limit)
+
+
+def member_rows(home: Home, founding: TaskPublish) -> int:
+    """The dataset size for a founder's member file: for a private task, an estimate from the noisy count."""
+    gate, [task] = Gate(DatasetStore(home)), founding_context(founding).tasks
+    if not task.profile.publishes_count:
+        return 1  # says only that the site has data
+    if task.is_private:
+        return round(gate.release_count(Context(), task, FIRST) / (1 - TEST_SHARE))
+    plan = gate.task_data(Event.COUNT, task, FIRST)
+    entry = plan.entry
+    rows = max(1, entry.rows + summary(plan.path).tests)  # the size of a folder dataset is unknown, and 0 means no data
+    gate.release(Context(), task, replace(entry, cost=None, count=rows))
+    return rows
+
+
+def consent_to_sums(
+    home: Home, *, exact: bool = False, peers: Iterable[AccountId] = (), min_colluders: int | None = None
+) -> None:
+    """Add consent to exact analyses, or to sharing noise with these peers, to the first dataset's policy.
+
+    Peers that the owner has named stay, and the collusion threshold never falls.
+    """
+    store = DatasetStore.of(home)
+    policy = store.policy(FIRST)
+    changes = {
+        "exact": exact or policy.exact,
+        "peers": policy.peers or tuple(map(account_text, peers)),
+        "min_colluders": max(policy.min_colluders, min_colluders or 0),
+    }
+    store.set_policy(FIRST, policy.model_copy(update=changes))
+
+
+def give_named_consents(home: Home, genesis: Genesis) -> None:
+    """Accept every named risk of the founding tasks in a testnet's home, whose owner has written these tasks."""
+    gate, context = Gate(DatasetStore.of(home)), genesis_context(home, genesis)
+    for task in (one for one in context.tasks if one.profile.needs_exact_consent or selection_of(one.terms)):
+        if FIRST in gate.store.names() and (named := needed_consents(gate.store, task)):
+            with gate.ledger.locked():  # the registration still has to pass the gate
+                gate.ledger.append(approval_entry(gate, context, task, FIRST, Consent.EXACT, named=named))
+
+
+def set_approval(home: Home, approval: Approval) -> None:
+    """Store the owner's approval mode."""
+    with disk_errors(home.configuration_file, "writing the settings"):
+        change_settings(home, {"tasks": {"automatic": approval is Approval.AUTOMATIC}})
+    ledger = DatasetStore(home).ledger
+    with ledger.locked():
+        ledger.append(Entry(event=Event.MODE, note=approval.value))
+
+
+def approve_founding_tasks(home: Home, genesis: Genesis) -> None:
+    """Approve the tasks of the genesis for the first dataset: the owner has agreed to them by joining."""
+    gate, context = Gate(DatasetStore.of(home)), genesis_context(home, genesis)
+    for task in context.tasks:
+        obstacle = candidates(gate, context, task).get(FIRST)
+        if obstacle and task.profile.needs_code_approval and gate.ledger.decision(task.key) is None:
+            # `recipe add` comes later. This entry reserves nothing, and the registration still has to pass the gate.
+            with gate.ledger.locked():
+                gate.ledger.append(replace(approval_entry(gate, context, task, FIRST), reserved=0.0))
+        elif obstacle:
+            _log.warning("task %r is not approved: %s", task.specification.name, obstacle)
+        elif obstacle is not None and gate.ledger.decision(task.key) is None:
+            approve(gate, context, task, FIRST)
+
+
+def chosen_approval(home: Home) -> Approval | None:
+    """The mode that the owner last chose with `--approval` or at the prompt; None if there was no choice."""
+    modes = [entry.note for entry in DatasetStore(home).ledger.entries("") if entry.event is Event.MODE]
+    return Approval(modes[-1]) if modes else None
+
+
+def genesis_context(home: Home, genesis: Genesis) -> Context:
+    """The gate's context before the first block."""
+    return ContextReader(genesis, home.load_account()).read(genesis_state(genesis), load_configuration(home))

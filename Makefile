@@ -24,7 +24,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start hundreds of processes, each of which would compile the sources anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-lowest test-lowest-torch lint docs site serve-site check bench simulate reliability fuzz interop deployment bundle pictures view install install-validator install-dev compile system-check clean
+.PHONY: help demo test test-slow test-lowest test-lowest-torch lint docs site serve-site check bench simulate reliability fuzz interop deployment bundle pictures view install install-validator install-dev compile system-check clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## */\1\t/' | expand -t 20
@@ -32,8 +32,15 @@ help:  ## list the targets
 demo: $(VENV)/.installed  ## install, then run federated learning on five local nodes and verify the result
 	$(BIN)/bflnode testnet run --learning-rate 0.01
 
-test: $(VENV)/.installed-dev $(VENV)/.installed-flower $(VENV)/.installed-nvflare  ## install, then run all tests
-	@files=$$(mktemp -d $(or $(MEMORY),/tmp)/bfl-XXXX); chmod 755 "$$files"; trap 'rm -rf "$$files"' EXIT; TMPDIR="$$files" $(PYTEST) --basetemp="$$files/t"
+define run_tests
+	@files=$$(mktemp -d $(or $(MEMORY),/tmp)/bfl-XXXX); chmod 755 "$$files"; trap 'rm -rf "$$files"' EXIT; TMPDIR="$$files" $(PYTEST) --basetemp="$$files/t" -m '$(1)' $(TESTS)
+endef
+
+test: install-dev  ## install, then run the fast tests, a real network and the frozen chains; TESTS=files
+	$(call run_tests,not slow)
+
+test-slow: install-dev  ## run all other tests; TESTS=files
+	$(call run_tests,slow)
 
 test-lowest: $(VENV)/.installed-dev  ## test the wheel with the lowest declared dependencies; QUICK=1 as in CI, or TESTS=files
 	PYTHONPATH=. $(BIN)/python -m tests.lowest_versions $(if $(QUICK),--quick) $(TESTS)
@@ -56,7 +63,7 @@ site: $(VENV)/.installed-dev  ## build the manual as a searchable site in build/
 serve-site: $(VENV)/.installed-dev  ## serve the manual at http://127.0.0.1:8000, and rebuild it on changes
 	$(BIN)/python -m mkdocs serve
 
-check: lint site test  ## lint, the manual's site, and all tests
+check: lint site test test-slow  ## lint, the manual's site, and all tests
 
 bench: $(VENV)/.installed-dev  ## run the benchmarks (minutes)
 	$(BIN)/python benchmarks/clustering.py

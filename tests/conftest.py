@@ -43,6 +43,9 @@ NETWORKS = (
 LONG = ("simulation", "reliability", "fuzz", "properties", ".")
 """The other folders whose files take long: they come early, so that no process is left alone with one at the end."""
 
+SLOW_FOLDERS = ("adversary", "contrib", "e2e", "economy", "fuzz", "interop", "partitions", "reliability")
+"""Their tests belong to `make test-slow`, unless they have the marker `essential`."""
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Let `make pictures` say where they go."""
@@ -67,6 +70,14 @@ def _begin_elsewhere(config: pytest.Config, number: int, processes: int) -> None
     config.args = [str(path) for path in (*paths[start:], *paths[:start])]
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark the tests of the slow folders."""
+    folder = item.nodeid.removeprefix("tests/").partition("/")[0]
+    if folder in SLOW_FOLDERS and not item.get_closest_marker("essential"):
+        item.add_marker(pytest.mark.slow)
+
+
+@pytest.hookimpl(trylast=True)  # after `-m` has selected a tier
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Put a file that starts networks before each two that compute, so that both kinds run beside each other."""
     folder = config.rootpath / "tests"

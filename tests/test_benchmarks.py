@@ -20,6 +20,7 @@ def run_here(command: Sequence[str], variables: Mapping[str, str]) -> Taken:
     return Taken(clock=[1, 2, 3], processor=[1, 2, 3])
 
 
+@pytest.mark.slow
 def test_the_benchmark_for_gpus_runs_on_a_processor(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -37,6 +37,7 @@ def tables(output):
     return found
 
 
+@pytest.mark.slow
 def test_every_method_has_the_post_accuracy_of_its_run_in_the_papers_order(tmp_path, images, capsys):
     bfln_table.main(options(tmp_path, images, ["cifar10"], "seeds=[1]", "alphas=[0.5]"))
 
@@ -51,6 +52,7 @@ def test_every_method_has_the_post_accuracy_of_its_run_in_the_papers_order(tmp_p
     assert "12 of 12 runs done; changed: rounds = 1, clients = 7, seeds = [1]," in output
 
 
+@pytest.mark.slow
 def test_an_interrupted_table_shows_what_has_finished_and_continues(tmp_path, images, capsys, monkeypatch):
     arguments = [*options(tmp_path, images, bfln_table.DATASETS, "seeds=[1,2]"), "--methods", "fedavg"]
 

@@ -54,6 +54,7 @@ def undeclared_imports(source, is_optional=False):
     }
 
 
+@pytest.mark.slow
 def test_every_import_of_the_source_is_declared():
     files = [path for name in (*PACKAGES, "package") for path in (ROOT / name).rglob("*.py")]
     undeclared = {

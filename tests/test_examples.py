@@ -49,6 +49,7 @@ def figures() -> Iterator[Any]:
 
 
 @pytest.mark.usefixtures("stored")
+@pytest.mark.slow
 def test_the_notebook_draws_a_network_and_an_experiment(figures: Any) -> None:
     notebook = EXAMPLES / "network.ipynb"
     names: dict[str, Any] = {}

@@ -11,6 +11,8 @@ import pytest
 
 from tests.installation import PACKAGES, PYPROJECT, ROOT, VALIDATOR_FILE
 
+pytestmark = pytest.mark.slow
+
 FOLDERS = {path.parent for name in PACKAGES for path in (ROOT / name).rglob("*.py")}
 
 PROGRAM = """\

@@ -17,6 +17,7 @@ SUM_TRIALS = 20
 
 
 @pytest.mark.parametrize("has_units", [False, True])
+@pytest.mark.slow
 def test_the_attack_learns_something_but_no_more_than_is_promised(has_units: bool) -> None:
     found = audit(Fault.NONE, epsilon=EPSILON, trials=40, seed=0, has_units=has_units)
 
@@ -33,6 +34,7 @@ def test_the_attack_learns_something_but_no_more_than_is_promised(has_units: boo
         (Fault.IGNORED_UNITS, {"models"}),
     ],
 )
+@pytest.mark.slow
 def test_a_planted_fault_is_caught(fault: Fault, tests: set[str]) -> None:
     epsilon = 4 if fault is Fault.RELEASED else EPSILON  # about the same mu at its larger delta
     found = audit(fault, epsilon=epsilon, trials=24, seed=0, has_units=fault is Fault.IGNORED_UNITS)
@@ -45,6 +47,7 @@ def test_the_bound_has_its_closed_form_for_a_perfect_test_and_is_zero_for_guessi
 
 
 @pytest.mark.parametrize("subject", sums.SUBJECTS)
+@pytest.mark.slow
 def test_a_task_on_sums_has_the_promised_noise_and_the_canary_stays_within_its_bound(subject: str) -> None:
     found = sums.audit(subject, sums.Fault.NONE, epsilon=EPSILON, trials=4, seed=0)
 
@@ -62,6 +65,7 @@ def test_a_task_on_sums_has_the_promised_noise_and_the_canary_stays_within_its_b
         ("heads", sums.Fault.UNCLIPPED, "models"),
     ],
 )
+@pytest.mark.slow
 def test_a_planted_fault_in_a_task_on_sums_is_caught(subject: str, fault: sums.Fault, test: str) -> None:
     epsilon = 4 if subject == "views" else EPSILON  # two tasks have about the same mu together
     assert test in sums.audit(subject, fault, epsilon=epsilon, trials=SUM_TRIALS, seed=0).violations

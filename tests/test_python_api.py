@@ -51,6 +51,7 @@ def test_example_prints_its_documented_output(example: str, folder: Path, monkey
     assert capsys.readouterr().out == example.partition("# prints: ")[2]
 
 
+@pytest.mark.slow
 def test_client_datasets_and_studies_import_without_torch() -> None:
     script = "import sys, bflnode.client, bflnode.datasets, bflnode.studies; sys.exit('torch' in sys.modules)"
 

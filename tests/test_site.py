@@ -15,6 +15,8 @@ from playwright.sync_api import sync_playwright
 
 from tests.waiting import DEADLINE_S
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parent.parent
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
 BLOCKS = ("h1", "h2", "h3", "h4", "li", "pre", "table", "td")

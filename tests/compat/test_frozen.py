@@ -116,6 +116,7 @@ def test_journal_archive_and_proofs_are_read(frozen: Path, tmp_path: Path) -> No
 
 
 @of_kinds("demo")
+@pytest.mark.slow
 def test_the_demo_goes_on_with_a_newcomer_that_starts_from_its_snapshot(frozen: Path) -> None:
     network = awake(frozen)
     (snapshot,) = read("snapshot", "list", "--home", network.directory / "node0")
@@ -130,11 +131,13 @@ def test_the_demo_goes_on_with_a_newcomer_that_starts_from_its_snapshot(frozen: 
 
 
 @of_kinds("valued")
+@pytest.mark.slow
 def test_a_contract_goes_on_until_its_models_are_valued(frozen: Path) -> None:
     go_on(awake(frozen), rounds=5)
 
 
 @of_kinds("choices")
+@pytest.mark.slow
 def test_tasks_go_on_once_a_newcomer_makes_them_complete(frozen: Path) -> None:
     network = awake(frozen)
     assert run("testnet", "add", network.directory).exit_code == 0

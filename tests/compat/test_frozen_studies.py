@@ -16,6 +16,8 @@ from .answers import answer_changes, describe_outputs
 from .archives import awake, recorded, unpack, upgrade
 from .studies import ANALYSES, SITES, UNFINISHED
 
+pytestmark = pytest.mark.slow
+
 FOLLOW_UP_DAYS = 365
 
 

@@ -55,6 +55,7 @@ def test_a_home_opens_with_its_datasets_journal_chain_and_model(tabular: Path) -
     assert now[predict]["id"] == before[predict]["id"]
 
 
+@pytest.mark.slow
 def test_a_private_task_in_progress_finishes_at_the_agreed_epsilon(tabular: Path) -> None:
     network = awake(tabular)
 
@@ -75,6 +76,7 @@ def test_a_private_task_in_progress_finishes_at_the_agreed_epsilon(tabular: Path
 
 
 @pytest.mark.parametrize("archive", ["3/founders", "4/founders"])
+@pytest.mark.slow
 def test_founders_join_a_genesis_of_the_release_and_learn(archive: str, short_path: Path) -> None:
     folder = unpack(archive, short_path)
 

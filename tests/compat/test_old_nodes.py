@@ -21,7 +21,10 @@ from tests.ready_python import ready_python, ready_python_of
 
 ROUNDS = 2
 
-pytestmark = pytest.mark.skipif(not has(FORMAT_1), reason=f"the repository's history isn't here: {FORMAT_1} is needed")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not has(FORMAT_1), reason=f"the repository's history isn't here: {FORMAT_1} is needed"),
+]
 
 
 @pytest.fixture(scope="module")

@@ -13,6 +13,7 @@ from .archives import recorded, unpack
 PROGRAM = Path(__file__).with_name("released_program.py")
 
 
+@pytest.mark.slow
 def test_a_program_of_the_released_version_runs_unchanged(short_path: Path) -> None:
     finished = subprocess.run([ready_python(), PROGRAM, short_path], capture_output=True, text=True, check=False)
 

@@ -28,6 +28,7 @@ ALLOWED = {
 }
 
 
+@pytest.mark.slow
 def test_only_the_listed_files_test_a_tasks_kind():
     unlisted = {name: tests for name, tests in kind_tests(REPOSITORY / "node").items() if name not in ALLOWED}
 
@@ -36,6 +37,7 @@ def test_only_the_listed_files_test_a_tasks_kind():
 
 
 @pytest.mark.skipif(not has(FORMAT_4), reason="the repository's history is needed")
+@pytest.mark.slow
 def test_the_finder_sees_the_tests_that_the_last_release_had(tmp_path):
     files = kind_tests(Released(FORMAT_4, tmp_path).folder / "bflnode" / "node").values()
 

@@ -7,6 +7,7 @@ standing is found again from what is kept of it.
 from dataclasses import replace
 from random import Random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -94,6 +95,7 @@ def assert_all_is_found_again(harness: Harness) -> None:
 
 @settings(max_examples=3)
 @given(seed=st.integers(0, 2**32))
+@pytest.mark.slow
 def test_every_order_ends_and_no_known_model_goes_unpaid(seed: int) -> None:
     random, harness = Random(seed), network(actors=ACTORS)
     before = money(harness.tree)

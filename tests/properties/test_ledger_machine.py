@@ -6,6 +6,7 @@ again, there is a validator, a tombstone is for ever, and a learning round that 
 
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -308,6 +309,7 @@ class Unreliable(Actors):
     clients_min=st.integers(1, 3),
     validators=st.integers(1, ACTORS),
 )
+@pytest.mark.slow
 def test_random_dropouts_always_end_a_task(seed: int, mode: ProbeMode, clients_min: int, validators: int) -> None:
     """random dropouts always end a round and the sum of money never changes."""
     harness = Harness(

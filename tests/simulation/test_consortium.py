@@ -5,6 +5,7 @@ import pytest
 from .consortium import GovernanceError, simulate_consortium
 
 
+@pytest.mark.slow
 def test_no_schedule_breaks_a_rule():
     covered = {name for seed in range(1, 6) for name, count in simulate_consortium(seed).covered if count}
     assert covered >= {"blocks with concurrent rounds", "REMOVE_MEMBER", "ADD_MEMBER"}

@@ -87,6 +87,7 @@ def test_blocks_go_on_when_clocks_that_were_an_hour_ahead_are_corrected() -> Non
         assert 20_000 < now.time_ms - header.time_ms < 35_000, "the chain's time goes on at half speed"
 
 
+@pytest.mark.slow
 def test_blocks_go_on_where_half_of_the_clocks_are_an_hour_ahead_of_the_others() -> None:
     """The first block takes a minute, until a round's tolerance reaches over the hour; then all follow its time."""
     clocks = {number: Clock(skew_ms=HOUR_MS) for number in (0, 1)}
@@ -108,6 +109,7 @@ def test_an_idle_network_makes_a_block_each_minute_whatever_one_clock_shows(skew
         assert heights(world)[0] - before == 5
 
 
+@pytest.mark.slow
 def test_a_full_block_on_slow_uplinks_is_followed_by_one_that_is_small_enough() -> None:
     """2 Mbit/s to 39 peers: 400 transfers are nine seconds on their way, longer than a round."""
     clients = validator_keys(32, "client")
@@ -130,6 +132,7 @@ def test_a_full_block_on_slow_uplinks_is_followed_by_one_that_is_small_enough() 
 
 
 @pytest.mark.parametrize("is_there", [True, False])
+@pytest.mark.slow
 def test_a_validator_across_an_ocean_counts_as_present_and_a_dead_one_does_not(is_there: bool) -> None:
     """Its precommits come when the next blocks are made already, so now and then one waits for them."""
     far = 3

@@ -52,6 +52,7 @@ MUTANTS = {
 }
 
 
+@pytest.mark.slow
 def test_no_schedule_breaks_a_rule():
     """At least four schedules, and more until everything has happened."""
     missing = {

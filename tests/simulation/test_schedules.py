@@ -20,6 +20,7 @@ GROUP = 5
 
 
 @pytest.mark.parametrize("first", range(0, SEEDS, GROUP))
+@pytest.mark.slow
 def test_no_schedule_breaks_a_rule(first: int) -> None:
     for seed in range(first, first + GROUP):
         try:
@@ -28,6 +29,7 @@ def test_no_schedule_breaks_a_rule(first: int) -> None:
             pytest.fail(f"{type(error).__name__}: {error}\n  python -m tests.simulation --replay {seed}")
 
 
+@pytest.mark.slow
 def test_a_run_depends_on_its_seed_alone() -> None:
     """Not on the order of sets, which is another one in each process."""
     seeds = range(len(Style))

@@ -25,6 +25,7 @@ def test_half_of_the_stake_equivocating_forks_the_chain() -> None:
             world.run(5_000)
 
 
+@pytest.mark.slow
 def test_schedules_beyond_the_bound_fork_the_chain() -> None:
     """Half of the stake votes for everything: of forty schedules some must fork, or the oracle proves nothing."""
 
@@ -144,6 +145,7 @@ def test_a_log_whose_damage_lies_before_its_tail_refuses_to_sign_and_the_others_
         assert [world.nodes[number].chain.height for number in range(4)] == [2, 1, 2, 2]
 
 
+@pytest.mark.slow
 def test_every_beginning_of_the_last_frame_is_cut_off_after_a_power_failure() -> None:
     """Whatever the power failure leaves of a write that was never synced, the node starts and signs on."""
     for steps in range(1, 60):

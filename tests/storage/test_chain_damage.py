@@ -237,6 +237,7 @@ while True:
 """
 
 
+@pytest.mark.slow
 def test_kill_in_the_middle_of_appending_loses_nothing_acknowledged(tmp_path: Path) -> None:
     path = tmp_path / "chain"
     ChainStore.create(path, GENESIS).close()

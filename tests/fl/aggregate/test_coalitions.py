@@ -150,6 +150,7 @@ def losses(architecture_id: str = "cnn/1x8x8/10") -> list[int]:
     return [coalition_loss(chosen, coalitions, members, data) for members in range(16)]
 
 
+@pytest.mark.slow
 def test_losses_are_nearly_the_same_without_wide_registers() -> None:
     """Else the committee would refuse an honest computing centre's."""
     plain = subprocess.run(

@@ -75,6 +75,7 @@ def stepped(folder, optimiser, number, base, aggregate):
 
 
 @pytest.mark.skipif(not Path(PYTHON).exists(), reason="Flower is not installed")
+@pytest.mark.slow
 def test_each_round_equals_flowers_on_identical_aggregates(tmp_path):
     generator, rounds = np.random.default_rng(5), {}
     for case, optimiser in enumerate(CASES.values()):

@@ -23,6 +23,7 @@ def machine(tmp_path, monkeypatch):
     return made
 
 
+@pytest.mark.slow
 def test_the_setting_overrides_the_environment(spec, machine, monkeypatch):
     monkeypatch.setenv(SETTING_VARIABLE, "cpu")
     load_encoder(spec).encode_texts(TEXTS)

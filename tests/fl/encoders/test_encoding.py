@@ -67,6 +67,7 @@ def written(path, content):
     return path
 
 
+@pytest.mark.slow
 def test_a_texts_embedding_does_not_depend_on_its_batch(text):
     encoder, texts = load_encoder(text.preprocessing.encoder), ["too long " * 99, "a", "some words", "a", ""]
     alone = np.concatenate([encoder.encode_texts([one]) for one in texts])

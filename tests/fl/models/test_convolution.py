@@ -51,6 +51,7 @@ def assert_equal(found, expected, tolerance):
         assert (one - other).abs().max() <= tolerance * other.abs().max()
 
 
+@pytest.mark.slow
 def test_generated_layers_have_torchs_outputs_and_gradients():
     generator, compared = np.random.default_rng(0), 0
     for _ in range(300):
@@ -68,6 +69,7 @@ def test_generated_layers_have_torchs_outputs_and_gradients():
 
 
 @pytest.mark.parametrize("shape", [(3, 32, 32), (1, 8, 8), (1, 28, 28), (2, 5, 70), (3, 65, 47)])
+@pytest.mark.slow
 def test_resnet_has_torchvisions_outputs_and_gradients(shape):
     """In float64, because in float32 any other order of summation can change the sign before a ReLU."""
     module, inputs = resnet(shape).double(), random((4, *shape)).double()
@@ -127,6 +129,7 @@ def test_an_objective_may_use_second_derivatives_function_transforms_and_autocas
 
 
 @pytest.mark.parametrize("is_proximal", [False, True])
+@pytest.mark.slow
 def test_fit_skips_padding_and_takes_the_steps_of_torchs_adam(is_proximal):
     shape, generator = (3, 32, 32), np.random.default_rng(0)
     data = LabelledData(generator.integers(256, size=(6, *shape), dtype=np.uint8), np.arange(6), numbered_classes(10))

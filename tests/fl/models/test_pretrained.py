@@ -39,6 +39,7 @@ def test_a_published_model_sees_here_what_it_saw_normalised(published: dict[str,
     assert torch.allclose(network.bn1(network.conv1(images))[..., 2:-2, 2:-2], seen[..., 2:-2, 2:-2], atol=1e-4)
 
 
+@pytest.mark.slow
 def test_a_model_from_the_hub_tells_photographs_apart_by_codes_of_a_good_length() -> None:
     hub = pytest.importorskip("huggingface_hub")
     try:

@@ -135,6 +135,7 @@ def task_rounds(folder, chosen, steps):
         yield model["0"]
 
 
+@pytest.mark.slow
 def test_each_mapped_strategy_gives_flowers_models(serve, tmp_path):
     steps = np.random.default_rng(3).normal(0, 0.1, (ROUNDS, SITES, 4)).astype(np.float32)
     np.save(tmp_path / "steps.npy", steps)

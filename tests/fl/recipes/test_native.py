@@ -102,11 +102,13 @@ def test_regression_example_learns(tmp_path):
     assert after["loss"] < before["loss"] / 5
 
 
+@pytest.mark.slow
 def test_segmentation_example_learns(tmp_path):
     before, after, *_ = federated(EXAMPLES / "segmentation", tmp_path, 3)
     assert before["dice"] < 0.5 < 0.8 < after["dice"]
 
 
+@pytest.mark.slow
 def test_lora_example_learns_and_peft_loads_the_model_file(tmp_path):
     from peft import PeftModel
     from tokenizers import Tokenizer, models, pre_tokenizers

@@ -146,6 +146,7 @@ def started(installation, data=None):
     return recipe_learner(installation, spec), initial
 
 
+@pytest.mark.slow
 def test_the_example_learns(tmp_path):
     y = np.arange(40) % 10
     np.savez(tmp_path / "data.npz", x_train=np.eye(64)[y], y_train=y, x_test=np.eye(64)[y], y_test=y)
@@ -171,6 +172,7 @@ def test_the_tasks_settings_end_the_command_line_and_an_evaluation_counts_its_sa
     assert learner.score(model, tmp_path, RecipeConfig()) == ({"dice": 0.5}, 30)
 
 
+@pytest.mark.slow
 def test_a_script_keeps_running_between_rounds_and_evaluations(site, tmp_path):
     learner, model = started(site())
     initial = dict(model)
@@ -245,6 +247,7 @@ def test_scikit_learn_starts_from_hyperparameters(site, tmp_path):
     assert found == [0, 5, 6]
 
 
+@pytest.mark.slow
 def test_lightning_trains_and_evaluates_through_patch(site, tmp_path):
     learner, model = started(site("import lit; recipe = make(model=lit.Net(), train_script='lit.py')"))
     other = learner.train(model, tmp_path, replace(NODE, entropy="another secret"))[0]

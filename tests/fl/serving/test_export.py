@@ -63,6 +63,7 @@ def run_torch(content: bytes, inputs: np.ndarray) -> tuple[np.ndarray, dict]:
     return program(torch.from_numpy(inputs)).detach().numpy(), json.loads(about["about.json"])
 
 
+@pytest.mark.slow
 def test_a_program_takes_a_tables_values_as_they_are() -> None:
     """Through ONNX, which is made of torch's program."""
     module = module_of(f"linear/1x1x{SCHEMA.features}/2")
@@ -72,6 +73,7 @@ def test_a_program_takes_a_tables_values_as_they_are() -> None:
     assert about == ABOUT
 
 
+@pytest.mark.slow
 def test_a_program_needs_no_codes_for_missing() -> None:
     """ONNX runtimes find something in a row of no codes."""
     columns = {"age": {"centre": 50, "scale": 10}, "sex": {"levels": ["f", "m"]}}
@@ -92,6 +94,7 @@ def test_a_program_takes_images_as_bytes() -> None:
     assert about == ABOUT
 
 
+@pytest.mark.slow
 def test_a_convnet_is_exported_to_onnx():
     module = module_of("convnet/1x28x20/3")
     images = np.random.default_rng(1).integers(0, 256, (5, 1, 28, 20)).astype(np.uint8)

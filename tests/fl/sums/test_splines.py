@@ -111,6 +111,7 @@ def test_the_norm_bound_covers_the_basis_of_extreme_rows_and_persons(classes, nu
 
 
 @pytest.mark.parametrize(("classes", "form", "run"), [(2, "onnx", run_onnx), (1, "torch", run_torch)])
+@pytest.mark.slow
 def test_an_exported_fine_tuned_model_predicts_as_the_site_does(classes, form, run):
     schema, values, train = schema_of(classes), values_of(300, 3, spread=4), rows_of(classes, 80, 4)
     site = SiteModel(architecture(f"splines/1x1x6/{classes}"), is_newton=True, is_fitted=False)

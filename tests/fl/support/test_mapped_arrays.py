@@ -27,6 +27,7 @@ def stored(path, samples):
 
 
 @pytest.mark.parametrize(("name", "is_private"), [("mlp", False), ("cnn", False), ("linear", True)])
+@pytest.mark.slow
 def test_training_never_holds_a_copy_of_the_dataset(tmp_path, name, is_private):
     model = architecture(f"{name}/16x16x16/2")
 

@@ -59,6 +59,7 @@ def test_small_model_has_these_bytes() -> None:
 
 
 @given(tensor_maps)
+@pytest.mark.slow
 def test_what_is_serialised_parses_to_the_same_bits(tensors: dict[str, Tensor]) -> None:
     data = serialize(tensors)
     table = table_of(tensors)

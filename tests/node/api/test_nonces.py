@@ -74,6 +74,7 @@ async def test_a_transfer_is_signed_again_and_paid_once(payer, monkeypatch, is_i
         assert (result.exit_code, payer.paid()) == (0, payments * AMOUNT + 2), result.output
 
 
+@pytest.mark.slow
 async def test_a_command_gives_up_without_paying_and_can_be_repeated(payer, monkeypatch):
     payer.lose_nonces(monkeypatch, MAX_ATTEMPTS, is_included=False)
     assert "repeat the command" in complaint(await payer.pay(), 1)

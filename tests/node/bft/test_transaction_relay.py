@@ -139,6 +139,7 @@ async def test_an_upgrade_is_never_pushed_or_gossiped_and_refused_where_it_is(
             holder.relay.receive(Batch((upgrade,)).to_bytes(), PEER)
 
 
+@pytest.mark.slow
 async def test_an_upgrade_is_offered_to_the_next_leaders_and_nothing_else_is(tmp_path: Path) -> None:
     """Who isn't in the packing queue may not lead for long."""
     homes = small_network(tmp_path, validators=2, edition=1).homes

@@ -89,6 +89,7 @@ def test_every_verb_is_in_the_reference() -> None:
         pytest.param("node.rpc.reader, node.rpc.calls, node.testnets.processes", "torch libp2p", id="a stopped home"),
     ],
 )
+@pytest.mark.slow
 def test_quick_verbs_load_nothing_heavy(modules: str, heavy: str) -> None:
     """What a verb reads is there at once: torch takes two seconds, the network one."""
     imports = ", ".join(f"bflnode.{name}" for name in modules.split(", "))

@@ -87,6 +87,7 @@ def background(network: tuple[Home, Harness]) -> Iterator[tuple[Home, Harness]]:
     ask(home, "stop")
 
 
+@pytest.mark.slow
 def test_node_in_the_background_is_asked_pays_and_stops(background: tuple[Home, Harness]) -> None:
     home, harness = background
     assert bflnode(home, "health").returncode == 0
@@ -151,6 +152,7 @@ def test_killed_node_is_seen_as_stopped_and_starts_again(background: tuple[Home,
     assert ask(home, "health").exit_code == 0
 
 
+@pytest.mark.slow
 def test_stop_ends_a_node_in_a_container_and_nobody_who_has_its_id_here(network: tuple[Home, Harness]) -> None:
     home, _ = network
     # A shell first, so that the node's id is none of the first few, which nobody could signal.

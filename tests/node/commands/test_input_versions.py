@@ -84,6 +84,7 @@ def test_dataset_fits_both_versions_unless_its_pixels_may_differ(tmp_path):
 
 
 @pytest.mark.parametrize(("edition", "version"), [(4, 1), (5, 2)])
+@pytest.mark.slow
 def test_testnet_without_a_range_has_the_version_of_its_data(edition, version, tmp_path):
     data = scans(tmp_path / "data", lambda values: dicom(values.astype(np.uint8), PresentationLUTShape="INVERSE"), 400)
     options = folder.TestnetOptions(dataset="imagefolder", dataset_path=str(data), alpha=0, edition=edition)

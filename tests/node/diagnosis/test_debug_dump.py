@@ -91,6 +91,7 @@ def test_a_dump_of_a_stopped_node_has_everything_but_secrets(home: Home, harness
     assert target.stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.slow
 async def test_a_dump_of_a_running_node_has_its_tasks_and_metrics_too(home: Home, tmp_path: Path) -> None:
     target = tmp_path / "running.tar.gz"
     home.shard.unlink()

@@ -66,6 +66,7 @@ async def test_what_a_running_node_finds_wrong_with_itself_is_a_check_of_its_own
         assert halted.advice == "ask him; it will"
 
 
+@pytest.mark.slow
 async def test_ports_names_and_identities_that_are_wrong_are_told_apart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -208,6 +209,7 @@ def test_the_verb_prints_json_and_ends_with_1_where_something_is_wrong(tmp_path:
     assert (done.exit_code, done.stdout.splitlines()[-1]) == (0, "no check failed")
 
 
+@pytest.mark.slow
 async def test_a_node_of_a_future_version_is_refused_with_the_reason_on_both_sides(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

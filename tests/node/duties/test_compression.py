@@ -43,6 +43,7 @@ def watch_compression(node, monkeypatch):
     return seen
 
 
+@pytest.mark.slow
 async def test_updates_carry_the_last_rounding_error_and_every_command_decodes_them(tmp_path, monkeypatch):
     homes = small_network(tmp_path, validators=3, rounds=3, agreed=INT8).homes
     async with opened(homes) as nodes:
@@ -81,6 +82,7 @@ async def test_updates_carry_the_last_rounding_error_and_every_command_decodes_t
     ],
     ids=["prototypes and Shapley pay", "differential privacy"],
 )
+@pytest.mark.slow
 async def test_compression_works_with(tmp_path, options):
     homes = small_network(tmp_path, validators=2, rounds=2, **options).homes
     async with running(homes) as nodes:
@@ -126,6 +128,7 @@ async def test_an_update_that_changes_nothing_is_not_paid(tmp_path):
     ]
 
 
+@pytest.mark.slow
 async def test_blobs_stay_within_the_prediction_of_the_pruning_window(tmp_path):
     homes = small_network(tmp_path, validators=2, rounds=6, rule="paa", similarity="updates", agreed=INT8).homes
     async with running(homes, storage={"keep_rounds": 2}) as nodes:
@@ -137,6 +140,7 @@ async def test_blobs_stay_within_the_prediction_of_the_pruning_window(tmp_path):
         await eventually(lambda: blobs.used_size() == predicted.disk_bytes - running_round - MODEL.size_bytes)
 
 
+@pytest.mark.slow
 async def test_sites_that_learn_nothing_reveal_their_base_model_and_the_task_converges(tmp_path, monkeypatch):
     homes = small_network(tmp_path, validators=2, rounds=5, agreed=INT8).homes
     async with opened(homes) as nodes:

@@ -125,6 +125,7 @@ class WrongMatrix(FirstAggregator):
         return cluster(matrix_from_triangle(triangle, len(duty.models)), duty.specification.clusters)
 
 
+@pytest.mark.slow
 async def test_clients_that_send_no_model_of_their_own_are_not_aggregated_and_not_paid(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -158,6 +159,7 @@ async def test_clients_that_send_no_model_of_their_own_are_not_aggregated_and_no
         (WrongMatrix, Fault.MATRIX_MISMATCH, {"shared_permille": 1000}),
     ],
 )
+@pytest.mark.slow
 async def test_a_wrong_aggregation_is_voted_bad_and_the_next_in_line_is_paid(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,

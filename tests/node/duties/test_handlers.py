@@ -249,6 +249,7 @@ async def test_a_vote_gives_late_models_the_same_time_whatever_the_own_clock_sho
         assert DEADLINE_S < at.work._share_of_time_left_s(duty.deadline_ms) / limits.CUT_OFF < 3 * DEADLINE_S
 
 
+@pytest.mark.slow
 async def test_a_vote_waits_for_the_rest_while_something_of_it_comes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

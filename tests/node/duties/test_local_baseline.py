@@ -25,6 +25,7 @@ def controls_of(node: Node) -> Controls:
     return controls
 
 
+@pytest.mark.slow
 async def test_each_round_has_the_control_and_the_global_accuracy_beside_its_own(tmp_path: Path) -> None:
     net = small_network(tmp_path, rounds=2, control=True)
     async with running(net.homes) as nodes:

@@ -3,6 +3,7 @@
 import os
 from collections import Counter
 
+import pytest
 import trio
 
 from bflnode.consensus.chain.transaction import Available
@@ -57,6 +58,7 @@ async def test_a_validator_aggregates_while_others_still_fetch_and_does_not_repe
     assert [(count[UpdateMatrixJob], count[AggregateJob]) for count in counts] == [(1, 1)] * 3
 
 
+@pytest.mark.slow
 async def test_validators_start_again_together_if_a_model_is_excluded_after_their_early_start(tmp_path, monkeypatch):
     async with opened(small_network(tmp_path).homes) as nodes:
 
@@ -83,6 +85,7 @@ async def test_validators_start_again_together_if_a_model_is_excluded_after_thei
     assert [count[AggregateJob] for count in counts] == [2] * 4
 
 
+@pytest.mark.slow
 async def test_a_validator_that_the_quorum_overtakes_keeps_its_outputs(tmp_path, monkeypatch):
     async with opened(small_network(tmp_path).homes) as nodes:
         late = nodes[0]
@@ -99,6 +102,7 @@ async def test_a_validator_that_the_quorum_overtakes_keeps_its_outputs(tmp_path,
     assert late.key.account not in {vote.account for vote in settled.attestations}
 
 
+@pytest.mark.slow
 async def test_outputs_that_are_ready_when_the_task_ends_survive_the_sweep(tmp_path, monkeypatch):
     async with opened(small_network(tmp_path).homes) as nodes:
         late, store = nodes[0], Computed.store

@@ -57,6 +57,7 @@ def logs(home):
     return "".join(path.read_text() for path in home.root.glob("data/recipes/*/logs/*"))
 
 
+@pytest.mark.slow
 async def test_a_failing_recipe_costs_only_that_clients_round(tmp_path, monkeypatch):
     homes, folder = small_network(tmp_path, validators=3).homes, tiny_recipe(tmp_path / "own", in_train=FAILURES)
     for home, faults in zip(homes, [{"round-1": "crash"}, {"round-2": "nan"}, {"round-3": "hang"}], strict=True):
@@ -90,6 +91,7 @@ async def never_reveal(*_):
     await trio.sleep_forever()
 
 
+@pytest.mark.slow
 async def test_a_node_that_restarts_reveals_the_random_model_that_it_committed_to(tmp_path, monkeypatch):
     homes = small_network(tmp_path, validators=3, rounds=1).homes
     folder = tiny_recipe(tmp_path / "own", in_train="model['bias'] += np.random.normal(size=10)\nprint('trained')")
@@ -111,6 +113,7 @@ async def test_a_node_that_restarts_reveals_the_random_model_that_it_committed_t
     assert [entry.note for entry in entries if entry.event is Event.MODEL] == [SECRET_SEEDS]
 
 
+@pytest.mark.slow
 async def test_shapley_pay_waits_for_approvals_and_gives_a_harmful_client_nothing(tmp_path, monkeypatch):
     monkeypatch.setattr(runner, "RECONSIDER_S", 0.1)
     homes, folder = small_network(tmp_path, validators=3, alpha=0).homes, tiny_recipe(tmp_path / "own")

@@ -4,6 +4,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import pytest
 import trio
 
 from bflnode.consensus.chain.specification import Combination, Rule
@@ -51,6 +52,7 @@ class RuleBreaker(DutyWork):
         return body
 
 
+@pytest.mark.slow
 async def test_one_model_for_all_is_made_by_rows_and_an_aggregator_that_breaks_the_rule_is_caught(
     tmp_path: Path,
 ) -> None:
@@ -88,6 +90,7 @@ async def test_one_model_for_all_is_made_by_rows_and_an_aggregator_that_breaks_t
     assert entry.received_accuracy is not None
 
 
+@pytest.mark.slow
 async def test_clients_with_one_class_take_part_and_are_paid(tmp_path: Path) -> None:
     """They were left out as copiers, and with too few others the task was cancelled for good."""
     net = small_network(tmp_path, validators=3, rounds=2, alpha=0.01, seed=3)
@@ -102,6 +105,7 @@ async def test_clients_with_one_class_take_part_and_are_paid(tmp_path: Path) -> 
     assert verification.is_valid
 
 
+@pytest.mark.slow
 async def test_every_robust_combination_within_clusters_is_re_executed_and_paid(tmp_path: Path) -> None:
     first, *others = ("median", "trimmed-mean", "krum", "multi-krum", "norm-clipping")
     more = [{"combination": combination} for combination in others]
@@ -122,6 +126,7 @@ async def test_every_robust_combination_within_clusters_is_re_executed_and_paid(
     assert [(task.settled, task.reexecuted) for task in verification.reexecution] == [(1, 1)] * len(rounds)
 
 
+@pytest.mark.slow
 async def test_clients_train_from_ahead_of_what_they_received(tmp_path: Path) -> None:
     net = small_network(tmp_path, rounds=3, similarity="updates", shared_permille=400, momentum_permille=700, alpha=0.1)
     async with running(net.homes) as nodes:

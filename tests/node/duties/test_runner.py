@@ -89,6 +89,7 @@ async def test_a_duty_takes_no_nonce_from_what_the_accounts_owner_has_sent(tmp_p
         assert node.mempool.was_included(sent.id)
 
 
+@pytest.mark.slow
 async def test_a_duty_that_cannot_be_fulfilled_is_not_tried_again_and_the_node_lives(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -103,6 +104,7 @@ async def test_a_duty_that_cannot_be_fulfilled_is_not_tried_again_and_the_node_l
         assert len(settled_rounds(nodes[0])[0].included) == 3
 
 
+@pytest.mark.slow
 async def test_a_duty_that_the_state_no_longer_asks_for_is_dropped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -124,6 +126,7 @@ async def test_a_duty_that_the_state_no_longer_asks_for_is_dropped(
             await eventually(lambda: "Train" not in nodes[0].participant.activity)
 
 
+@pytest.mark.slow
 async def test_a_node_that_catches_up_trains_for_no_learning_round_that_is_long_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -161,6 +164,7 @@ async def test_a_refused_transaction_is_made_anew(tmp_path: Path, monkeypatch: p
         assert tried == 2
 
 
+@pytest.mark.slow
 async def test_who_joins_several_tasks_at_once_signs_one_registration_after_the_other(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

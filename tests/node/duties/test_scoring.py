@@ -103,6 +103,7 @@ def predicted(key, *options):
     return np.array([one[key] for one in read("model", "predict", "rows.csv", *options)["predictions"]])
 
 
+@pytest.mark.slow
 def test_reports_and_predictions_of_a_newton_task_use_the_same_models():
     home = returned_site(*CLASSIFIER, [[0, 0], [0, 1]], [0, 0])
     found = read("status")["accuracy"]["comparison"]
@@ -130,6 +131,7 @@ def test_a_site_of_a_gradient_task_is_told_that_it_does_better_alone():
     assert "This site does better alone by AUC and log loss" in run("status").stdout
 
 
+@pytest.mark.slow
 def test_a_numeric_target_is_predicted_evaluated_and_exported_in_its_units():
     home = returned_site({"numeric_target": {"centre": 100, "scale": 10}}, PRICE, [[10, 0]], [100])
     found = read("model", "eval")

@@ -28,6 +28,7 @@ async def run_task(folder, **settings):
     return homes[0], rounds, files
 
 
+@pytest.mark.slow
 async def test_momentum_carries_over_from_round_to_round(tmp_path):
     home, rounds, files = await run_task(tmp_path, server_optimiser="momentum", eta=0.8, beta1=0.5)
     velocity = {}
@@ -46,6 +47,7 @@ async def test_momentum_carries_over_from_round_to_round(tmp_path):
 
 
 @pytest.mark.parametrize("other", [{"secure_aggregation": True}, {"compression": "int8", "combination": "median"}])
+@pytest.mark.slow
 async def test_adam_works_with(tmp_path, other):
     _, rounds, files = await run_task(tmp_path, server_optimiser="adam", eta=0.003, tau=1e-9, **other)
     first = rounds[0]

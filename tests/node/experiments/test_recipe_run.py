@@ -51,6 +51,7 @@ def test_methods_are_compared_by_the_recipes_metrics(tmp_path):
     assert "## POST: error_rate on a client's local test set" in (tmp_path / "report.md").read_text()
 
 
+@pytest.mark.slow
 def test_resuming_on_other_workers_keeps_state_and_head_but_needs_the_same_recipe(tmp_path):
     recipe = tiny_recipe(tmp_path / "recipe", in_train=COUNTING)
     whole, stopped = (make(tmp_path, name, methods=[{"name": "paa", "momentum": 0.5}]) for name in "ab")

@@ -69,6 +69,7 @@ def test_only_last_rounds_of_finished_runs_are_summarised() -> None:
     assert (last.mean, last.count) == (pytest.approx(1.7), 2)
 
 
+@pytest.mark.slow
 def test_a_report_has_tables_over_seeds_plots_and_what_the_ledger_paid(tmp_path: Path) -> None:
     pytest.importorskip("matplotlib", reason="the extra `experiments` isn't installed")
     folder = made(tmp_path)

@@ -101,6 +101,7 @@ def test_processes_give_the_same_results_as_one(folder: Folder, monkeypatch: pyt
     assert len(rows(alone, "payouts.csv")) >= 3 * 4
 
 
+@pytest.mark.slow
 def test_a_ray_cluster_gives_the_same_results(folder: Folder, tmp_path: Path) -> None:
     """In a network of loopback alone, and with the file without which Ray asks the clouds whose machine it is on."""
     try:
@@ -158,6 +159,7 @@ def test_an_interrupted_experiment_goes_on_to_the_same_end(folder: Folder) -> No
         assert rows(stopped, table) == rows(whole, table)
 
 
+@pytest.mark.slow
 def test_a_killed_experiment_goes_on_from_a_checkpoint_and_leaves_no_process(folder: Folder, tmp_path: Path) -> None:
     whole = folder(name="whole")
     run(whole)

@@ -159,6 +159,7 @@ def test_a_client_drafts_and_approves_a_change_of_validators(tmp_path: Path, mon
     assert len(read("chain", "upgrade", "status", "--home", 5)["members"]) == 6
 
 
+@pytest.mark.slow
 def test_the_default_dataset_is_enough_for_64_nodes(tmp_path: Path) -> None:
     assert run("testnet", "init", "-v", 4, "--clients", 60, "-o", tmp_path / "net").exit_code == 0
 

@@ -1,6 +1,7 @@
 import tarfile
 from contextlib import asynccontextmanager
 
+import pytest
 import trio
 
 from bflnode.consensus.store.tables import all_tasks
@@ -28,6 +29,7 @@ async def notifying(home):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_each_event_is_reported_once_across_failures_and_restarts(tmp_path, monkeypatch, caplog):
     for name in ("LOOK_S", "PAUSE_S", "FIRST_RETRY_S", "LAST_RETRY_S"):
         monkeypatch.setattr(service, name, 0.2)

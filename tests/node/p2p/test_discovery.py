@@ -60,6 +60,7 @@ async def test_a_malformed_bootstrap_address_names_its_setting(tmp_path: Path) -
             pytest.fail("it opened")
 
 
+@pytest.mark.slow
 async def test_a_peer_tells_whom_it_knows_and_that_one_is_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -153,6 +153,7 @@ async def test_a_full_node_and_one_that_bans_say_so() -> None:
             await first.dial(full.addresses[0])
 
 
+@pytest.mark.slow
 async def test_worthless_transactions_get_their_sender_banned_and_the_chain_goes_on(tmp_path: Path) -> None:
     homes = small_network(tmp_path).homes
     async with running(homes, training=NO_TRAINING) as nodes, stranger_of(nodes[0]) as stranger:
@@ -216,6 +217,7 @@ async def test_statuses_and_requests_for_models_in_masses_leave_the_node_answeri
         assert node.peers.get(stranger.network.peer_id) is not None
 
 
+@pytest.mark.slow
 async def test_validators_are_taken_by_a_full_node_and_strangers_are_told(tmp_path: Path) -> None:
     homes = small_network(tmp_path).homes[:2]
     flags = {"p2p": {"persistent_peers": (), "max_peers": 1}, "training": NO_TRAINING}

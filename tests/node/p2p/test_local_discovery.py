@@ -14,6 +14,7 @@ PEER = peer_id_text(bytes(32))
 ADDRESS = f"/ip4/192.0.2.7/tcp/26656/p2p/{PEER}"
 
 
+@pytest.mark.slow
 async def test_nodes_of_one_chain_find_each_other_and_no_others(
     short_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

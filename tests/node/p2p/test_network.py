@@ -217,6 +217,7 @@ class TestRedialling:
                 await seen.until(lambda: len(seen.connected) > 1)
             assert network.peers() == ()
 
+    @pytest.mark.slow
     async def test_a_killed_process_is_noticed_and_its_successor_used(self) -> None:
         [port] = free_ports(0, 1)
         async with networks(1) as [(network, seen)]:

@@ -90,6 +90,7 @@ async def test_addresses_that_are_none_are_passed_over_and_not_passed_on(tmp_pat
             assert answer.addresses == node.network.addresses
 
 
+@pytest.mark.slow
 async def test_a_peer_that_a_hello_names_is_dialled_and_greeted(tmp_path: Path) -> None:
     homes = small_network(tmp_path).homes[:2]
     flags = {"p2p": {"persistent_peers": ()}}
@@ -103,6 +104,7 @@ async def test_a_peer_that_a_hello_names_is_dialled_and_greeted(tmp_path: Path) 
         await eventually(lambda: first.peers.of_account(second.key.account) is not None)
 
 
+@pytest.mark.slow
 async def test_a_flood_of_addresses_is_bounded_and_nobody_unknown_is_dialled_for_ever(tmp_path: Path) -> None:
     homes = small_network(tmp_path).homes[:1]
     async with opened(homes, p2p={"persistent_peers": ()}) as [node], stranger_of(node) as liar:

@@ -58,6 +58,7 @@ async def first_release(world, present):
     assert world.totals[1].sites == len(present)
 
 
+@pytest.mark.slow
 async def test_a_newcomer_is_asked_at_its_own_node_and_the_others_are_not(tmp_path):
     world = World(tmp_path, exact=True)
     *old, new = world.sites

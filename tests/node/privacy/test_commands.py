@@ -33,6 +33,7 @@ def caller(node, address):
 
 
 @pytest.mark.parametrize("epsilon", [0, 2])
+@pytest.mark.slow
 async def test_other_machines_get_no_local_metrics_of_a_protected_dataset(tmp_path, monkeypatch, epsilon):
     homes = founded(tmp_path, settings=f"rounds = 1\nepsilon = {epsilon}")
     async with running(homes, training={"control": False}) as [node]:
@@ -58,6 +59,7 @@ async def test_other_machines_get_no_local_metrics_of_a_protected_dataset(tmp_pa
     assert [name for name, content in parts.items() if b'"observed"' in content] == []
 
 
+@pytest.mark.slow
 async def test_a_restored_home_releases_nothing_before_it_has_caught_up_and_keeps_its_unit(tmp_path):
     north, south = founded(tmp_path, ("north", "south"), "rounds = 1\nepsilon = 4", init=("--unit", "patient"))
     restored, settings = Home(tmp_path / "new"), {"training": {"control": False}}
@@ -137,6 +139,7 @@ def test_a_newcomer_can_choose_manual_approval(tmp_path):
     assert read("status", *own[:2])["privacy"]["agreed_epsilon"] == pytest.approx(2)
 
 
+@pytest.mark.slow
 async def test_tasks_wait_for_the_owner_and_the_report_shows_each_decision(tmp_path):
     [home] = founded(tmp_path, settings="rounds = 1", init=MANUAL)
     async with running([home], training={"control": False}) as [node]:

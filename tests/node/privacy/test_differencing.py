@@ -58,6 +58,7 @@ def trial(tmp_path):
 
 
 @pytest.mark.parametrize("is_one_task", [True, False])
+@pytest.mark.slow
 def test_the_ordinary_plan_of_a_trial_needs_no_override(trial, is_one_task):
     tasks = [trial.play(trial.start(*plan), rounds=5) for plan in ([PLAN] if is_one_task else zip(PLAN))]
 
@@ -65,6 +66,7 @@ def test_the_ordinary_plan_of_a_trial_needs_no_override(trial, is_one_task):
     assert {outcome for task in tasks for outcome in task.outcomes} <= {"running", "finished"}
 
 
+@pytest.mark.slow
 def test_the_task_that_completes_an_isolating_combination_fails_and_leaves_no_trace(trial):
     assert [trial.run(EVERYONE), trial.run(OLDER)] == [DONE, DONE]
 
@@ -76,6 +78,7 @@ def test_the_task_that_completes_an_isolating_combination_fails_and_leaves_no_tr
     assert trial.run(mean_in("age < 40")) == DONE
 
 
+@pytest.mark.slow
 def test_only_the_exposed_sites_override_counts(trial):
     assert trial.run(EVERYONE, OLDER, TRICK, overriding={0, 1, 2} - {EXPOSED}) == DONE * 2 + OBJECTED
     assert trial.run(TRICK, overriding={EXPOSED}) == DONE
@@ -85,6 +88,7 @@ def test_only_the_exposed_sites_override_counts(trial):
     assert ("earlier tasks already" in task.objections[0], task.outcomes) == (True, OBJECTED)
 
 
+@pytest.mark.slow
 def test_the_intervals_of_a_cut_count_as_row_sets(trial):
     trial.play(trial.start({"analysis": "logistic", "outcome": "status", "event": "1", "formula": "cut(age, 39)"}), 5)
 
@@ -98,12 +102,14 @@ def test_close_censoring_times_would_date_one_death(trial):
 
 
 @pytest.mark.parametrize(("rounds", "outcomes"), [(3, DONE), (4, OBJECTED)])
+@pytest.mark.slow
 def test_a_cancelled_task_counts_once_values_have_left(trial, rounds, outcomes):
     trial.cancel(trial.play(trial.start(EVERYONE, OLDER), rounds))
 
     assert trial.run(TRICK) == outcomes
 
 
+@pytest.mark.slow
 def test_a_home_without_its_records_finds_the_earlier_sets_on_the_chain(trial):
     assert [trial.run(EVERYONE, OLDER), trial.run(TRICK)] == [DONE * 2, OBJECTED]
     trial.sites[EXPOSED].lose_privacy_records()
@@ -114,6 +120,7 @@ def test_a_home_without_its_records_finds_the_earlier_sets_on_the_chain(trial):
 @pytest.mark.parametrize(
     ("second", "lead", "is_safe"), [(OLDER, 0, True), (OLDER, 1, True), (TRICK, 0, False), (TRICK, 1, False)]
 )
+@pytest.mark.slow
 def test_tasks_that_run_at_the_same_time_are_checked_together(trial, second, is_safe, lead):
     tasks = trial.start(EVERYONE, OLDER), trial.play(trial.start(second), lead)
     while running := [task for task in tasks if task.view.is_open]:
@@ -127,6 +134,7 @@ def test_tasks_that_run_at_the_same_time_are_checked_together(trial, second, is_
     assert all(set(task.outcomes) == {"finished"} for task in tasks) == is_safe
 
 
+@pytest.mark.slow
 def test_a_site_objects_if_another_left_out_a_task(trial):
     assert trial.run(EVERYONE, OLDER) == DONE * 2
     task, lagging = trial.play(trial.start(TRICK), 2), trial.sites[EXPOSED - 1]
@@ -137,6 +145,7 @@ def test_a_site_objects_if_another_left_out_a_task(trial):
     assert "were not checked together" in task.objections[0]
 
 
+@pytest.mark.slow
 def test_repeated_sets_take_no_room_and_a_full_history_needs_the_override(trial, monkeypatch):
     monkeypatch.setattr(overlaps, "MAX_RANK", 2)
     assert trial.run(EVERYONE, OLDER, mean_in("age < 40"), OLDER) == DONE * 4
@@ -149,6 +158,7 @@ def test_repeated_sets_take_no_room_and_a_full_history_needs_the_override(trial,
     assert trial.run(OLDER, overriding={0, 1, 2}) == DONE
 
 
+@pytest.mark.slow
 def test_a_withdrawal_needs_an_override_only_at_its_own_site(trial):
     assert trial.run(EVERYONE) == DONE
     site = trial.sites[1]
@@ -159,6 +169,7 @@ def test_a_withdrawal_needs_an_override_only_at_its_own_site(trial):
     assert trial.run(OLDER, overriding={1}) == DONE
 
 
+@pytest.mark.slow
 def test_empty_cells_that_isolate_a_person_give_a_warning_and_no_objection(tmp_path):
     rows = colon_rows()
     rows[2]["age"] = ""
@@ -172,6 +183,7 @@ def test_empty_cells_that_isolate_a_person_give_a_warning_and_no_objection(tmp_p
     assert (warned, trial.play(task).outcomes) == ([True, False, False], DONE)
 
 
+@pytest.mark.slow
 async def test_a_nodes_duties_apply_the_rule_with_its_earlier_tasks(tmp_path):
     world = masking_world.World(tmp_path, 3)
     shard = masking_world.table(0)

@@ -366,6 +366,7 @@ def test_advice_names_the_other_datasets_unit_only_if_the_source_has_that_column
 
 
 @pytest.mark.parametrize("unit", [(), ("--unit", "code")])
+@pytest.mark.slow
 def test_a_withdrawal_names_the_datasets_that_still_hold_the_person_until_they_are_replaced(owner, unit):
     rows, encoding = people(visits=2), schema("age", "pulse")
     owner.add("columns", owner.file(rows), schema("weight", "height"))

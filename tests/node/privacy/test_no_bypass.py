@@ -67,10 +67,12 @@ def callers(*names):
     return found
 
 
+@pytest.mark.slow
 def test_every_way_into_the_blob_store_is_gated_or_known_to_carry_no_data():
     assert callers("put", "put_file", "adopt", "_keep") == set(" ".join(BLOB_WRITERS.values()).split())
 
 
+@pytest.mark.slow
 def test_only_the_gate_makes_registrations():
     simulated = "chain._register"
     assert callers("TaskRegister()", "registration()") == {"enrolment.register", simulated}

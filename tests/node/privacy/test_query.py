@@ -52,6 +52,7 @@ def write_table(folder):
     return folder / "table.csv", "--schema", folder / "dictionary.toml"
 
 
+@pytest.mark.slow
 async def test_the_commands_show_the_query_and_other_machines_get_no_figures(tmp_path, monkeypatch):
     [home] = founded(tmp_path, settings="rounds = 1", init=("--approval", "automatic"))
     read("data", "add", "table", *write_table(tmp_path), "--exact", "--privacy", "optional", "--home", home.root)

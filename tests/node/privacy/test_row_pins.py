@@ -82,6 +82,7 @@ def test_rows_that_the_common_columns_do_not_tell_apart_are_not_guessed(tmp_path
     assert "cannot tell which rows are the same" in second(trial, replace(with_columns(SEX, AGE), time=None))
 
 
+@pytest.mark.slow
 def test_row_sets_carry_over_between_a_stored_dataset_and_a_registered_table(tmp_path):
     trial = Consortium(tmp_path, colon_rows(), SCHEMA)
     assert trial.run(EVERYONE, OLDER) == DONE * 2

@@ -117,6 +117,7 @@ def test_the_query_warns_of_a_person_whom_earlier_sets_single_out_and_the_next_s
     assert "Missing so far" in approvals._awaited_sites(site.gate, site.context(), view, "trial")
 
 
+@pytest.mark.slow
 def test_empty_cells_are_named_once_and_not_for_later_tasks(tmp_path):
     rows = colon_rows()
     rows[2]["age"] = ""

@@ -114,6 +114,7 @@ def test_the_query_names_the_trees_and_the_risk(trial):
     assert (list(query["consents"]), query["refusal"]) == (["histograms"], "")
 
 
+@pytest.mark.slow
 def test_trees_and_analyses_of_one_registered_table_follow_each_other(trial):
     assert trial.run(EVERYONE) == DONE
     assert grow(trial)["leaves"].any(axis=(1, 2)).all()

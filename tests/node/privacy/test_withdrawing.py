@@ -87,6 +87,7 @@ def shard_of(path, encoding, unit=""):
     return load("table", path, LoadOptions(table=TableOptions(schema=encoding, unit=unit)))
 
 
+@pytest.mark.slow
 def test_every_dataset_becomes_the_file_that_an_export_without_the_person_gives(owner, tmp_path):
     rows = [row | {"mrn": f"m{row['code'][::-1]}"} for row in people(visits=2)]
     clean = Owner(Home(shutil.copytree(owner.home.root, tmp_path / "clean" / "north")))
@@ -324,6 +325,7 @@ async def test_a_private_task_goes_on_with_the_vector_of_a_file_without_the_pers
     assert with_person != afterwards == without_person
 
 
+@pytest.mark.slow
 async def test_exact_sums_stop_and_the_owner_can_go_on_by_accepting_the_risk(tmp_path):
     world = world_of(tmp_path, ROWS, exact=True, privacy="optional")
     site = world.sites[0]

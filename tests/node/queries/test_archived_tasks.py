@@ -149,6 +149,7 @@ def test_proof_of_an_archived_round_cannot_be_altered(chain):
     assert reason(inner) in (Reason.MALFORMED, Reason.WRONG_ROOT)
 
 
+@pytest.mark.slow
 def test_audits_find_the_same_payouts_and_rounds(chain):
     _, before, after, _ = chain
     old, new = (audit_payouts(one.sources.store) for one in (before, after))
@@ -158,6 +159,7 @@ def test_audits_find_the_same_payouts_and_rounds(chain):
     assert (new.fault, new.reexecution) == (None, old.reexecution)
 
 
+@pytest.mark.slow
 def test_audits_after_state_sync_check_each_task_or_name_it(chain, tmp_path):
     harness, _, after, _ = chain
     home, whole = from_snapshot(tmp_path / "home", harness), audit_payouts(after.sources.store).to_json()
@@ -186,6 +188,7 @@ def test_audits_after_state_sync_check_each_task_or_name_it(chain, tmp_path):
     assert run("chain", "verify", "--reexecute", "--home", home.root).stdout.count("not recomputed") == len(old)
 
 
+@pytest.mark.slow
 def test_audit_of_a_pruned_node_checks_tasks_archived_before_its_first_block(chain, tmp_path):
     harness, _, after, _ = chain
     store_chain(harness, tmp_path / "chain")
@@ -196,6 +199,7 @@ def test_audit_of_a_pruned_node_checks_tasks_archived_before_its_first_block(cha
     assert (found.payouts, found.unchecked) == (audit_payouts(after.sources.store).payouts, ())
 
 
+@pytest.mark.slow
 def test_verification_finds_a_lost_archived_record(chain, tmp_path):
     harness = chain[0]
     store_chain(harness, tmp_path / "chain")

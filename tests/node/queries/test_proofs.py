@@ -148,6 +148,7 @@ def offline(folder: Path, *arguments: str | Path) -> "subprocess.CompletedProces
     )
 
 
+@pytest.mark.slow
 def test_proof_of_a_model_is_checked_without_home_node_or_torch(learned: Learned, tmp_path: Path) -> None:
     trust = ("--genesis", learned.genesis, "--model", learned.file("update.safetensors"), "--json")
     done = offline(tmp_path / "away", "proof", "check", *ANY_AGE, learned.file("model.proof"), *trust)

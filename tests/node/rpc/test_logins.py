@@ -62,6 +62,7 @@ async def command(node, *words):
     return result
 
 
+@pytest.mark.slow
 async def test_only_a_fresh_link_or_the_configured_proxy_logs_in(tmp_path, monkeypatch):
     async with stewarded(tmp_path) as (node, browser):
 
@@ -106,6 +107,7 @@ async def test_only_a_fresh_link_or_the_configured_proxy_logs_in(tmp_path, monke
         assert not await is_in(expired)
 
 
+@pytest.mark.slow
 async def test_actions_need_a_login_the_own_origin_and_an_unused_form(tmp_path, caplog):
     caplog.set_level(logging.DEBUG)
     async with stewarded(tmp_path) as (node, browser):
@@ -168,6 +170,7 @@ async def test_actions_need_a_login_the_own_origin_and_an_unused_form(tmp_path, 
             assert (await browser().get(f"/steward{path}")).url.path == "/login"
 
 
+@pytest.mark.slow
 async def test_a_decision_is_added_signed_and_applied(tmp_path):
     async with stewarded(tmp_path) as (node, browser):
         ada, draft, methods = browser(PROXY), tmp_path / "draft.json", RpcMethods(node, "")

@@ -46,6 +46,7 @@ async def test_any_exception_is_reported_until_the_duty_succeeds_and_only_the_ow
 
 
 @pytest.mark.parametrize("command", ["approve", "register"])
+@pytest.mark.slow
 async def test_late_private_training_survives_being_dropped_under_manual_approval(tmp_path, monkeypatch, command):
     homes = small_network(tmp_path, validators=1, agreed={"epsilon": 2, "architecture": "linear"}).homes
     async with opened(homes, tasks={"automatic": False}, training={"epsilon": 2}) as [node]:

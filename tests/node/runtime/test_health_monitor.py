@@ -68,6 +68,7 @@ def test_a_block_has_the_time_of_three_rounds() -> None:
 
 
 @pytest.mark.usefixtures("impatient")
+@pytest.mark.slow
 async def test_a_chain_that_lacks_half_of_its_validators_says_who_is_away_and_goes_on_when_they_are_back(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -101,6 +102,7 @@ async def test_a_chain_that_lacks_half_of_its_validators_says_who_is_away_and_go
 
 
 @pytest.mark.usefixtures("impatient")
+@pytest.mark.slow
 async def test_a_wrong_clock_is_told_to_whose_it_is_until_it_is_right_again(tmp_path: Path) -> None:
     *homes, fast = validators(tmp_path)
     async with joining(homes) as nodes:
@@ -135,6 +137,7 @@ async def test_clocks_are_asked_for_ever_more_seldom_while_something_is_odd(
 
 
 @pytest.mark.usefixtures("impatient")
+@pytest.mark.slow
 async def test_a_chain_without_work_is_well_until_its_heartbeat_is_over(tmp_path: Path) -> None:
     homes = validators(tmp_path, heartbeat_ms=86_400_000)
     async with joining(homes) as nodes:
@@ -147,6 +150,7 @@ async def test_a_chain_without_work_is_well_until_its_heartbeat_is_over(tmp_path
 
 
 @pytest.mark.usefixtures("impatient")
+@pytest.mark.slow
 async def test_a_copied_home_follows_the_chain_beside_its_original_and_says_why_it_casts_no_vote(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

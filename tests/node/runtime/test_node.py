@@ -59,6 +59,7 @@ from tests.node.nodes import (
 from tests.node.strangers import Stranger, stranger_of
 
 
+@pytest.mark.slow
 async def test_a_probe_of_the_aggregators_own_data_and_means_by_samples_work_end_to_end(tmp_path: Path) -> None:
     net = small_network(tmp_path, probe_mode="aggregator", similarity="prototypes", weighting="samples", rounds=2)
     async with running(net.homes) as nodes:
@@ -73,6 +74,7 @@ async def test_a_probe_of_the_aggregators_own_data_and_means_by_samples_work_end
         assert len(settled.included) == 4
 
 
+@pytest.mark.slow
 async def test_a_client_whose_uplink_takes_seconds_for_its_model_is_paid(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -90,6 +92,7 @@ async def test_a_client_whose_uplink_takes_seconds_for_its_model_is_paid(
         assert is_included(settled_rounds(nodes[0])[0], nodes[3].key.account)
 
 
+@pytest.mark.slow
 async def test_a_validator_without_training_votes_and_a_newcomer_is_admitted_and_learns(tmp_path: Path) -> None:
     net = small_network(tmp_path, rounds=3)
     idle, *others = net.homes
@@ -110,6 +113,7 @@ async def test_a_validator_without_training_votes_and_a_newcomer_is_admitted_and
     assert client_of(rounds[-1], joined).gross > 0
 
 
+@pytest.mark.slow
 async def test_a_node_that_restarts_between_commit_and_reveal_opens_its_commitment(tmp_path: Path) -> None:
     net = small_network(tmp_path)
     sleeper, *others = net.homes
@@ -132,6 +136,7 @@ async def test_a_node_that_restarts_between_commit_and_reveal_opens_its_commitme
     assert is_included(settled, account)
 
 
+@pytest.mark.slow
 async def test_a_node_whose_chain_is_lost_fetches_it_again_and_votes_again(tmp_path: Path) -> None:
     net = small_network(tmp_path, rounds=2)
     lost, *others = net.homes
@@ -256,6 +261,7 @@ def forged(node: Node, stranger: Stranger) -> list[tuple[str, bytes]]:
     ]
 
 
+@pytest.mark.slow
 async def test_no_message_of_a_peer_stops_a_node(tmp_path: Path) -> None:
     net = small_network(tmp_path, rounds=2)
     async with running(net.homes) as nodes:
@@ -301,6 +307,7 @@ async def test_a_flood_of_bad_votes_gets_its_sender_banned(tmp_path: Path) -> No
         await eventually(lambda: node.peers.get(stranger.network.peer_id) is None)
 
 
+@pytest.mark.slow
 async def test_a_peer_that_has_not_said_hello_is_not_listened_to(tmp_path: Path) -> None:
     net = small_network(tmp_path)
     async with opened(net.homes[:1]) as [node], stranger_of(node, greets=False) as stranger:

@@ -48,6 +48,7 @@ def inspector(node: Node) -> Inspector:
     return Inspector(Sources(node.chain.store, node.chain.tree, node.blobs, node.journal, node.key.account))
 
 
+@pytest.mark.slow
 async def test_an_equivocator_is_caught_by_one_node_and_slashed_by_all(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -80,6 +81,7 @@ async def test_an_equivocator_is_caught_by_one_node_and_slashed_by_all(
             assert inspector(late).status()["standing"] == "tombstoned"
 
 
+@pytest.mark.slow
 async def test_a_newcomer_bonds_and_then_signs_blocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     net = network(tmp_path, monkeypatch)
     _, home = add_node(net)
@@ -101,6 +103,7 @@ async def test_a_newcomer_bonds_and_then_signs_blocks(tmp_path: Path, monkeypatc
 
 
 @pytest.mark.parametrize("is_automatic", [False, True])
+@pytest.mark.slow
 async def test_a_stopped_validator_is_jailed_comes_back_and_unjails(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, is_automatic: bool
 ) -> None:

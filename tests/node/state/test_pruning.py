@@ -127,6 +127,7 @@ class Disk:
         max_size=40,
     ),
 )
+@pytest.mark.slow
 def test_nothing_is_removed_that_a_later_duty_or_a_late_joiner_needs(
     mode: ProbeMode, keep_rounds: int, steps: list[tuple[set[int], str]]
 ) -> None:

@@ -101,6 +101,7 @@ MOUNT_READ_ONLY = (
 """A shell's script that runs bflnode where a folder can only be read, as a backup that is mounted so."""
 
 
+@pytest.mark.slow
 def test_a_home_that_is_mounted_read_only_is_read_and_exported(home: Home, harness: Harness, tmp_path: Path) -> None:
     SnapshotStore(home.snapshots)  # a node that has run has both
     BlobStore(home.blobs)

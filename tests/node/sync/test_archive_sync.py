@@ -32,6 +32,7 @@ def records(reader):
     return [entry for prefix in ARCHIVED_TABLES for entry in reader.scan(prefix)]
 
 
+@pytest.mark.slow
 async def test_node_fetches_archives_in_pages_and_its_queries_after_state_sync(tmp_path, monkeypatch):
     harness = with_history()
     schema = BlobStore(tmp_path / "blobs").put(b"a schema")

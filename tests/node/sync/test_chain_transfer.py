@@ -212,6 +212,7 @@ def test_an_archive_that_was_cut_off_gives_its_whole_blocks(harness: Harness, ar
     assert imported(harness, tmp_path / "new", archive).known == len(harness.blocks) - 1
 
 
+@pytest.mark.slow
 def test_an_import_that_is_killed_goes_on_where_it_was(
     harness: Harness, folder: Path, archive: Path, tmp_path: Path
 ) -> None:

@@ -74,6 +74,7 @@ async def pay(node, *others) -> None:
     await eventually(lambda end=node.chain.height: all(other.chain.height >= end for other in others))
 
 
+@pytest.mark.slow
 async def test_followers_find_the_validators_get_no_votes_and_leave_faulty_sources(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -129,6 +130,7 @@ async def test_a_follower_becomes_a_validator_and_a_follower_again(tmp_path: Pat
         await pay(second, *nodes)
 
 
+@pytest.mark.slow
 async def test_a_node_without_a_stake_relays_between_validators_and_serves_a_follower(tmp_path: Path) -> None:
     async with network(tmp_path, 2, 2) as nodes:
         *spokes, hub = nodes
@@ -173,6 +175,7 @@ def transfer_of(node):
     return sign_transaction(node.key, node.chain.genesis.chain_id, Transfer(node.key.account, 1), nonce=0)
 
 
+@pytest.mark.slow
 async def test_followers_take_none_of_a_validators_other_places(tmp_path: Path) -> None:
     """More followers than the transport admits without their places: `max_peers` and 16 connections for greetings."""
     count = 20

@@ -46,6 +46,7 @@ def was_told(node: Node, reason: str) -> bool:
     return any(reason in refusal.reason for refusal in node.peers.refusals())
 
 
+@pytest.mark.slow
 async def test_only_members_and_admitted_newcomers_are_served_on_open_connections(tmp_path: Path) -> None:
     genesis = replace(
         genesis_of(1), accounts=genesis_of(2).accounts, edition=LATEST_EDITION, admission_pool=10_000 * TOKEN

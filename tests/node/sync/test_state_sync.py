@@ -333,6 +333,7 @@ async def test_a_crash_while_the_store_is_made_leaves_a_home_that_starts_anew(
     assert not network.newcomer.joining_chain.exists()
 
 
+@pytest.mark.slow
 async def test_a_validator_that_joined_by_state_votes(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     account, heartbeat_ms = network.harness.account(NEWCOMER), network.harness.genesis.parameters.heartbeat_ms
     # By a clock that is years ahead of the chain it takes rounds without end until a block is on time.

@@ -227,6 +227,7 @@ async def test_a_claim_that_is_not_backed_by_blocks_loses_its_weight(
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_whose_word_lost_its_weight_is_asked_again_later_and_counts_once_it_gives_blocks(
     network: Network, store: ChainStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -5,6 +5,7 @@ import re
 from pathlib import Path
 
 import numpy as np
+import pytest
 
 from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.rounds.publication import PUBLISHING_PRICE
@@ -27,6 +28,7 @@ def balance(node: Node) -> int:
     return account.balance
 
 
+@pytest.mark.slow
 async def test_a_task_that_nobody_has_data_for_can_be_cancelled_for_its_price(tmp_path: Path) -> None:
     file = tmp_path / "order.toml"
     file.write_text(ORDER)
@@ -62,6 +64,7 @@ async def test_a_task_whose_models_are_too_large_for_a_validator_is_not_accepted
         assert re.search(f"not accepted by +{node.key.account.hex()[:12]}", shown)
 
 
+@pytest.mark.slow
 async def test_the_requester_learns_why_an_unapproved_shapley_recipe_task_was_refunded(tmp_path: Path) -> None:
     tiny_recipe(tmp_path / "code")
     np.savez(tmp_path / "held.npz", x=np.ones((4, 64)), y=np.arange(4))

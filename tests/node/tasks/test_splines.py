@@ -75,6 +75,7 @@ def forecast(home, folder, settings):
     return " ".join(note for note in notes if "training alone" in note)
 
 
+@pytest.mark.slow
 def test_the_dry_run_warns_until_its_advice_is_followed(tmp_path):
     """The outcome is a deterministic curve of the age, so every split gives the same forecast."""
     (tmp_path / "sites").mkdir()

@@ -116,6 +116,7 @@ def silence(node: Node, pass_time: Callable[[Callable[[], bool]], Awaitable[None
     node.participant._valuer.value = MethodType(value, node.participant._valuer)  # type: ignore[method-assign]  # gone
 
 
+@pytest.mark.slow
 async def test_contracts_are_valued_whoever_lies_or_is_silent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running(small_network(tmp_path).homes) as nodes:
         pass_time = partial(let_pass, nodes, monkeypatch)

@@ -95,6 +95,7 @@ def peak_bytes(*jobs):
 
 
 @pytest.mark.parametrize(("combination", "is_compressed"), [("mean", False), ("norm-clipping", True)])
+@pytest.mark.slow
 def test_comparing_and_aggregating_hold_no_whole_model(tmp_path, combination, is_compressed):
     clients(tmp_path, LARGE, is_compressed)
     job = aggregation(tmp_path, LARGE, RuleSettings("prior-rows", combination, step_permille=1250, shared_permille=300))
@@ -146,6 +147,7 @@ def test_coalitions_have_the_same_losses_whatever_is_kept_in_memory(tmp_path, mo
     assert run(job).losses == losses
 
 
+@pytest.mark.slow
 def test_contribution_evaluation_of_a_model_beyond_the_limits_holds_only_the_model_that_it_runs(tmp_path, monkeypatch):
     clients(tmp_path, LARGE, False)
     job = valuation(tmp_path, LARGE)

@@ -75,6 +75,7 @@ async def trained_bytes(directory: Path, output: str) -> bytes:
     return (directory / output).read_bytes()
 
 
+@pytest.mark.slow
 async def test_forked_worker_trains_to_the_same_bytes_as_a_spawned_one(tmp_path: Path) -> None:
     save_shard(tmp_path / "shard.npz", load_digits())
     (tmp_path / "base").write_bytes(architecture(ARCHITECTURE).initial_weights(0))
@@ -102,6 +103,7 @@ async def test_trainer_spawns_when_the_launcher_is_gone(tmp_path: Path, monkeypa
     assert f"PPid:\t{os.getpid()}\n" in status
 
 
+@pytest.mark.slow
 def test_who_starts_a_node_with_low_priority_gets_trainers_of_that_priority(tmp_path: Path) -> None:
     program = """
 import os, sys, trio
@@ -233,6 +235,7 @@ LauncherClient(Path(sys.argv[1])).start_worker(["socket"], Path(sys.argv[2]))
     assert not (tmp_path / "log").exists()
 
 
+@pytest.mark.slow
 def test_stop_ends_all_children_even_one_that_does_not_react(tmp_path: Path) -> None:
     launcher, client = fork_launcher(tmp_path), LauncherClient(tmp_path / "launcher.sock")
     workers = WaitingWorkers(client, tmp_path)

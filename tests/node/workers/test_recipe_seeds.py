@@ -63,6 +63,7 @@ def test_no_generator_has_the_state_of_a_32_bit_seed():
     assert random.random() != random.Random("secret").random()
 
 
+@pytest.mark.slow
 def test_torch_is_seeded_although_training_imports_it_late(data):
     folder = tiny_recipe(data.with_name("own"), in_train="import torch\nreturn {'draw': torch.rand(1)}")
     config = RecipeConfig(seed=3, entropy="secret")

@@ -347,6 +347,7 @@ async def test_defect_in_a_job_is_told_apart_from_bad_input(trainer: Trainer, fi
     assert "Traceback" in (tmp_path / "run" / "trainer.log").read_text()
 
 
+@pytest.mark.slow
 async def test_worker_killed_in_training_fails_that_job_and_the_next_gets_another(
     spawning_trainer: Trainer, files: Path, tmp_path: Path
 ) -> None:
@@ -451,6 +452,7 @@ trio.run(main, *sys.argv[1:])
 """
 
 
+@pytest.mark.slow
 async def test_killed_node_leaves_no_worker_behind_and_never_imported_torch(files: Path, tmp_path: Path) -> None:
     job = (ARCHITECTURE, str(files / "model-0"), str(files / "shard.npz"), str(tmp_path / "trained"))
     command = [sys.executable, "-c", NODE, str(tmp_path / "run"), *job]

@@ -44,6 +44,7 @@ def trial(rows=240, lacking=slice(0, 60), seed=0):
 
 
 @pytest.mark.parametrize("name", MODELS)
+@pytest.mark.slow
 def test_estimates_and_errors_agree_with_mice(name):
     found, expected = result(name), MICE[name]
     assert found["status"] == "finished", found["message"]

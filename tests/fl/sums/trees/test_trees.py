@@ -242,6 +242,7 @@ def test_load_model_predicts_as_the_node(classes):
     assert set(loaded.feature_importance()) == {column.name for column in COLUMNS}
 
 
+@pytest.mark.slow
 def test_onnxruntime_predicts_as_the_node_from_raw_values():
     runtime = pytest.importorskip("onnxruntime")
     content, model, data = described(3)

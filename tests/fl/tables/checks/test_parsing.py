@@ -119,6 +119,7 @@ def compare_neighbours(path: Path, seed: int) -> int:
 
 
 @pytest.mark.parametrize(("name", "files"), [("a.csv", 100), ("a.xlsx", 10), ("a.parquet", 10)])
+@pytest.mark.slow
 def test_removing_a_person_changes_no_other_row(tmp_path: Path, name: str, files: int) -> None:
     assert sum(compare_neighbours(tmp_path / name, seed) for seed in range(files)) >= files
 
@@ -189,6 +190,7 @@ def test_record_that_looks_like_a_footer_is_asked_about(tmp_path: Path) -> None:
     assert inputs(write(tmp_path / "a.csv", rows, "keep_all_rows = true"), schema) == [1, 2]
 
 
+@pytest.mark.slow
 def test_ordinary_exports_need_no_answers(tmp_path: Path) -> None:
     schema = schema_of(größe=NUMBER, cost=NUMBER, farbe={"levels": ["grün", "weiß"]}, day=DATE)
     path, results = tmp_path / "a.csv", set()

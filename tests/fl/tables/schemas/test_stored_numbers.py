@@ -124,6 +124,7 @@ def test_other_formats_are_no_dates() -> None:
     assert {date_unit(kind, one) for kind, listed in formats.items() for one in listed} == {""}
 
 
+@pytest.mark.slow
 def test_stata_date_is_a_date_unless_the_schema_has_the_stored_numbers(tmp_path: Path) -> None:
     path = write_stata(tmp_path / "a.dta", [3653, 3653 + 1461], "<i4", "%tdnn/dd/CCYY")
 

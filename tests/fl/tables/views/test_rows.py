@@ -104,6 +104,7 @@ def matrix(data) -> np.ndarray:
 
 
 @pytest.mark.parametrize("has_unit", [True, False])
+@pytest.mark.slow
 def test_view_equals_an_import_with_the_tasks_schema(tmp_path, monkeypatch, has_unit):
     monkeypatch.setattr(rows, "BLOCK_CELLS", 200)
     for seed in range(40):

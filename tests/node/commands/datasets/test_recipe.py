@@ -37,6 +37,7 @@ def folder(tmp_path):
     return tiny_recipe(tmp_path / "tiny")
 
 
+@pytest.mark.slow
 def test_new_recipe_is_short_learns_and_is_never_overwritten(tmp_path):
     file = Path(read("recipe", "new", tmp_path / "new")["file"])
     assert len(file.read_text().splitlines()) < 50

@@ -25,6 +25,7 @@ def drafted(folder, lines, first='recipe = "own"'):
     return draft(read_order(folder / "task.toml"), folder, has_manifests=True)
 
 
+@pytest.mark.slow
 def test_one_approval_runs_each_task_with_its_own_values_and_state(tmp_path, store):  # noqa: F811
     assert (
         "lr: a number from 0.0001 to 1" in run("recipe", "add", sweep_recipe(tmp_path / "own"), "--data", "mine").output

@@ -129,6 +129,7 @@ def test_old_models_are_pruned_and_verification_says_from_when_on_it_could(home:
     )
 
 
+@pytest.mark.slow
 def test_a_full_disk_is_named_and_old_models_are_pruned_on_it(learned: Home, tmp_path: Path) -> None:
     if subprocess.run([*MOUNTING, "true"], capture_output=True, check=False).returncode != 0:
         pytest.skip("this machine lets nobody but root mount a small disk")

@@ -76,6 +76,7 @@ def text_task(tmp_path, monkeypatch):
     return classifier_home(tmp_path, HEAD, preprocessing), preprocessing
 
 
+@pytest.mark.slow
 def test_evaluation_prediction_and_export_use_one_predictor(tmp_path):
     home = learning_home(tmp_path / "home", rule=Rule.PRIOR_ROWS)
     images = np.random.default_rng(0).integers(0, 256, (8, *ARCHITECTURE.input_shape), np.uint8)
@@ -158,6 +159,7 @@ def test_evaluation_takes_raw_text_and_refuses_another_encoders_embeddings(text_
 
 @pytest.mark.usefixtures("text_task")
 @pytest.mark.parametrize(("form", "file"), [("onnx", "model.onnx"), ("torch", "model.pt2")])
+@pytest.mark.slow
 def test_the_documented_lines_classify_text_with_an_export(form, file, tmp_path):
     read("model", "get", "--format", form, "-o", file)
     page = (ROOT / "docs/how-to/models.md").read_text("utf-8")
@@ -172,6 +174,7 @@ def test_the_documented_lines_classify_text_with_an_export(form, file, tmp_path)
 
 
 @pytest.mark.parametrize("has_encoder", [True, False])
+@pytest.mark.slow
 def test_images_are_scaled_by_the_tasks_intensity_everywhere(has_encoder, tmp_path, monkeypatch):
     encoder = install_tiny("dinov2", tmp_path, monkeypatch) if has_encoder else None
     preprocessing = Preprocessing(encoder=encoder, intensity=(900, 1300))

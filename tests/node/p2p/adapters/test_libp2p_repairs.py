@@ -284,6 +284,7 @@ async def _large_answer_comes(client: IHost, monkeypatch: pytest.MonkeyPatch) ->
         return True
 
 
+@pytest.mark.slow
 async def test_a_reader_that_stalls_longer_than_five_seconds_is_waited_for() -> None:
     """[7] both ways at once, since it takes the library 5 s to fail. 20 MB exceed the largest window, 16 MiB."""
     goes_on = trio.Event()

@@ -164,6 +164,7 @@ async def test_connections_without_hello_give_way_to_a_validator(
         await eventually(lambda: silent.network.peers() == ())
 
 
+@pytest.mark.slow
 async def test_who_speaks_for_an_account_takes_the_place_of_a_stranger_once(tmp_path: Path) -> None:
     home, harness = two_accounts(tmp_path / "home")
     member_key = harness.keys[1]

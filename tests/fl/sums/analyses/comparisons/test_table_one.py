@@ -206,6 +206,7 @@ def test_the_printed_table_is_that_of_a_journal():
     assert test.rows == [["rx", "12.58", "2", "0.002"]]
 
 
+@pytest.mark.slow
 def test_the_whole_plan_of_the_colon_trial_takes_eleven_rounds_without_objection():
     binary = ["sex", "obstruct", "perfor", "adhere", "surg", "node4"]
     study = PlannedStudy(with_categories(read("colon"), [*binary, "differ", "extent"]))

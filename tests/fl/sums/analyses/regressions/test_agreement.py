@@ -55,6 +55,7 @@ def test_fourteen_constant_hazards_come_close_to_the_unstratified_cox_model():
 
 
 @pytest.mark.parametrize("kind", ["linear", "logistic", "poisson"])
+@pytest.mark.slow
 def test_offsets_and_weights_combine_with_all_intercepts_and_standard_errors(kind):
     extras = {"plain": {}, "offset": OFFSET, "weights": OFFSET | WEIGHTS}
     for errors in (["model", "robust"], ["clustered"]):
@@ -67,6 +68,7 @@ def test_offsets_and_weights_combine_with_all_intercepts_and_standard_errors(kin
 
 
 @pytest.mark.parametrize("errors", ["model", "robust", "clustered"])
+@pytest.mark.slow
 def test_cox_regression_combines_entry_strata_offset_and_weights(errors):
     added = [{"errors": errors}, {"entry": "entry"}, {"strata": "stage"}, OFFSET, WEIGHTS]
     names = (f"cox {extra} {errors}" for extra in ("plain", "entry", "strata", "offset", "weights"))
@@ -83,6 +85,7 @@ def test_piecewise_hazards_combine_with_entry_offset_weights_and_clusters():
     assert difference(found, "piecewise clustered") < 1e-6
 
 
+@pytest.mark.slow
 def test_random_intercepts_equal_lme4_also_where_sites_do_not_differ():
     cases = {"linear random": OFFSET, "linear random flat": {"outcome": "flat"}}
     cases |= {"logistic random": {}, "poisson random": OFFSET}

@@ -83,6 +83,7 @@ def test_a_request_that_the_result_cannot_answer_lists_the_choices(request_, mes
         request_(result("colon"))
 
 
+@pytest.mark.slow
 def test_the_printed_result_has_the_tests_and_names_the_method():
     tables = {table.title: table.rows for table in result_tables(result("colon"))}
 

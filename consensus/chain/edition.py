@@ -15,7 +15,7 @@ from types import MappingProxyType
 FIRST_EDITION = 1
 """The released rules, which a genesis that names no edition has."""
 
-LATEST_EDITION = 5
+LATEST_EDITION = 6
 """What new networks begin with."""
 
 
@@ -232,7 +232,11 @@ _FIFTH = replace(
     has_convnet=True,
 )
 
-_RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH})
+_SIXTH = replace(_FIFTH)
+
+_RULES: Mapping[int, Rules] = MappingProxyType(
+    {FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH, 6: _SIXTH}
+)
 
 
 def rules_of(edition: int) -> Rules:

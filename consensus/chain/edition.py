@@ -174,6 +174,9 @@ class Rules:
     has_convnet: bool = False
     """A task may train a `convnet`. Else validators may run a version that does not know it."""
 
+    has_regularised_training: bool = False
+    """Clients of new tasks smooth labels, shift images and keep a separate personalised model. Else they do not."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -232,7 +235,10 @@ _FIFTH = replace(
     has_convnet=True,
 )
 
-_SIXTH = replace(_FIFTH)
+_SIXTH = replace(
+    _FIFTH,
+    has_regularised_training=True,
+)
 
 _RULES: Mapping[int, Rules] = MappingProxyType(
     {FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH, 6: _SIXTH}

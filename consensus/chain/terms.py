@@ -115,6 +115,26 @@ class Compression(IntEnum):
     """8-bit differences from its base model."""
 
 
+class LocalTraining(IntEnum):
+    """How clients with a label prior and without differential privacy train and personalise. Consensus ignores it."""
+
+    UNSET = 0
+    """Plain in a stored task. `terms_in_force` replaces it where the default is another."""
+    PLAIN = 1
+    """Cross-entropy; a client predicts between the shared model and its update."""
+    REGULARISED = 2
+    """Label smoothing and image shifts; a client keeps a personalised model apart from its update."""
+
+
+class ImageShifts(IntEnum):
+    """Whether those clients augment images with random shifts."""
+
+    AUTO = 0
+    """With regularised training, where the model and the amount of training suit it."""
+    ON = 1
+    OFF = 2
+
+
 @dataclass(frozen=True, slots=True)
 class Terms(Record):
     """What makes a task a contract."""
@@ -169,6 +189,8 @@ class Terms(Record):
     """The server optimiser; None if the aggregate is the next model. Encoded as bytes, like `sums`."""
     selection: Annotated[SelectionTerms | None, AtMost(MAX_SELECTION_BYTES)] = None
     """The metric that sites report; None if metrics stay at each site. Encoded as bytes, like `sums`."""
+    local_training: LocalTraining = LocalTraining.UNSET
+    image_shifts: ImageShifts = ImageShifts.AUTO
 
     @property
     def is_of_tables(self) -> bool:
@@ -205,6 +227,8 @@ def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
     """
     if terms is None:
         return None
+    if rules.has_regularised_training and terms.local_training is LocalTraining.UNSET and not terms.is_of_tables:
+        terms = replace(terms, local_training=LocalTraining.REGULARISED)
     return replace(
         terms,
         has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0,
@@ -232,6 +256,8 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "input_version": rules.has_input_versions,
         "optimiser": rules.has_server_optimisers,
         "selection": rules.has_selection,
+        "local_training": rules.has_regularised_training,
+        "image_shifts": rules.has_regularised_training,
     }
     unknown = (name for name, is_known in supported.items() if not is_known)
     if name := next((name for name in unknown if terms and getattr(terms, name) != getattr(BFLN_TERMS, name)), ""):

@@ -13,7 +13,7 @@ packages.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 import numpy as np
@@ -26,8 +26,9 @@ from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.networks import Classifier, get_tensors, load_classifier
 from bflnode.fl.tensors.weights import Tensor, Tensors
+from bflnode.fl.train.augmentation import SHIFT_MODES
 from bflnode.fl.train.fitting import TrainingConfig, Work, together
-from bflnode.fl.train.local import choose_device, learning
+from bflnode.fl.train.local import choose_device, learning, regularised
 
 NOTHING: Tensors = {}
 
@@ -239,10 +240,32 @@ class Method:
 
 @dataclass(frozen=True, kw_only=True)
 class FedAvg(Method):
-    """Federated averaging (McMahan et al. 2017, algorithm 1). Deviation: clients count equally, as in BFLN's code."""
+    """Federated averaging (McMahan et al. 2017, algorithm 1). Deviation: clients count equally, as in BFLN's code.
+
+    Attributes:
+        image_shifts: "off" as in the paper, "on", or "auto" as in a task; see `fl.train.augmentation`.
+    """
 
     name = "fedavg"
     source = "McMahan et al. 2017, Communication-Efficient Learning of Deep Networks from Decentralized Data"
+    image_shifts: str = "off"
+
+    def __post_init__(self) -> None:
+        check_choice("image_shifts", self.image_shifts, SHIFT_MODES)
+
+    def work(self, local: Local) -> Work[Update]:
+        """Train the received model."""
+        data = local.shard.train
+        config = regularised(
+            local.config, local.architecture, data, image_shifts=self.image_shifts, smooths_labels=False
+        )
+        return super().work(replace(local, config=config))
+
+
+def check_choice(setting: str, value: str, choices: Sequence[str]) -> None:
+    """Raise `MethodError` unless a setting has one of its possible values."""
+    if value not in choices:
+        raise MethodError(f"{setting} is {value!r}: use one of {', '.join(choices)}")
 
 
 def refuse_unknown_expectation(expects: str) -> None:

@@ -16,12 +16,14 @@ from bflnode.fl.aggregate.strategies import PRIOR_ROWS, AggregationRule
 from bflnode.fl.aggregate.updates import sharing_by_evidence
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.train.augmentation import SHIFT_MODES
 from bflnode.fl.train.fitting import Work
 from bflnode.fl.train.interpolation import INTERPOLATION, MEMORY, between
-from bflnode.fl.train.local import learning
+from bflnode.fl.train.local import learning, regularised
+from bflnode.fl.train.personal import MovingAverage, personalise
 from bflnode.fl.train.prior import WithPrior, with_prior
 
-from .look_ahead import client_state, starting_weights, was_in_previous_round
+from .look_ahead import ROUND, client_state, starting_weights, was_in_previous_round
 from .method import (
     NOTHING,
     Gathered,
@@ -31,6 +33,7 @@ from .method import (
     MethodError,
     Update,
     by_cluster,
+    check_choice,
     prefixed,
     refuse_unknown_expectation,
     same_for_all,
@@ -40,6 +43,11 @@ from .paa import UPDATES, check_similarity, correlations
 
 SENT = "sent."
 """The prefix of the tensors that a client sent, in its state."""
+
+AVERAGE = "average."
+"""The prefix of the moving average of a client's trained models, in its state."""
+
+PLAIN, REGULARISED = LOCAL_TRAININGS = ("plain", "regularised")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -67,6 +75,9 @@ class PriorRows(Method):
         shared: part of everybody's representation in what a cluster receives; 1 is one model for all. With "updates"
             the least part: it grows up to 1 as clusters' steps differ less, see `fl.aggregate.updates.common_part`.
         interpolation: as for all methods.
+        local_training: "regularised" smooths labels, and replaces `memory` and `interpolation` by the personalised
+            model of `fl.train.personal`. Tasks and experiment files default to it from edition 6 on.
+        image_shifts: "on", "off" or "auto"; see `fl.train.augmentation`. With plain training, "auto" is off.
     """
 
     name = "prior-rows"
@@ -82,6 +93,8 @@ class PriorRows(Method):
     similarity: str = UPDATES
     shared: float = 0.3
     interpolation: float = INTERPOLATION
+    local_training: str = PLAIN
+    image_shifts: str = "auto"
 
     def __post_init__(self) -> None:
         if not self.server_step > 0:
@@ -93,18 +106,35 @@ class PriorRows(Method):
             raise MethodError(f"clusters is {self.clusters}: give at least 1")
         refuse_unknown_expectation(self.expects)
         check_similarity(self.similarity)
+        check_choice("local_training", self.local_training, LOCAL_TRAININGS)
+        check_choice("image_shifts", self.image_shifts, SHIFT_MODES)
+        if self._keeps_personal_model and (self.memory, self.interpolation) != (MEMORY, INTERPOLATION):
+            raise MethodError('memory and interpolation need local_training = "plain": set that, or leave them out')
+
+    @property
+    def _keeps_personal_model(self) -> bool:
+        """A model fitted to the client's own classes does not suit a client that expects all classes."""
+        return self.local_training == REGULARISED and self.expects == "own"
 
     def work(self, local: Local) -> Work[Update]:
         """Train with the prior in the loss; send the classifier without it."""
-        start, model = (self._with_prior(local, starting_weights(local, self.momentum)) for _ in range(2))
-        losses = yield from learning(model, local.shard.train, local.config)
+        data, start = local.shard.train, starting_weights(local, self.momentum)
+        is_plain = self.local_training == PLAIN
+        shifts = "off" if is_plain and self.image_shifts == "auto" else self.image_shifts
+        config = regularised(local.config, local.architecture, data, image_shifts=shifts, smooths_labels=not is_plain)
+        model = self._with_prior(local, start)
+        losses = yield from learning(model, data, config)
         sent = get_tensors(model.classifier)
+        if self._keeps_personal_model:
+            average = personalise(model, start, _moving_average(local), data, config)
+            kept = client_state(local, self.momentum, prefixed(AVERAGE, average))
+            return Update(sent=sent, kept=kept, model=model, loss=losses[-1], start=model)
         return Update(
             sent=sent,
             kept=client_state(local, self.momentum, prefixed(SENT, sent) if self.memory else NOTHING),
             model=self._predicting(model),
             loss=losses[-1],
-            start=self._predicting(start),
+            start=self._predicting(self._with_prior(local, start)),
         )
 
     def aggregate(self, gathered: Gathered) -> Given:
@@ -129,7 +159,7 @@ class PriorRows(Method):
         """Between what was received and what it sent last, with the own prior; the former if it expects all classes."""
         if self.expects != "own":
             return self.general_model(local)
-        if not (self.memory and was_in_previous_round(local)):
+        if self._keeps_personal_model or not (self.memory and was_in_previous_round(local)):
             return self._with_prior(local, local.received)
         return self._with_prior(local, between(local.received, stripped(SENT, local.kept), self.memory))
 
@@ -144,6 +174,11 @@ class PriorRows(Method):
         elif not self.mask:
             counts = np.maximum(counts, 0.5)
         return with_prior(local.classifier(tensors), counts.tolist())
+
+
+def _moving_average(local: Local) -> MovingAverage | None:
+    tensors = stripped(AVERAGE, local.kept)
+    return MovingAverage(tensors, age=local.round - int(local.kept[ROUND].item())) if tensors else None
 
 
 def _of_holders_of_all(gathered: Gathered) -> Gathered:

@@ -267,7 +267,7 @@ def interpolated(start: nn.Module, end: nn.Module, share: float) -> nn.Module:
     Raises:
         ValueError: the two have other tensors.
     """
-    if share == 1:
+    if share == 1 or start is end:
         return end
     result, before = copy.deepcopy(end), start.state_dict()
     after = result.state_dict()

@@ -20,8 +20,10 @@ from torch import nn
 from bflnode.fl.data.samples import Inputs, LabelledData, as_float
 from bflnode.fl.models.networks import laid_out_for_training
 
+from .augmentation import shift_images
 from .batch_norm import recalibrate
 from .optimisers import Adam, GradientDescent, Optimiser
+from .prior import WithPrior
 from .stacked import Stack, dense_parameters, slopes
 
 Losses: TypeAlias = tuple[float, ...]
@@ -64,6 +66,8 @@ class TrainingConfig:
         seed: of the order of samples, 0 or more.
         device: "auto" takes a GPU if there is one.
         threads: of the CPU kernels; busy processes that share cores do best with one each.
+        label_smoothing: the part of each label that `local.learning` spreads over the label prior; 0 to below 1.
+        shifts_images: whether each step sees randomly shifted images; see `augmentation`.
     """
 
     optimiser: Literal["adam", "sgd"] = "adam"
@@ -73,6 +77,8 @@ class TrainingConfig:
     seed: int = 0
     device: Literal["auto", "cpu", "cuda"] = "auto"
     threads: int = 1
+    label_smoothing: float = 0.0
+    shifts_images: bool = False
 
     def __post_init__(self) -> None:
         if not (isfinite(self.learning_rate) and self.learning_rate > 0.0):
@@ -82,6 +88,8 @@ class TrainingConfig:
                 raise TrainingError(f"{name} is {getattr(self, name)}: give at least 1")
         if not 0 <= self.seed < 2**63:
             raise TrainingError(f"seed is {self.seed}: give 0 to 2**63 - 1")
+        if not 0 <= self.label_smoothing < 1:
+            raise TrainingError(f"label_smoothing is {self.label_smoothing}: give 0 or more, and less than 1")
 
 
 def cross_entropy(module: nn.Module, inputs: torch.Tensor, labels: torch.Tensor) -> torch.Tensor:
@@ -92,6 +100,23 @@ def cross_entropy(module: nn.Module, inputs: torch.Tensor, labels: torch.Tensor)
 def doubting(module: nn.Module, inputs: torch.Tensor, labels: torch.Tensor) -> torch.Tensor:
     """Cross entropy with labels smoothed by `DOUBT` (Szegedy et al. 2016, section 7): least at a finite margin."""
     return nn.functional.cross_entropy(module(inputs), labels, label_smoothing=DOUBT)
+
+
+@dataclass(frozen=True, slots=True)
+class SmoothedCrossEntropy:
+    """An objective: label smoothing (Szegedy et al. 2016, section 7) towards the label prior of a `WithPrior`."""
+
+    smoothing: float
+
+    def __call__(self, module: nn.Module, inputs: torch.Tensor, labels: torch.Tensor) -> torch.Tensor:
+        """The objective's value."""
+        if not isinstance(module, WithPrior):
+            raise TrainingError("label smoothing needs a model with a label prior: set label_smoothing to 0")
+        prior = module.log_prior.exp()
+        log_probabilities: torch.Tensor = module(inputs).log_softmax(1).masked_fill(prior == 0, 0)
+        label_loss = nn.functional.nll_loss(log_probabilities, labels)
+        prior_loss = -(log_probabilities @ prior).mean()
+        return (1 - self.smoothing) * label_loss + self.smoothing * prior_loss
 
 
 def squared_distance(module: nn.Module, anchor: Mapping[str, torch.Tensor]) -> torch.Tensor:
@@ -148,9 +173,16 @@ class Fit:
     @property
     def doubt(self) -> float | None:
         """Share of a label that goes to all classes alike; None if the objective isn't one that stacks know."""
-        if self.objective is cross_entropy or isinstance(self.objective, Near):
+        if self.objective is cross_entropy or isinstance(self.objective, Near) or self.smoothing:
             return 0.0
         return DOUBT if self.objective is doubting else None
+
+    @property
+    def smoothing(self) -> float:
+        """The part of a label that is spread over the module's label prior."""
+        if isinstance(self.objective, SmoothedCrossEntropy) and isinstance(self.module, WithPrior):
+            return self.objective.smoothing
+        return 0.0
 
     @property
     def device(self) -> torch.device:
@@ -231,7 +263,7 @@ def fit_all(fits: Sequence[Fit]) -> list[Losses]:
 def _kind(one: Fit) -> tuple[object, ...] | None:
     """What is the same of trainings that can run at once; None of one that can't."""
     parameters = dense_parameters(one.module)
-    if one.doubt is None or parameters is None:
+    if one.doubt is None or parameters is None or one.config.shifts_images:
         return None
     layers = tuple(
         (own.shape, own.device, is_trained)
@@ -239,7 +271,16 @@ def _kind(one: Fit) -> tuple[object, ...] | None:
     )
     strength = one.objective.strength if isinstance(one.objective, Near) else None
     config = one.config
-    return layers, one.doubt, strength, config.optimiser, config.learning_rate, config.epochs, _width(one)
+    return (
+        layers,
+        one.doubt,
+        one.smoothing,
+        strength,
+        config.optimiser,
+        config.learning_rate,
+        config.epochs,
+        _width(one),
+    )
 
 
 def _trained(one: Fit, parameters: Sequence[torch.Tensor]) -> list[bool]:
@@ -308,9 +349,12 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     """Train any module; also returns whether that has changed it."""
     module, device = one.module, one.device
     before = [parameter.detach().clone() for parameter in one.trained]
+    random = np.random.default_rng(one.config.seed)
 
-    def objective(batch: NDArray[np.int64]) -> torch.Tensor:
+    def objective(batch: NDArray[np.int64], *, shifts_images: bool = False) -> torch.Tensor:
         inputs, labels = as_float(one.data.inputs[batch]), one.data.labels[batch]
+        if shifts_images:
+            inputs = shift_images(inputs, random)
         return one.objective(
             module, torch.from_numpy(np.ascontiguousarray(inputs)).to(device), torch.from_numpy(labels).to(device)
         )
@@ -328,7 +372,7 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
                 # BatchNorm can't normalise a single sample: such a batch uses the running statistics.
                 module.train(size > 1)
                 optimiser.zero_grad()
-                loss = objective(batch)
+                loss = objective(batch, shifts_images=one.config.shifts_images)
                 loss.backward()  # type: ignore[no-untyped-call]  # torch leaves Tensor.backward unannotated
                 optimiser.step()
                 losses.append(loss.detach())
@@ -366,6 +410,8 @@ def _fit_stack(fits: Sequence[Fit]) -> list[tuple[Losses, bool]]:
         samples = torch.from_numpy(as_float(inputs.take(places, axis=0))).to(device)
         is_sample = torch.from_numpy(taken >= 0).to(device)
         falls = slopes(truth[torch.from_numpy(places).to(device)], is_sample, ordered[0].data.classes, doubt)
+        if smoothing := ordered[0].smoothing:
+            falls = stack.smoothed(falls, smoothing)
         found = []
         for batch in zip(samples, falls, strict=True):
             losses = stack.descend(*batch)

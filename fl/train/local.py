@@ -9,7 +9,7 @@ import copy
 import logging
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial, wraps
 from math import prod
 from time import perf_counter
@@ -28,8 +28,21 @@ from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluate_
 from bflnode.fl.support.devices import DeviceUse, gpu_error
 from bflnode.fl.tensors.weights import InvalidWeights, Tensor, Tensors, parse, serialize
 
+from .augmentation import uses_shifts
 from .fine_tuning import own_model
-from .fitting import Fit, Losses, ProgressCallback, TrainingConfig, TrainingError, Work, diverged, doubting, together
+from .fitting import (
+    Fit,
+    Losses,
+    ProgressCallback,
+    SmoothedCrossEntropy,
+    TrainingConfig,
+    TrainingError,
+    Work,
+    cross_entropy,
+    diverged,
+    doubting,
+    together,
+)
 from .prior import WithPrior, with_prior
 from .stacked import Stack, dense_parameters
 
@@ -39,6 +52,9 @@ _NO_GPU = "torch finds no usable GPU"
 
 _last_fault: str | None = _NO_GPU
 """The result of the last GPU test in this process."""
+
+LABEL_SMOOTHING = 0.1
+"""The usual value. Without it, sites with a prior and momentum memorise their samples in five rounds."""
 
 LARGEST_RECEIVED = 2.0**20
 """Largest number of a received model that training starts from: far above honest ones, and passes over batches stay
@@ -69,6 +85,21 @@ class TrainingResult:
     seconds: float
     received: Evaluation | None = None
     post: Evaluation | None = None
+
+
+def regularised(
+    config: TrainingConfig, architecture: Architecture, data: LabelledData, *, image_shifts: str, smooths_labels: bool
+) -> TrainingConfig:
+    """A site's training settings with image shifts (one of `augmentation.SHIFT_MODES`) and label smoothing.
+
+    Raises:
+        TrainingError: shifts are requested for inputs that are not images.
+    """
+    if uses_shifts(image_shifts, architecture, len(data), config.epochs, config.batch_size):
+        if architecture.input_shape[1] == 1:
+            raise TrainingError("image_shifts is on, but the inputs are table rows or embeddings: leave it out")
+        config = replace(config, shifts_images=True)
+    return replace(config, label_smoothing=LABEL_SMOOTHING) if smooths_labels else config
 
 
 def train(
@@ -331,7 +362,8 @@ def learning(
         parameters = tuple(shared.representation.parameters()) or None
         return Fit(shared, data, config, doubting, parameters, on_progress)
 
-    return (yield Fit(model, data, config, on_progress=on_progress, otherwise=otherwise))
+    objective = SmoothedCrossEntropy(config.label_smoothing) if config.label_smoothing else cross_entropy
+    return (yield Fit(model, data, config, objective, on_progress=on_progress, otherwise=otherwise))
 
 
 def measure(module: nn.Module, data: LabelledData, worst: float = MAX_SAMPLE_LOSS) -> Evaluation:

@@ -79,6 +79,11 @@ class Stack:
         logits = torch.baddbmm(bias[..., None], weight, codes.mT)
         return logits if self._log_priors is None else logits.add_(self._log_priors)
 
+    def smoothed(self, slopes: torch.Tensor, smoothing: float) -> torch.Tensor:
+        """The `slopes` (…, models, classes, batch) of labels that are smoothed towards each model's label prior."""
+        assert self._log_priors is not None, "only models with a prior are smoothed"
+        return slopes.lerp(slopes.sum(-2, keepdim=True) * self._log_priors.exp(), smoothing)
+
     def descend(self, inputs: torch.Tensor, slopes: torch.Tensor) -> torch.Tensor:
         """Set the parameters' gradients of each model's mean cross entropy, for one step.
 

@@ -31,6 +31,8 @@ from bflnode.consensus.chain.terms import (
     NO_BLOB,
     Compression,
     Election,
+    ImageShifts,
+    LocalTraining,
     Pay,
     Terms,
     contract_faults,
@@ -288,6 +290,8 @@ def build_terms(
         schema=schema,
         optimiser=_optimiser_terms(settings),
         selection=selection_terms(settings),
+        local_training=LocalTraining[choice_value(settings.local_training or "unset")],
+        image_shifts=ImageShifts[choice_value(settings.image_shifts)],
         **numbers,
     )
     if settings.pay != "shapley":

@@ -103,6 +103,8 @@ _OPTIMISER = Condition("<server_optimiser>", lambda s: s.server_optimiser)
 _SELECT, _EVALUATE = used("select", "evaluate")
 _SCORING = Condition("<evaluate> with <select>", lambda s: s.evaluate and s.select)
 _SHAPLEY = equals("pay", "shapley")
+_SHIFTS = equals("image_shifts", "on")
+_REGULARISED = (equals("local_training", "regularised"), _SHIFTS)
 _TERMS = Condition(
     "--pay, --election or classes", lambda s: optional_terms(s) is not None, "other <pay> or <election>, <classes>"
 )
@@ -469,6 +471,15 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
     ),
     Scope.TASK: (
+        Conflict((_SHIFTS,), (_SCHEMA, _ENCODER), "the model's inputs are not images"),
+        Conflict(
+            _REGULARISED,
+            (
+                *(_EPSILON, _RECIPE, _ANALYSIS, _MASKED, _OPTIMISER, equals("solver", "newton")),
+                *(equals("rule", name) for name, strategy in STRATEGIES.items() if not strategy.has_prior),
+            ),
+            "it is part of training with a label prior",
+        ),
         Conflict(
             (
                 Condition("<clusters>", lambda s: s.clusters not in (None, 1), "several <clusters>"),
@@ -710,6 +721,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_convnet": (Condition("<architecture=convnet>", lambda s: s.model_kind == CONVNET),),
     "has_selection": (_SELECT,),
     "has_class_means": (equals("solver", "class-means"),),
+    "has_regularised_training": (*used("local_training"), changed("image_shifts")),
     "has_contracts": (_TERMS,),
 }
 """The settings that need a consensus rule, by the rule's flag in `edition.Rules`."""

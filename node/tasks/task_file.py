@@ -307,6 +307,10 @@ class TaskSettings(Section):
     epsilon: Annotated[float, Field(ge=0, le=MAX_EPSILON_MILLI / MILLI)] = 0
     """Privacy budget of all rounds together; 0 trains without differential privacy."""
     training: Training = Training()
+    local_training: Annotated[Literal["regularised", "plain"] | None, _ANY_CASE] = None
+    """Label smoothing, image shifts and a separate personalised model, or none of them. The chain sets the default."""
+    image_shifts: Literal["auto", "on", "off"] = "auto"
+    """Data augmentation by small random translations."""
     solver: Annotated[Literal["newton", "gradient", "class-means"] | None, _ANY_CASE] = None
     """Newton's method or class means on sums, or local gradient steps; `sums.resolve_method` chooses the default."""
     depth: Annotated[int, Field(ge=1, le=MAX_DEPTH)] | None = None

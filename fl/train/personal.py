@@ -1,0 +1,188 @@
+"""A site's personalised model, which is kept apart from its update and never sent. Importing this imports torch.
+
+The site keeps an exponential moving average of its trained models. After each round, a score test checks whether the
+shared model fits the site's training data. If so, the site predicts with the midpoint of shared model and average.
+Otherwise its data is shifted, and it predicts with the average, whose classifier head is refitted.
+"""
+
+from dataclasses import dataclass
+
+import numpy as np
+import torch
+from numpy.typing import NDArray
+
+from bflnode.fl.data.samples import LabelledData, as_float
+from bflnode.fl.models.inference import INFERENCE_BATCH, representations
+from bflnode.fl.models.networks import get_tensors, set_tensors
+from bflnode.fl.tensors.weights import Tensors
+
+from .batch_norm import recalibrate
+from .fine_tuning import MAX_SAMPLES
+from .fitting import TrainingConfig
+from .interpolation import between
+from .prior import WithPrior
+
+DECAY = 0.6
+"""The weight that the moving average keeps per round. This and the next three were tuned on Fashion-MNIST."""
+
+MAX_MISFIT = 1.5
+"""The largest test statistic at which the shared model fits. Sampling noise alone gives about 1."""
+
+RIDGE = 0.1
+"""The L2 penalty on the change of the head, for embeddings with a total variance of 1."""
+
+REFIT_STEPS = 15
+
+CURVATURE = 0.375
+"""Replaces the softmax's curvature, which is at most 1/2. Nesterov's method is stable down to 3/4 of the true value."""
+
+BIAS_INPUT = 0.5
+"""The constant input of the bias, which is thus penalised four times as much as a weight."""
+
+MAX_VALUES = 2**24
+"""The most embedding values and logits in memory, 128 MiB. A site with more uses a random subsample."""
+
+MIN_SUBSAMPLE = 2000
+"""A smaller subsample is not used to refit a head that was trained on all samples."""
+
+_Matrix = NDArray[np.float64]
+
+
+@dataclass(frozen=True, slots=True)
+class MovingAverage:
+    """The moving average of a site's trained models, last updated `age` rounds before the current one."""
+
+    tensors: Tensors
+    age: int = 1
+
+
+@dataclass(frozen=True, slots=True)
+class _HeadData:
+    """A classifier head's view of the training samples, restricted to the classes that the prior allows.
+
+    Attributes:
+        classes: the indices of those classes.
+        mean: the mean embedding.
+        centred: the embeddings minus their mean, (samples, embedding dimension).
+        logits: including the prior, (samples, classes).
+        one_hot: the labels, (samples, classes).
+        prior: the class proportions.
+    """
+
+    classes: NDArray[np.intp]
+    mean: _Matrix
+    centred: _Matrix
+    logits: _Matrix
+    one_hot: _Matrix
+    prior: _Matrix
+
+
+def personalise(
+    model: WithPrior, start: Tensors, previous: MovingAverage | None, data: LabelledData, config: TrainingConfig
+) -> Tensors:
+    """Turn a model that has just been trained into the personalised one, in place, and return the new moving average.
+
+    Args:
+        model: the trained model. Take the update from it first.
+        start: the shared weights from which it was trained.
+        previous: the moving average so far; None in the site's first round.
+        data: the training data.
+        config: the settings with which it was trained.
+    """
+    trained = get_tensors(model.classifier)
+    average = trained if previous is None else between(trained, previous.tensors, DECAY**previous.age)
+    chosen = _subsample(model, len(data), config.seed)
+    # Absurd received weights overflow. The statistic is then NaN, and the refit is discarded.
+    with np.errstate(all="ignore"):
+        _load(model, start, data, config)
+        if _misfit(_head_data(model, data, chosen), config.label_smoothing) <= MAX_MISFIT:
+            _load(model, between(start, average, 0.5), data, config)
+        else:
+            _load(model, average, data, config)
+            if len(chosen) >= min(len(data), MIN_SUBSAMPLE):
+                _refit_head(model, _head_data(model, data, chosen))
+    if not all(tensor.isfinite().all() for tensor in model.classifier.state_dict().values()):
+        set_tensors(model.classifier, average)
+    return average
+
+
+def _subsample(model: WithPrior, samples: int, seed: int) -> NDArray[np.int64]:
+    head = model.classifier.decision
+    limit = min(MAX_SAMPLES, max(2, MAX_VALUES // (head.in_features + head.out_features)))
+    return np.sort(np.random.default_rng(seed).choice(samples, min(samples, limit), replace=False))
+
+
+def _load(model: WithPrior, tensors: Tensors, data: LabelledData, config: TrainingConfig) -> None:
+    """Set the weights, and estimate their BatchNorm statistics: averaged statistics do not suit averaged weights."""
+
+    def forward(batch: NDArray[np.int64]) -> None:
+        model(torch.from_numpy(as_float(data.inputs[batch])).to(model.log_prior.device))
+
+    set_tensors(model.classifier, tensors)
+    recalibrate(model, forward, len(data), config.batch_size, config.seed)
+
+
+def _head_data(model: WithPrior, data: LabelledData, chosen: NDArray[np.int64]) -> _HeadData:
+    head = model.classifier.decision
+    embeddings = np.empty((len(chosen), head.in_features))
+    for first in range(0, len(chosen), INFERENCE_BATCH):
+        batch = slice(first, first + INFERENCE_BATCH)
+        embeddings[batch] = representations(model.classifier, data.inputs[chosen[batch]])
+    weight, bias, log_prior = (tensor.numpy(force=True) for tensor in (head.weight, head.bias, model.log_prior))
+    classes = np.flatnonzero(np.isfinite(log_prior))
+    logits = embeddings @ weight[classes].T + bias[classes] + log_prior[classes]
+    mean = embeddings.mean(axis=0)
+    embeddings -= mean
+    one_hot = (data.labels[chosen, None] == classes).astype(np.float64)
+    return _HeadData(classes, mean, embeddings, logits, one_hot, np.exp(log_prior[classes]))
+
+
+def _misfit(seen: _HeadData, smoothing: float) -> float:
+    """The squared norm of the head's gradient, divided by its expectation if the samples' gradients had mean zero."""
+    targets = seen.one_hot + smoothing * (seen.prior - seen.one_hot)
+    residuals = _softmax(seen.logits) - targets
+    gradient = seen.centred.T @ residuals
+    expected = _squared_norms(seen.centred) @ _squared_norms(residuals)
+    return 0.0 if expected == 0 else float(_squared_norms(gradient).sum() / expected)
+
+
+def _refit_head(model: WithPrior, seen: _HeadData) -> None:
+    """Multinomial logistic regression with an L2 penalty towards the present head."""
+    scale = np.sqrt(_squared_norms(seen.centred).mean())
+    if not 0 < scale < np.inf:
+        return
+    inputs = np.column_stack([seen.centred, np.full(len(seen.centred), BIAS_INPUT * scale)])
+    inputs /= scale
+    change = _fitted_change(inputs, seen.logits, seen.one_hot)
+    weight_change = change[:-1].T / scale
+    tensors = get_tensors(model.classifier.decision)
+    tensors["weight"][seen.classes] += weight_change
+    tensors["bias"][seen.classes] += BIAS_INPUT * change[-1] - weight_change @ seen.mean
+    model.classifier.decision.load_state_dict({name: torch.from_numpy(tensor) for name, tensor in tensors.items()})
+
+
+def _fitted_change(inputs: _Matrix, logits: _Matrix, one_hot: _Matrix) -> _Matrix:
+    """The change of the coefficients, (inputs, classes), by Nesterov's method with a fixed preconditioner.
+
+    With fewer samples than inputs, the same steps are taken in the dual form, which has a coefficient per sample.
+    """
+    is_dual = len(inputs) < inputs.shape[1]
+    gram = inputs @ inputs.T if is_dual else inputs.T @ inputs
+    design = gram if is_dual else inputs
+    preconditioner = np.linalg.inv(CURVATURE * gram + RIDGE * np.eye(len(gram)))
+    current = extrapolated = np.zeros((len(gram), logits.shape[1]))
+    for step in range(REFIT_STEPS):
+        residuals = _softmax(logits + design @ extrapolated) - one_hot
+        gradient = (residuals if is_dual else inputs.T @ residuals) + RIDGE * extrapolated
+        last, current = current, extrapolated - preconditioner @ gradient
+        extrapolated = current + step / (step + 3) * (current - last)
+    return inputs.T @ current if is_dual else current
+
+
+def _softmax(logits: _Matrix) -> _Matrix:
+    return torch.from_numpy(logits).softmax(dim=1).numpy()
+
+
+def _squared_norms(rows: _Matrix) -> _Matrix:
+    norms: _Matrix = np.einsum("ij,ij->i", rows, rows)
+    return norms

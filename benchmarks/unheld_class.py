@@ -1,12 +1,14 @@
 """Measure the global model of `prior-rows` when no client holds one of the task's classes.
 
-    python benchmarks/unheld_class.py
+    python benchmarks/unheld_class.py [plain]
 
 Four clients share the digits without the 3 evenly, and train for 40 epochs per round. Accuracy is that of the global
 model without a label prior, on test data of the other nine classes. It takes half a minute.
 
 Recorded: .96 in both round 5 and round 20 (one seed).
 """
+
+import sys
 
 import numpy as np
 
@@ -32,7 +34,7 @@ def main() -> None:
     parts = [digits.train.take(np.sort(part)) for part in np.array_split(order, CLIENTS)]
     test = digits.test.take(np.flatnonzero(digits.test.labels != UNHELD))
     mlp = architecture("mlp/1x8x8/10")
-    method = make_method("prior-rows", {})
+    method = make_method("prior-rows", {"local_training": sys.argv[1] if sys.argv[1:] else "regularised"})
     received = dict(parse(mlp.initial_weights(SEED), mlp.table))
     kept: list[Tensors] = [{} for _ in parts]
     for number in range(1, ROUNDS + 1):

@@ -11,7 +11,15 @@ from typing import Protocol
 
 from bflnode.consensus.chain.specification import Similarity, TaskSpecification
 from bflnode.consensus.chain.sum_terms import NO_PLAN, Method
-from bflnode.consensus.chain.terms import RECIPE_PREFIX, Pay, Terms, compresses, is_valued_by_recipe, sums_of
+from bflnode.consensus.chain.terms import (
+    RECIPE_PREFIX,
+    LocalTraining,
+    Pay,
+    Terms,
+    compresses,
+    is_valued_by_recipe,
+    sums_of,
+)
 from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 
@@ -62,7 +70,7 @@ class TaskLike(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskProfile:
-    """The consequences of a task's kind. No field has a default: a new kind must decide each of them."""
+    """The consequences of a task's kind. A new kind must decide each field; defaults are for released callers."""
 
     method: str
     """`gradient`, `newton`, `class-means`, `trees` or the name of an analysis, as in a task file. For display."""
@@ -102,6 +110,8 @@ class TaskProfile:
     personalisation: Personalisation
     allows_memory: bool
     """A site may average the model that it receives with the model that it last revealed."""
+    keeps_personal_model: bool = False
+    """A site smooths its labels, and predicts with a stored model of its own instead of that average."""
     has_baseline: bool
     """A site can compare the task's model with a local-only baseline."""
     trains_baseline: bool
@@ -132,6 +142,7 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
     is_private = terms is not None and terms.epsilon_milli > 0
     has_recipe = not defines_inputs(specification.architecture)
     trains_network = method is Method.MEAN and not has_recipe
+    is_regularised = terms is not None and terms.local_training is LocalTraining.REGULARISED
     strategy = STRATEGIES[specification.rule.name.lower().replace("_", "-")]
     return TaskProfile(
         method="gradient" if method is Method.MEAN else method.name.lower().replace("_", "-"),
@@ -158,6 +169,7 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
             is_newton=method in (Method.NEWTON, Method.TREES), is_private=is_private, has_prior=strategy.has_prior
         ),
         allows_memory=sums is None and not is_private,
+        keeps_personal_model=is_regularised and strategy.has_prior and trains_network and not is_private,
         has_baseline=not (is_analysis or has_recipe),  # a second copy of a recipe's model may not fit in memory
         trains_baseline=trains_network,
         scores_after_round=method in (Method.NEWTON, Method.CLASS_MEANS, Method.TREES),

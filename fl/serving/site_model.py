@@ -45,7 +45,13 @@ class SiteModel:
         return self.is_newton or self.is_blended or bool(self.network.trees)
 
     def personalised(self, weights: bytes, train: LabelledData) -> bytes:
-        """The canonical weights of the personalised model, where `personalises_weights` holds."""
+        """The canonical weights of the personalised model. A label prior becomes part of the head's bias."""
+        if not self.personalises_weights:
+            from bflnode.fl.models.inference import repeatable_torch
+            from bflnode.fl.train.prior import folded_tensors
+
+            with repeatable_torch(threads=1):
+                return serialize(folded_tensors(self.module(weights, train)))
         adapt = with_site_intercept if self.network.trees else blended if self.is_blended else fine_tuned
         return serialize(adapt(parse(weights, self.network.table), train))
 

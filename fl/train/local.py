@@ -43,6 +43,7 @@ from .fitting import (
     doubting,
     together,
 )
+from .personal import MovingAverage, personalise
 from .prior import WithPrior, with_prior
 from .stacked import Stack, dense_parameters
 
@@ -75,6 +76,8 @@ class TrainingResult:
         seconds: wall time, evaluations included.
         received: all that was measured on the client's test data before training.
         post: the same after it.
+        personal: canonical weights of the personalised model that `post` measures, if one was requested.
+        average: canonical weights of its moving average.
     """
 
     model: bytes
@@ -85,6 +88,8 @@ class TrainingResult:
     seconds: float
     received: Evaluation | None = None
     post: Evaluation | None = None
+    personal: bytes = b""
+    average: bytes = b""
 
 
 def regularised(
@@ -92,14 +97,18 @@ def regularised(
 ) -> TrainingConfig:
     """A site's training settings with image shifts (one of `augmentation.SHIFT_MODES`) and label smoothing.
 
+    Both are for images only. Smoothing makes an encoder's head less accurate, and would bias a table's predicted risks
+    towards the base rate.
+
     Raises:
         TrainingError: shifts are requested for inputs that are not images.
     """
+    has_images = architecture.input_shape[1] > 1
     if uses_shifts(image_shifts, architecture, len(data), config.epochs, config.batch_size):
-        if architecture.input_shape[1] == 1:
+        if not has_images:
             raise TrainingError("image_shifts is on, but the inputs are table rows or embeddings: leave it out")
         config = replace(config, shifts_images=True)
-    return replace(config, label_smoothing=LABEL_SMOOTHING) if smooths_labels else config
+    return replace(config, label_smoothing=LABEL_SMOOTHING) if smooths_labels and has_images else config
 
 
 def train(
@@ -146,8 +155,13 @@ def train_tensors(
     before: Tensors | None = None,
     has_prior: bool = False,
     share: float = 1.0,
+    personalises: bool = False,
+    average: MovingAverage | None = None,
 ) -> TrainingResult:
-    """`train` for models that are parsed already."""
+    """`train` for models that are parsed already.
+
+    With `personalises`, which needs the prior, `personal.personalise` continues `average` and replaces `share`.
+    """
     started = perf_counter()
     refuse_unfit_data(architecture, shard.train)
     with repeatable_torch(config.threads):
@@ -160,13 +174,18 @@ def train_tensors(
         module = loaded(base)
         classifier = module.classifier if isinstance(module, WithPrior) else module
         received = measure(module if before is None else loaded(before), shard.test)
-        start = module if share == 1 else copy.deepcopy(module)
+        start = module if share == 1 or personalises else copy.deepcopy(module)
         losses = learn(module, shard.train, config, on_progress)
-        post = measure(interpolated(start, module, share), shard.test)
         try:
             model = architecture.dump(classifier)
         except InvalidWeights as error:
             raise TrainingError(diverged(f"after epoch {config.epochs}: {error.detail}", config)) from error
+        personal = new_average = b""
+        if personalises:
+            assert isinstance(module, WithPrior), "the personalised model predicts with the prior"
+            new_average = serialize(dict(personalise(module, clipped(base), average, shard.train, config)))
+            personal = architecture.dump(classifier)
+        post = measure(interpolated(start, module, share), shard.test)
     return TrainingResult(
         model=model,
         received_accuracy=received.accuracy,
@@ -176,6 +195,8 @@ def train_tensors(
         seconds=perf_counter() - started,
         received=received,
         post=post,
+        personal=personal,
+        average=new_average,
     )
 
 

@@ -13,7 +13,8 @@ from torch import nn
 
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.inference import logits
-from bflnode.fl.models.networks import Classifier
+from bflnode.fl.models.networks import Classifier, get_tensors
+from bflnode.fl.tensors.weights import Tensor
 
 HALF_A_SAMPLE = 0.5
 """What each class has in a fitted prior beside its samples: one that is absent here is unlikely, not impossible."""
@@ -23,6 +24,9 @@ SCALINGS = 100
 
 SETTLED = 1e-6
 """A prior is fitted once no class is expected more than by this part too often."""
+
+MASKED_BIAS = -(2.0**20)
+"""Stands for minus infinity, which a model file cannot hold. The class's probability is still exactly 0."""
 
 
 class WithPrior(nn.Module):
@@ -50,6 +54,14 @@ def with_prior(classifier: Classifier, counts: Sequence[float]) -> WithPrior:
     with np.errstate(divide="ignore"):
         log_prior = np.log(values / values.sum()).astype(np.float32)
     return WithPrior(classifier, torch.from_numpy(log_prior).to(classifier.decision.weight.device))
+
+
+def folded_tensors(model: Classifier | WithPrior) -> dict[str, Tensor]:
+    """The tensors of a plain classifier that predicts as the model does, up to rounding."""
+    if isinstance(model, Classifier):
+        return get_tensors(model)
+    bias = model.classifier.decision.bias + model.log_prior.clamp(min=MASKED_BIAS)
+    return get_tensors(model.classifier) | {"decision.bias": bias.numpy(force=True)}
 
 
 def fitted_prior(classifier: Classifier, data: LabelledData) -> WithPrior:

@@ -654,7 +654,7 @@ class ModelLine(TypedDict):
 
 
 class Memory(TypedDict):
-    """What a client trained last, and its share in what it predicts with."""
+    """What a client trained last, and its share in what it predicts with; 1 for a stored personalised model."""
 
     path: str
     share: float
@@ -689,6 +689,8 @@ class Model(Consequences):
     is_initial: bool
     """Whether the task started from it, so that no learning round has changed it."""
     memory: Memory | None
+    has_missed_round: NotRequired[bool]
+    """True if `memory` is a personalised model, and the node sent no update in the last settled round."""
     is_stored: bool
     path: str | None
     size_bytes: int | None

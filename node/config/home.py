@@ -28,7 +28,7 @@ HOME/data/recipes/             approved recipes, with their state and logs (see 
 HOME/data/seals/               keys of this requester's validation sets (see `requester`)
 HOME/data/test.npz             the global test set, where there is one
 HOME/data/held/                keys and unreleased updates of running rounds on sums
-HOME/data/own/                 the last model trained in each masked task
+HOME/data/own/                 personalised models, and the last model trained in each masked task
 HOME/data/scratch/             files in the making
 HOME/data/peers.json           addresses at which peers were met
 HOME/data/bans.json            who is banned

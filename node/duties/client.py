@@ -14,7 +14,7 @@ import trio
 
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.chain.task import SettledClient
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, update_bytes
+from bflnode.consensus.chain.terms import NO_BLOB, ImageShifts, Terms, update_bytes
 from bflnode.consensus.chain.transaction import (
     Commit,
     MaskedCommit,
@@ -38,12 +38,14 @@ from bflnode.node.privacy.disclosure.objections import record_objections, site_r
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.held import ensure_folder, own_model_path
+from bflnode.node.privacy.outputs.personal_models import discard_averages, keep_personal_model, latest_average
 from bflnode.node.privacy.owner.enrolment import register_by_node, registered_dataset
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import UpdateFormat, task_profile
-from bflnode.node.workers.aggregation_jobs import has_prior, stored_memory
-from bflnode.node.workers.worker_protocol import LookAhead, Memory, StatisticJob, TrainJob
+from bflnode.node.workers.aggregation_jobs import choice_name, has_prior, stored_memory
+from bflnode.node.workers.job_files import remove_results
+from bflnode.node.workers.worker_protocol import LookAhead, Memory, PersonalFiles, StatisticJob, TrainJob
 from bflnode.storage.errors import MissingError, QuotaError, disk_errors
 
 from .context import Tools, Work, look_at_data
@@ -159,8 +161,10 @@ class ClientWork(Work):
         await self._tools.exchange.announce(await self._steps.release(duty))
 
     async def discard_finished(self) -> None:
-        """Delete the held files and the scratch files of rounds that are over."""
-        await trio.to_thread.run_sync(self._tools.discard_scratch, self._tools.context())
+        """Delete the held files and the scratch files of rounds that are over, and the averages of ended tasks."""
+        context = self._tools.context()
+        await trio.to_thread.run_sync(self._tools.discard_scratch, context)
+        await trio.to_thread.run_sync(discard_averages, self._gate.store.home, context)
         await self._steps.discard_finished()
 
     async def _commitment(self, slot: Slot, blob: BlobId, report: bytes = b"") -> Hash:
@@ -292,15 +296,14 @@ class ClientWork(Work):
         job = training_job(duty.specification, tools, base=base, output=output, slot=slot, data=plan.path)
         job = replace(job, ahead=ahead, noise=plan.noise)
         if plan.noise is None and has_prior(duty.specification):
-            share = share_of_training(INTERPOLATION, slot.number)
-            job = replace(job, has_prior=True, memory=await self._memory(duty, last), share=share)
+            job = await self._with_prior(job, duty, last, plan)
         training = await complete_training(tools, duty, job, plan)
         result = await tools.trainer.run(training.job)
         before, after = dict(result.received_metrics), dict(result.post_metrics)
         changes = "".join(f", {name} {before[name]:.3f} -> {after[name]:.3f}" for name in after if name in before)
         _log.info("learning round %d: trained in %.1f s%s", slot.number, result.seconds, changes)
         reported = {"received": before, "training": dict(result.training_metrics), "post": after}
-        return training.plan, {
+        measured: dict[str, object] = {
             "received_accuracy": result.received_accuracy,
             "post_accuracy": result.post_accuracy,
             "loss": result.loss,
@@ -309,6 +312,40 @@ class ClientWork(Work):
             "post": result.post,
             "reported": reported if training.reports_metrics else None,
         }
+        if job.personal is not None:
+            await self._keep_personal_model(duty, plan, job.personal, output)
+            tools.journal.update(slot, **measured)  # the model predicts from now on, even if the update is never sent
+        return training.plan, measured
+
+    async def _with_prior(self, job: TrainJob, duty: Train, last: SettledClient | None, plan: Plan) -> TrainJob:
+        """Complete the job of a task whose clients train with their label prior."""
+        slot, shifts = duty.slot, ImageShifts.AUTO if duty.terms is None else duty.terms.image_shifts
+        if not task_profile(duty.specification, duty.terms).keeps_personal_model:
+            return replace(
+                job,
+                has_prior=True,
+                memory=await self._memory(duty, last),
+                share=share_of_training(INTERPOLATION, slot.number),
+                image_shifts="on" if shifts is ImageShifts.ON else "off",
+            )
+        find = partial(latest_average, self._gate.store.home, slot.task, plan.entry.version, before=slot.number)
+        number, previous = await trio.to_thread.run_sync(find)
+        model, average = (str(self._tools.scratch_file(purpose, slot)) for purpose in ("personal", "average"))
+        files = PersonalFiles(model, average, previous, age=slot.number - number)
+        return replace(job, has_prior=True, personal=files, image_shifts=choice_name(shifts.name))
+
+    async def _keep_personal_model(self, duty: Train, plan: Plan, files: PersonalFiles, update: Path) -> None:
+        """Store a job's personalised model. If that is refused, delete all that the job has written."""
+
+        def keep() -> None:
+            try:
+                keep_personal_model(self._gate.store, duty.slot, plan.entry, files)
+            except BaseException:
+                remove_results([Path(files.model_path), Path(files.average_path), update])
+                raise
+
+        with trio.CancelScope(shield=True):
+            await look_at_data(duty.specification, keep)
 
     async def _ahead(self, duty: Train, last: SettledClient | None) -> LookAhead | None:
         """How far to go on before training; without the file of the round before, from what was received."""

@@ -23,6 +23,7 @@ from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
+from bflnode.node.privacy.outputs.personal_models import personal_memory
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.task_profile import Personalisation, task_profile
@@ -168,6 +169,10 @@ class Scorer:
         profile = task_profile(specification, task.terms)
         test_set = self._test_set if profile.scores_after_round else None
         has_test_set = test_set is not None and not summary(test_set).misfit(specification, task.terms)
+        if profile.keeps_personal_model:
+            memory = personal_memory(store.home, task.id)
+        else:
+            memory = stored_memory(self._tools.blobs, remembered, task.terms)
         job = CompareJob(
             specification.architecture,
             "",
@@ -176,7 +181,7 @@ class Scorer:
             is_fitted=epsilon_asked(task.terms) > 0,
             is_personalised=profile.personalisation is not Personalisation.NONE,
             has_baseline=self._background is not None,
-            memory=stored_memory(self._tools.blobs, remembered, task.terms),
+            memory=memory,
             test_set_path=str(test_set) if has_test_set else None,
             is_blended=profile.personalisation is Personalisation.BLEND,
         )

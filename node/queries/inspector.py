@@ -588,7 +588,7 @@ class Inspector:
         Raises:
             InspectionError: no such model.
         """
-        remembered = None
+        remembered = home = None
         if identifier:
             owner, line = self._model_by_id(identifier.lower(), task)
             found, origin, made_in = line["id"], line["origin"], line["round"] or 0
@@ -616,6 +616,7 @@ class Inspector:
             base = newcomers_base(self._state, reached) if participant is None else participant.base
             found, origin = base.hex(), "model that this node trains from next"
             made_in = inspection_models.output_round(self._state, owner, base)
+            home = self._sources.home
             last = last_part(self._state, owner, self.account_id)
             remembered = None if last is None or last.revealed is None else last.revealed.model
         if not profile_of(owner).has_model:
@@ -633,6 +634,7 @@ class Inspector:
             number=made_in,
             base=base_of(made_in, found),
             memory_base=None if remembered is None else base_of(last_settled(self._state, owner), remembered.hex()),
+            home=home,
         )
 
     def _model_by_id(self, prefix: str, task: str) -> tuple[Task, learning_types.ModelLine]:

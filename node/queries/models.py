@@ -21,7 +21,9 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.train.interpolation import MEMORY
 from bflnode.node.api.learning_types import Memory, Model, ModelLine
 from bflnode.node.api.task_kinds import consequences
+from bflnode.node.config.home import Home
 from bflnode.node.privacy.guarantee import epsilon_asked
+from bflnode.node.privacy.outputs.personal_models import personal_memory
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.blob_store import BlobStore
 
@@ -104,6 +106,7 @@ def model_json(
     number: int = 0,
     base: BlobId | None = None,
     memory_base: BlobId | None = None,
+    home: Home | None = None,
 ) -> Model:
     """One model; `path` is its checked file, or None if it isn't here, and `schema_path` that of its tables' schema.
 
@@ -119,13 +122,17 @@ def model_json(
         number: the learning round that produced the model; 0 for the initial model.
         base: the base model, if `identifier` is a compressed update.
         memory_base: the base model, if `remembered` is a compressed update.
+        home: the node's, if this is its current model. A personalised model that it keeps is then the memory.
     """
     profile = profile_of(task)
     schema = NO_BLOB if task.terms is None else task.terms.schema
     blob = BlobId(bytes.fromhex(identifier))
     manifest, model = manifest_id(task.terms), known_model(blobs, task)
     memory: Memory | None = None
-    if remembered is not None and profile.allows_memory and blobs.has(remembered):
+    if profile.keeps_personal_model:
+        if home is not None and (personal := personal_memory(home, task.id)):
+            memory = {"path": personal.path, "share": personal.share}
+    elif remembered is not None and profile.allows_memory and blobs.has(remembered):
         memory = {"path": str(blobs.path(remembered).absolute()), "share": MEMORY}
         if memory_base is not None:
             memory = {**memory, "base_path": path} if (path := _stored_path(blobs, memory_base)) else None
@@ -154,6 +161,8 @@ def model_json(
         "path": None,
         "size_bytes": None,
     }
+    if memory is not None and remembered is None:
+        found["has_missed_round"] = number > 0
     note_file(found, blobs)
     if base is not None:
         found["base_path"] = _stored_path(blobs, base)

@@ -471,7 +471,11 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
     ),
     Scope.TASK: (
-        Conflict((_SHIFTS,), (_SCHEMA, _ENCODER), "the model's inputs are not images"),
+        Conflict(
+            (_SHIFTS,),
+            (_SCHEMA, _ENCODER, Condition("an <architecture> for rows", lambda s: "/1x1x" in s.architecture)),
+            "the model's inputs are not images",
+        ),
         Conflict(
             _REGULARISED,
             (

@@ -114,6 +114,8 @@ def lazily_combined(path: str, other: LookAhead | Memory | None, chosen: TaskMod
         return received
     bases = [other.base_path] if isinstance(other, Memory) and other.base_path else []
     (second,), _ = read_models([other.path], chosen, bases)
+    if isinstance(other, Memory) and other.share == 1:
+        return second
     combine = looked_ahead if isinstance(other, LookAhead) else between
 
     def combined(part: Part) -> Tensors:

@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from time import monotonic
-from typing import Literal, Protocol, cast
+from typing import TYPE_CHECKING, Literal, Protocol, cast
 
 from bflnode.consensus.economy.contribution import MAX_LOSS
 from bflnode.fl.aggregate.coalitions import Coalitions, coalition_loss
@@ -38,6 +38,7 @@ from .job_files import (
     mapped_models,
     read_prior,
     read_samples,
+    read_tensors,
     write_models,
     write_result,
 )
@@ -48,12 +49,16 @@ from .worker_protocol import (
     EvaluateResult,
     Job,
     LookAhead,
+    PersonalFiles,
     RecipeRun,
     ScoreJob,
     ScoreResult,
     TrainJob,
     TrainResult,
 )
+
+if TYPE_CHECKING:
+    from bflnode.fl.train.personal import MovingAverage
 
 _log = logging.getLogger(__name__)
 
@@ -175,7 +180,7 @@ class BuiltInLearner:
         """Train with Adam, or with DP-SGD if the job has noise."""
         from bflnode.fl.dp.dp_sgd import Privacy, train_privately
         from bflnode.fl.train.fitting import TrainingConfig
-        from bflnode.fl.train.local import train_tensors
+        from bflnode.fl.train.local import regularised, train_tensors
 
         if job.device not in DEVICES:
             raise ValueError(f"{job.device!r} is not a valid device: use one of {', '.join(DEVICES)}")
@@ -203,6 +208,10 @@ class BuiltInLearner:
                 privacy = Privacy(job.noise.size, job.noise.secret, job.noise.count)
                 trained = train_privately(chosen.network, bytes(start), shard, config, privacy, report_epoch)
             else:
+                personalises = job.personal is not None
+                config = regularised(
+                    config, chosen.network, shard.train, image_shifts=job.image_shifts, smooths_labels=personalises
+                )
                 trained = train_tensors(
                     chosen.network,
                     parse(start, chosen.table),
@@ -212,7 +221,12 @@ class BuiltInLearner:
                     before=None if predicts_with_start else parse(before, chosen.table),
                     has_prior=job.has_prior,
                     share=job.share,
+                    personalises=personalises,
+                    average=self._moving_average(job.personal),
                 )
+                if job.personal is not None:
+                    write_result(Path(job.personal.model_path), trained.personal)
+                    write_result(Path(job.personal.average_path), trained.average)
         write_result(Path(job.output_path), trained.model)
         return TrainResult(
             received_accuracy=trained.received_accuracy,
@@ -225,6 +239,17 @@ class BuiltInLearner:
             received_metrics=tuple(metrics_of(trained.received).items()),
             post_metrics=tuple(metrics_of(trained.post).items()),
         )
+
+    def _moving_average(self, files: PersonalFiles | None) -> "MovingAverage | None":
+        from bflnode.fl.train.personal import MovingAverage
+
+        if files is None or not files.previous_path:
+            return None
+        try:
+            return MovingAverage(read_tensors(files.previous_path, self.model.table), files.age)
+        except (FileNotFoundError, ValueError) as error:
+            _log.warning("the personalised model starts anew, because its moving average is unreadable: %s", error)
+            return None
 
     def evaluate(self, job: EvaluateJob) -> EvaluateResult:
         """Evaluate on a dataset's test split, or on a sample file."""

@@ -64,6 +64,23 @@ class Memory:
 
 
 @dataclass(frozen=True, slots=True)
+class PersonalFiles:
+    """The files with which a training job personalises; see `bflnode.fl.train.personal`.
+
+    Attributes:
+        model_path: receives the personalised model.
+        average_path: receives the new moving average.
+        previous_path: the moving average so far; empty if there is none.
+        age: the rounds since that average was written.
+    """
+
+    model_path: str
+    average_path: str
+    previous_path: str = ""
+    age: int = 1
+
+
+@dataclass(frozen=True, slots=True)
 class Noise:
     """What hides a sample in training; see `bflnode.fl.dp.dp_sgd`.
 
@@ -114,6 +131,8 @@ class TrainJob:
         memory: which the client predicts with before training.
         share: of the way from the start to the trained model, at which the client predicts after training.
         noise: trains privately, with a step an epoch; then nothing above but `ahead` and the learning rate counts.
+        personal: with `has_prior`, selects label smoothing, and a personalised model in place of `share`.
+        image_shifts: "on", "off" or "auto". Private training has neither this nor `personal`.
     """
 
     architecture_id: str
@@ -132,6 +151,8 @@ class TrainJob:
     noise: Noise | None = None
     manifest: bytes = field(default=b"", repr=False)
     recipe: RecipeRun | None = None
+    personal: PersonalFiles | None = None
+    image_shifts: str = "off"
 
 
 @dataclass(frozen=True, slots=True)
@@ -652,6 +673,6 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(CompareJob, CompareResult, Comparison, Score, CalibrationBin, BestAlone),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation),
-    *(SiteRules, DeviceUse),
+    *(SiteRules, DeviceUse, PersonalFiles),
     *(SumTask, SumRound, SumJob, SumResult, StatisticJob, StatisticResult, CompressJob, CompressResult),
 )

@@ -144,7 +144,7 @@ def memory_of(found: "learning_types.Model", *, is_wanted: bool | None) -> "Memo
     if is_wanted and found["memory"] is None:
         raise CommandError(
             f"--memory does not apply to the {found['origin']}: it needs the model that this node trains from next, "
-            "with the node's revealed model of the previous learning round on this disk; leave out --memory"
+            "with the node's personalised or last revealed model on this disk; leave out --memory"
         )
     is_used = found["has_prior"] if is_wanted is None else is_wanted
     return Memory(**found["memory"]) if found["memory"] and is_used else None

@@ -68,8 +68,8 @@ if TYPE_CHECKING:
 @click.option(
     "--memory/--no-memory",
     default=None,
-    help="Average the model with this node's last locally trained model. Default: on if the task's clients do so, "
-    "except with --on global, or with --data and --no-prior.",
+    help="Use this node's personalised weights; after plain local training, the average with its last trained model. "
+    "Default: on if the task's clients do so, except with --on global, or with --data and --no-prior.",
 )
 @home_option
 @json_option
@@ -263,6 +263,8 @@ def _render_classifier(answer: dict[str, Any]) -> None:
         Personalisation.BLEND,
     )
     personalised = ", fine-tuned" if is_tuned else ", with the local label prior"
+    is_stored = answer["has_memory"] and answer["memory"]["share"] == 1
+    memory = ", personalised weights" if is_stored else ", averaged with the last local model"
     facts(
         [
             ("model", f"{answer['id']} ({answer['origin']})"),
@@ -270,7 +272,7 @@ def _render_classifier(answer: dict[str, Any]) -> None:
                 "accuracy",
                 f"{percent(answer['accuracy'])} ± {percent(answer['margin'])} of {answer['samples']} test samples ("
                 f"{answer['on']}{personalised if answer['has_prior'] else ''}"
-                f"{', averaged with the last local model' if answer['has_memory'] else ''})",
+                f"{memory if answer['has_memory'] else ''})",
             ),
             ("majority-class baseline", percent(answer["baseline"])),
             ("AUC", area(answer["auc"])),

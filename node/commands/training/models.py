@@ -110,12 +110,12 @@ def _show_models(rows: "list[learning_types.ModelLine]") -> None:
     "--prior",
     is_flag=True,
     help="Export the personalised model, adapted to the local dataset as for this node's predictions. It is outside "
-    "the privacy guarantee: do not share it. A model from gradient steps needs --format torch or onnx.",
+    "the privacy guarantee: do not share it.",
 )
 @click.option(
     "--memory/--no-memory",
     default=None,
-    help="With --prior: average the model with this node's last locally trained model. Default: as `model predict`.",
+    help="With --prior: use this node's personalised weights instead of the shared ones. Default: as `model predict`.",
 )
 @reading_options
 @model_task_option
@@ -149,8 +149,8 @@ def model_get(
     else:
         with reading(home) as reader:
             found = reader.model(**choice)
-    if prior and form == "safetensors" and found["trains_locally"]:
-        raise click.UsageError("for a model from gradient steps, --prior needs --format torch or onnx.")
+    if prior and form == "safetensors" and not found["defines_inputs"]:
+        raise click.UsageError("a recipe's model has no label prior: leave out --prior.")
     if form != "safetensors":
         refuse_recipe(found, f"--format {form}")
     require_free(output, force)
@@ -233,8 +233,8 @@ def _weights(content: bytes, predictor: Predictor | None) -> bytes:
     from bflnode.node.data.model_files import checked_model, content_id, with_description
 
     site, description = predictor.site_model(), checked_model(content)[1]
-    if description is None or not site.personalises_weights:
-        raise click.UsageError("for this model, --prior needs --format torch or onnx.")
+    assert description is not None, "a personalised export is described"
+    predictor.warn_of_absent_classes()
     weights = site.personalised(predictor.weights, predictor.prior)
     return with_description(weights, replace(description, id=content_id(weights)))
 

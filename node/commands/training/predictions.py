@@ -85,10 +85,10 @@ SHOWN_PREDICTIONS = 50
 @click.option(
     "--memory",
     is_flag=True,
-    help="Predict with the average of the model that this node trains from next and its last locally trained model. "
+    help="Use this node's personalised weights; after plain local training, the average with its last trained model. "
     "Default: on with the prior, if the task's clients do so.",
 )
-@click.option("--no-memory", is_flag=True, help="Do not average the model with the last locally trained model.")
+@click.option("--no-memory", is_flag=True, help="Use the shared weights instead of the personalised ones.")
 @choice_options
 @home_option
 @json_option

@@ -25,7 +25,8 @@ class Predictor:
 
     Attributes:
         model: the task's model.
-        weights: canonical weights; with `has_memory`, averaged with the last locally trained model.
+        weights: canonical weights; with `has_memory`, the stored personalised model, or the average with the last
+            locally trained one.
         has_memory: see `weights`.
         dataset: the local dataset, which supplies the column mapping; None if there is none.
         prior: the data that supplies the label prior; None for no prior.
@@ -107,9 +108,19 @@ def choose_predictor(home: "Home", found: "learning_types.Model", prior: bool | 
         return Predictor(model, Path(path_of(found)).read_bytes(), False, dataset, local, True, is_newton=True)
     if found["personalisation"] == Personalisation.BLEND:
         return Predictor(model, Path(path_of(found)).read_bytes(), False, dataset, local, True, is_blended=True)
-    with combined_model(path_of(found), remembered, model) as weights:
-        is_fitted = found["personalisation"] == Personalisation.FINE_TUNING
-        return Predictor(model, bytes(weights), remembered is not None, dataset, local, is_fitted)
+    if remembered is not None and found.get("has_missed_round"):
+        click.echo(
+            "? this node sent no update in the task's last round, so its personalised model may be out of date: "
+            "compare `bflnode model eval` with and without --no-memory",
+            err=True,
+        )
+    try:
+        with combined_model(path_of(found), remembered, model) as weights:
+            is_fitted = found["personalisation"] == Personalisation.FINE_TUNING
+            return Predictor(model, bytes(weights), remembered is not None, dataset, local, is_fitted)
+    except (OSError, ValueError) as error:
+        remedy = "try again" if remembered is None else "--no-memory uses the shared model"
+        raise CommandError(f"cannot read the model: {error}; {remedy}") from error
 
 
 def trained_model(found: "learning_types.Model") -> "TaskModel":

@@ -13,6 +13,7 @@ from PIL import Image
 
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.transaction import Slot
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import all_records
 from bflnode.fl.encoders.cache import cache_size_bytes
@@ -29,10 +30,12 @@ from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.datasets.withdrawing import withdraw
+from bflnode.node.privacy.outputs.personal_models import keep_personal_model
 from bflnode.node.privacy.owner.enrolment import Consent, approve
 from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.workers.worker_protocol import PersonalFiles
 from bflnode.storage import durable
 from tests.fl.encoders.tiny import install_tiny
 from tests.node.command_line import complaint, read, run
@@ -341,6 +344,27 @@ async def test_exact_sums_stop_and_the_owner_can_go_on_by_accepting_the_risk(tmp
     approve(site.gate, site.context(), site.task, "shard", Consent.DIFFERENCING)
     await world.play()
     assert (world.chain.task.status, world.totals[1].sites) == (TaskStatus.DONE, 4)
+
+
+async def test_a_personalised_model_neither_survives_a_withdrawal_nor_returns_from_a_running_job(tmp_path):
+    world = world_of(tmp_path, ROWS, sites=1)
+    [site] = world.sites
+    world.publish(epsilon=2, is_masked=False, shape={"clients_min": 1, "clients_start": 1})
+    await world.step()
+    entry = site.gate.plan_model(site.context(), site.task, 1).entry
+
+    def finish_training(number):
+        paths = [tmp_path / "personal", tmp_path / "average"]
+        for path in paths:
+            path.touch()
+        keep_personal_model(site.gate.store, Slot(site.task.id, number, 0), entry, PersonalFiles(*map(str, paths)))
+
+    finish_training(1)
+    assert len(list(site.home.own_models.iterdir())) == 2
+    withdraw_last(site, is_node_running=True)
+    with pytest.raises(PolicyError, match="during the round"):
+        finish_training(2)
+    assert list(site.home.own_models.iterdir()) == []
 
 
 async def test_an_output_that_was_computed_before_a_withdrawal_is_not_released(tmp_path):

@@ -1,0 +1,148 @@
+"""Nodes train as experiments do, and serve the personalised model that they measured."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+import torch
+import trio
+
+import bflnode
+from bflnode.consensus.rounds.duties import Train
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.fl.data.samples import as_float, load_shard, save_shard
+from bflnode.fl.methods.method import Local
+from bflnode.fl.methods.prior_rows import PriorRows
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.inference import logits, repeatable_torch
+from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.local import measure
+from bflnode.node.duties.client import training_job
+from tests.node.command_line import complaint, read, run
+from tests.node.networks import eventually
+from tests.node.nodes import client_of, going, opened, running, settled_rounds, small_network, until, until_done
+
+pytestmark = pytest.mark.slow
+
+MLP = architecture("mlp/1x8x8/10")
+REGULARISED = PriorRows(local_training="regularised")
+
+
+def network(folder, agreed=(), **options):
+    agreed = {"wait_for_all": True, **dict(agreed)}
+    return small_network(folder, **{"validators": 2, "rounds": 3, "alpha": 0.3, "agreed": agreed, **options}).homes
+
+
+def simulated(node, method, slot, base, kept):
+    """A node's round by an experiment's method."""
+    specification, tools = all_tasks(node.chain.tree)[0].specification, node.participant._work._tools
+    job = training_job(specification, tools, base="", output="", slot=slot)
+    config = TrainingConfig(epochs=job.epochs, learning_rate=job.learning_rate, seed=job.seed, device="cpu")
+    shard, received = load_shard(node.home.shard), parse(node.blobs.get(base), MLP.table)
+    local = Local(
+        client=0, round=slot.number, architecture=MLP, shard=shard, config=config, received=received, kept=kept
+    )
+    with repeatable_torch(1):
+        return method.train(local)
+
+
+def replayed(node, method):
+    """The method's last update, after checking that it sends the node's bytes in every round."""
+    kept = {}
+    for settled in settled_rounds(node):
+        own = client_of(settled, node.key.account)
+        update = simulated(node, method, settled.slot, own.base, kept)
+        assert serialize(update.sent) == node.blobs.get(own.revealed.model)
+        kept = update.kept
+    return update
+
+
+def stored_model(home):
+    [path] = home.own_models.glob("*.personal")
+    return path
+
+
+async def test_every_command_serves_the_measured_model_after_a_restart_and_pruning(tmp_path):
+    homes = network(tmp_path, {"image_shifts": "on"})
+    async with running(homes) as nodes:
+        await until(nodes[0], lambda: settled_rounds(nodes[0]))
+    home, place = homes[0], ("--home", homes[0].root)
+    async with running(homes) as nodes:
+        await until_done(nodes)
+        await eventually(lambda: not list(home.own_models.glob("*.average")))
+        model = replayed(nodes[0], replace(REGULARISED, image_shifts="on")).model
+        measured = nodes[0].journal.entries()[-1].post
+        first = client_of(settled_rounds(nodes[0])[0], nodes[0].key.account).revealed.model
+    async with running(homes, storage={"keep_rounds": 1}) as nodes:
+        await eventually(lambda: not nodes[0].blobs.has(first))
+    shard = load_shard(home.shard)
+    assert 0 in shard.train.histogram()
+    assert stored_model(home).read_bytes() == MLP.dump(model.classifier)
+    assert read("model", "eval", *place)["loss"] == measured.loss == measure(model, shard.test).loss
+    assert read("model", "eval", "--no-memory", *place)["loss"] != measured.loss
+    assert not read("model", "eval", "--cluster", 0, *place)["has_memory"]
+
+    expected = torch.tensor(logits(model, shard.test.inputs)).softmax(1).float()
+    np.savez(tmp_path / "new.npz", inputs=shard.test.inputs)
+    predictions = read("model", "predict", tmp_path / "new.npz", *place)["predictions"]
+    assert [one["probability"] for one in predictions] == pytest.approx(expected.amax(1).tolist(), abs=1e-4)
+    read("model", "get", "--prior", "-o", tmp_path / "own.safetensors", *place)
+    exported = bflnode.load_model(tmp_path / "own.safetensors")
+    torch.testing.assert_close(exported(torch.tensor(as_float(shard.test.inputs))).softmax(1), expected)
+
+    stored_model(home).write_bytes(b"damaged")
+    assert "--no-memory uses the shared model" in complaint(run("model", "eval", *place), 1)
+
+
+@pytest.mark.parametrize("options", [{"agreed": {"local_training": "plain"}}, {"edition": 5}], ids=["set", "edition 5"])
+async def test_plain_training_is_the_released_method(tmp_path, options):
+    async with running(network(tmp_path, rounds=2, **options)) as nodes:
+        await until_done(nodes)
+        replayed(nodes[0], PriorRows())
+    assert read("model", "eval", "--home", nodes[0].home.root)["memory"]["share"] == 0.5
+    assert not nodes[0].home.own_models.exists()
+
+
+async def test_compression_and_a_final_evaluation_round_do_not_change_the_served_model(tmp_path):
+    async with running(network(tmp_path, {"compression": "int8", "select": "loss"})) as nodes:
+        await until_done(nodes)
+        losses = [entry.post.loss for entry in nodes[0].journal.entries() if entry.post]
+    answer = read("model", "eval", "--home", nodes[0].home.root)
+    assert (answer["loss"], answer.get("has_missed_round")) == (losses[-1], None)
+
+
+async def test_the_average_counts_each_round_once_and_only_on_the_same_data(tmp_path, monkeypatch):
+    async with opened(network(tmp_path, validators=1, rounds=9)) as [node]:
+        work, home, duties = node.participant._work, node.home, []
+        train = work.train
+
+        async def intercept(duty: Train, _last):
+            duties.append(duty)
+            await trio.sleep_forever()
+
+        async def check(number, kept, attempt=0, last=None):
+            """Train a round from a new base model, and expect the result that follows from this state."""
+            slot = replace(duties[0].slot, number=number, attempt=attempt)
+            base = node.blobs.put(MLP.initial_weights(10 * number + attempt))
+            specification = replace(duties[0].specification, momentum_permille=0)
+            await train(replace(duties[0], slot=slot, base=base, specification=specification), last)
+            update = simulated(node, replace(REGULARISED, momentum=0), slot, base, kept)
+            assert stored_model(home).read_bytes() == MLP.dump(update.model.classifier)
+            return update.kept
+
+        monkeypatch.setattr(work, "train", intercept)
+        async with going([node]):
+            await eventually(lambda: duties)
+            first = await check(1, {})
+            await check(2, first)
+            second = await check(2, first, attempt=1)
+            await check(4, second)
+            averages = list(home.own_models.glob("*.average"))
+            assert len(averages) == 2
+            for path in averages:
+                path.write_bytes(b"damaged")
+            await check(6, {})
+            shard = load_shard(home.shard)
+            save_shard(home.shard, replace(shard, train=shard.train.take(np.arange(50))))
+            await check(7, {})

@@ -6,13 +6,14 @@ import pytest
 
 from bflnode.consensus.chain.specification import Rule, Similarity
 from bflnode.consensus.chain.sum_terms import Method
-from bflnode.consensus.chain.terms import Compression, Pay
+from bflnode.consensus.chain.terms import Compression, LocalTraining, Pay
 from bflnode.node.task_profile import task_profile
 from tests.consensus.economy.contract_harness import ORDER, TERMS
 from tests.consensus.rounds.test_sums import terms as sum_terms
 
 PLAIN = replace(ORDER, rule=Rule.PAA, similarity=Similarity.UPDATES)
 PAID = replace(TERMS, pay=Pay.BFLN)
+REGULARISED = replace(PAID, local_training=LocalTraining.REGULARISED)
 RECIPE = replace(PLAIN, architecture="recipe/" + "0" * 56)
 
 GRADIENT = {
@@ -36,6 +37,7 @@ GRADIENT = {
     "needs_code_approval": False,
     "personalisation": "none",
     "allows_memory": True,
+    "keeps_personal_model": False,
     "has_baseline": True,
     "trains_baseline": True,
     "scores_after_round": False,
@@ -68,6 +70,17 @@ OWN_CODE = NO_NETWORK | {
 
 KINDS = {
     "without terms": (PLAIN, None, {}),
+    "PAA keeps the paper's training": (PLAIN, REGULARISED, {}),
+    "regularised": (
+        replace(PLAIN, rule=Rule.PRIOR_ROWS),
+        REGULARISED,
+        {"personalisation": "label-prior", "keeps_personal_model": True},
+    ),
+    "DP-SGD is never regularised": (
+        replace(PLAIN, rule=Rule.PRIOR_ROWS),
+        replace(REGULARISED, epsilon_milli=2000),
+        PROTECTED | {"personalisation": "fine-tuning"},
+    ),
     "prototypes": (
         replace(PLAIN, similarity=Similarity.PROTOTYPES),
         PAID,

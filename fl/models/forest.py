@@ -134,6 +134,7 @@ class Forest:
         for start in range(0, len(inputs), BLOCK_ROWS):
             span = slice(start, start + BLOCK_ROWS)
             values = column_values(inputs[span], self.input_columns, self.input_weights)
+            values[np.isnan(values)] = np.inf  # after an overflow; the two kinds of binner would disagree about NaN
             for column, binner in enumerate(binners):
                 bins[column, span] = binner(values[column])
         return bins

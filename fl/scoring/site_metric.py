@@ -27,8 +27,11 @@ def metric_bound(name: str, classes: int) -> float:
 def bounded_metric(name: str, outputs: NDArray[np.float64], test: LabelledData) -> tuple[int, float]:
     """The number of privacy units, and the mean over them of each unit's accuracy or else clipped loss.
 
-    No value of a row raises an error, which would show that row without noise.
+    No value of a row raises an error, which would show that row without noise. The arguments come from
+    `sums.private.predictions`, so that no row changes the output of another.
     """
+    if not len(test):
+        return 0, 0.0
     logits, bound = np.clip(np.nan_to_num(outputs), -1e30, 1e30), metric_bound(name, outputs.shape[1])
     values = logits.argmax(axis=1) == test.labels if name == "accuracy" else sample_losses(logits, test)
     _, unit = np.unique(np.arange(len(test)) if test.units is None else test.units, return_inverse=True)

@@ -20,7 +20,7 @@ from torch import nn
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.encoders import Encoder
 from bflnode.fl.images.intensity import Intensity
-from bflnode.fl.tables.encoding import PRESENT
+from bflnode.fl.tables.encoding import MAX_INPUT, PRESENT
 from bflnode.fl.tables.schemas.columns import NumberColumn, SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
 
@@ -90,7 +90,7 @@ class FromRows(nn.Module):
     def __init__(self, classifier: nn.Module, schema: Schema) -> None:
         super().__init__()
         self.classifier = classifier
-        self.clip = schema.clip
+        self.clip = min(schema.clip, MAX_INPUT)
         self.is_numeric = schema.numeric_target is not None
         self.example = torch.zeros((_EXAMPLES, len(schema.columns)))
         places, traits, codes = zip(

@@ -17,6 +17,9 @@ PRESENT = 2.0
 """Of a level or an indicator; absent is 0. With 1, short training learns less from categories than from numbers: on the
 four hospitals of the UCI heart disease data the area under the curve is .78, and .82 with 2."""
 
+MAX_INPUT = float(np.finfo(np.float32).max)
+"""Inputs saturate here whatever a schema's `clip` is. An overflow would let one row make a site refuse a task."""
+
 
 def encoded(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -> LabelledData:
     """The rows that have a usable target, as samples to learn from. A data dictionary gives all rows and no inputs.
@@ -73,7 +76,8 @@ def fill_inputs(inputs: NDArray[np.float32], column: SchemaColumn, values: NDArr
                 scaled /= column.scale
             scaled = np.arcsinh(scaled) if column.transform else scaled
             scaled[is_gap.nonzero()] = 0.0
-            inputs[:, 0] = scaled.clip(-clip, clip, out=scaled)
+            bound = min(clip, MAX_INPUT)
+            inputs[:, 0] = scaled.clip(-bound, bound, out=scaled)
         case CategoryColumn(levels=levels) if len(levels) == 2:
             inputs[:, 0] = np.where(is_gap, 0.0, 2 * values - 1)
         case _:

@@ -19,6 +19,7 @@ from bflnode.fl.aggregate.coalitions import Coalitions, coalition_loss
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.data.samples import load_shard
+from bflnode.fl.data.splitting import held_out
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, RecipeLearner, recipe_learner
 from bflnode.fl.recipes.runner.apps import split_received
@@ -27,6 +28,7 @@ from bflnode.fl.scoring.evaluation import MICRONATS
 from bflnode.fl.scoring.metrics import Metrics, metrics_of
 from bflnode.fl.scoring.site_metric import bounded_metric, exact_metric
 from bflnode.fl.serving.site_model import SiteModel
+from bflnode.fl.sums.private.predictions import held_out_predictions
 from bflnode.fl.tensors.parts import ComputedModel, part_of, parts
 from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.fl.train.momentum import looked_ahead
@@ -126,12 +128,14 @@ def run_score(job: ScoreJob, threads: int) -> ScoreResult:
     model = task_model(job.architecture_id, job.manifest)
     if model.manifest.recipe is not None:
         return _recipe_score(job, model, threads)
-    test = load_shard(Path(job.data_path), exact=False).test
+    shard, weights = load_shard(Path(job.data_path), exact=False), Path(job.model_path).read_bytes()
+    if job.is_private:
+        outputs, test = held_out_predictions(model.network, parse(weights, model.table), shard)
+        return ScoreResult(*bounded_metric(job.metric, outputs, test))
+    test = held_out(shard)
     if not len(test):
         return ScoreResult()
-    function = SiteModel(model.network, job.is_newton, is_fitted=False).function(Path(job.model_path).read_bytes())
-    if job.is_private:
-        return ScoreResult(*bounded_metric(job.metric, function(test.inputs), test))
+    function = SiteModel(model.network, job.is_newton, is_fitted=False).function(weights)
     value = exact_metric(job.metric, function(test.inputs), test)
     if value is None:
         return ScoreResult(obstacle=f"the {job.metric} is not defined for its test data")

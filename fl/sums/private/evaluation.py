@@ -4,24 +4,18 @@ The first round's noisy histogram, on a fixed grid, chooses the second round's b
 """
 
 from collections.abc import Mapping
-from math import prod
 
-import numpy as np
-
-from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, as_float
-from bflnode.fl.data.splitting import held_out
-from bflnode.fl.formulas.additive import linear_form, with_basis
-from bflnode.fl.models.forest import forest_outputs
+from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.sums.analyses.evaluation import ModelEvaluation
 from bflnode.fl.sums.analyses.results import Findings
 from bflnode.fl.sums.ring import Vector
-from bflnode.fl.sums.scoring import BLOCK_ROWS
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.tensors.weights import Tensors, serialize
+from bflnode.fl.tensors.weights import Tensors
 
 from .blocks import Blocks, Entries, Measurements, person_weights
 from .class_metrics import BinaryMetrics, ClassMetrics
 from .error_metrics import ErrorMetrics
+from .predictions import held_out_predictions
 
 
 class PrivateEvaluation:
@@ -43,41 +37,12 @@ class PrivateEvaluation:
 
     def entries(self, known: Measurements, model: Tensors, shard: Shard) -> tuple[Vector, Mapping[str, Entries]]:
         """The entries of the test rows."""
-        fits = (shard.input_shape, shard.classes) == (self._network.input_shape, self._network.classes)
-        if not fits or self._task.schema not in (b"", shard.schema):
+        if self._task.schema not in (b"", shard.schema):
             raise DatasetError(f"the dataset does not fit the model {self._network.id}: add it again for this task")
-        test = held_out(shard)
-        return person_weights(test.units, len(test)), self._metrics.entries(known, self._outputs(model, test), test)
+        outputs, test = held_out_predictions(self._network, model, shard)
+        return person_weights(test.units, len(test)), self._metrics.entries(known, outputs, test)
 
     def report(self, found: Findings, known: Measurements) -> None:
         """Add the metrics."""
         found["event"] = self._class_names[1] if len(self._class_names) == 2 else None
         self._metrics.report(found, known)
-
-    def _outputs(self, model: Tensors, test: LabelledData) -> Vector:
-        """(rows, classes), finite.
-
-        Kernels round a row differently by the size of its batch, and a requester's weights can amplify the last bit.
-        One more row would then move others, so `einsum` treats all rows alike, and a network gets full batches.
-        """
-        if self._network.trees:
-            return forest_outputs(model, test.inputs)
-        outputs = np.zeros((len(test), self._network.classes))
-        if self._network.name in ("linear", "splines"):
-            model, splined = linear_form(model, prod(self._network.input_shape))
-            weight = model["decision.weight"].astype(np.float64)
-            for start in range(0, len(test), BLOCK_ROWS):
-                block = as_float(test.inputs[start : start + BLOCK_ROWS]).astype(np.float64)
-                block = with_basis(block.reshape(len(block), -1), splined)
-                outputs[start : start + BLOCK_ROWS] = np.einsum("ij,kj->ik", block, weight)
-            return np.nan_to_num(outputs + model["decision.bias"])
-        from bflnode.fl.models.inference import INFERENCE_BATCH, logits, repeatable_torch
-
-        with repeatable_torch(threads=1):
-            network = self._network.load(serialize(model))
-            for start in range(0, len(test), INFERENCE_BATCH):
-                rows = test.inputs[start : start + INFERENCE_BATCH]
-                batch = np.zeros((INFERENCE_BATCH, *rows.shape[1:]), np.float32)
-                batch[: len(rows)] = as_float(rows)
-                outputs[start : start + INFERENCE_BATCH] = logits(network, batch)[: len(rows)]
-        return outputs

@@ -177,6 +177,9 @@ class Rules:
     has_regularised_training: bool = False
     """Clients of new tasks smooth labels, shift images and keep a separate personalised model. Else they do not."""
 
+    screens_updates: bool = False
+    """New tasks clip long updates, and reject oversized ones without pay. Else one faulty site can ruin every model."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -238,6 +241,7 @@ _FIFTH = replace(
 _SIXTH = replace(
     _FIFTH,
     has_regularised_training=True,
+    screens_updates=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

@@ -28,6 +28,7 @@ from bflnode.consensus.codec.types import (
 )
 
 from .block import Validator
+from .screen_records import RECENT_ROUNDS, AgreementSum, Norm, ScreenContext, ScreenedUpdate
 from .selection_terms import PooledMetric, ReportBytes
 from .specification import TaskSpecification
 from .terms import NO_BLOB, Terms, selection_of
@@ -141,6 +142,10 @@ class Task(Record):
     """The global model with the best pooled metric so far."""
     has_trained: bool = False
     """Whether training is over, and `round` is the number of the evaluation round."""
+    recent_norms: Annotated[tuple[Norm, ...], AtMost(RECENT_ROUNDS)] = ()
+    """The median update norms of the last screened rounds, oldest first."""
+    peak_norm: Norm = 0
+    """The largest median update norm so far."""
 
     @classmethod
     def begin(
@@ -230,6 +235,9 @@ class Participant(Record):
     """Learning rounds whose aggregation has a model of its; counted in contracts."""
     unchanged: Unsigned = 0
     """Those of the `included` rounds in which its model was unchanged, and earned nothing."""
+    agreement_sum: AgreementSum = 0
+    expected_sum: AgreementSum = 0
+    """Both sums as in `SiteContext`."""
 
 
 class Exclusion(IntEnum):
@@ -241,6 +249,10 @@ class Exclusion(IntEnum):
     COPY = 3
     """The revealed model is another client's (whose COMMIT came first), or a base or output model of earlier rounds."""
     UNAVAILABLE = 4
+    OVERSIZED = 5
+    """Screening rejected the update for its norm."""
+    DISAGREES = 6
+    """Strict screening left the update out for its direction."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -334,6 +346,8 @@ class Aggregation(Record):
     labels: Annotated[tuple[Annotated[int, Between(0, MAX_CLIENTS - 1)], ...], AtMost(MAX_CLIENTS)]
     centroids: Annotated[tuple[Annotated[int, Between(0, MAX_CLIENTS - 1)], ...], AtMost(MAX_CLIENTS)]
     outcome: SumOutcome = SumOutcome.CONTINUES
+    screened: Annotated[tuple[ScreenedUpdate, ...], AtMost(MAX_CLIENTS)] = ()
+    """The verdicts of screening. Labels skip the updates that it left out, and so does a settled round's `included`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -383,6 +397,7 @@ class LearningRound(Record):
     """The solver state that a round on sums starts from."""
     scored: BlobId = NO_BLOB
     """The global model whose metric the clients report."""
+    screen: ScreenContext | None = None
 
     @property
     def aggregator(self) -> AccountId:
@@ -457,3 +472,4 @@ class SettledRound(Record):
     aggregator_balance_before: Amount
     state: BlobId = NO_BLOB
     """The solver state that a round on sums started from."""
+    screen: ScreenContext | None = None

@@ -135,6 +135,19 @@ class ImageShifts(IntEnum):
     OFF = 2
 
 
+class Screen(IntEnum):
+    """Whether updates are screened before aggregation; see `rounds.screening`."""
+
+    UNSET = 0
+    """Off in a stored task. `terms_in_force` replaces it by `AUTO` where the rules screen."""
+    AUTO = 1
+    """On for built-in models that are combined by the mean."""
+    OFF = 2
+    ON = 3
+    STRICT = 4
+    """Also leaves out updates that fail the agreement test."""
+
+
 @dataclass(frozen=True, slots=True)
 class Terms(Record):
     """What makes a task a contract."""
@@ -191,6 +204,7 @@ class Terms(Record):
     """The metric that sites report; None if metrics stay at each site. Encoded as bytes, like `sums`."""
     local_training: LocalTraining = LocalTraining.UNSET
     image_shifts: ImageShifts = ImageShifts.AUTO
+    screen: Screen = Screen.UNSET
 
     @property
     def is_of_tables(self) -> bool:
@@ -229,6 +243,8 @@ def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
         return None
     if rules.has_regularised_training and terms.local_training is LocalTraining.UNSET and not terms.is_of_tables:
         terms = replace(terms, local_training=LocalTraining.REGULARISED)
+    if rules.screens_updates and terms.screen is Screen.UNSET and terms.sums is None:
+        terms = replace(terms, screen=Screen.AUTO)
     return replace(
         terms,
         has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0,
@@ -256,6 +272,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "input_version": rules.has_input_versions,
         "optimiser": rules.has_server_optimisers,
         "selection": rules.has_selection,
+        "screen": rules.screens_updates,
         "local_training": rules.has_regularised_training,
         "image_shifts": rules.has_regularised_training,
     }
@@ -301,6 +318,16 @@ def optimiser_of(terms: Terms | None) -> OptimiserTerms | None:
 def selection_of(terms: Terms | None) -> SelectionTerms | None:
     """How a task chooses its best model, if it does."""
     return None if terms is None else terms.selection
+
+
+def screen_of(specification: TaskSpecification, terms: Terms | None) -> Screen:
+    """`OFF`, `ON` or `STRICT`, for a task whose terms are in force."""
+    if terms is None or terms.sums is not None or terms.screen is Screen.UNSET:
+        return Screen.OFF
+    if terms.screen is not Screen.AUTO:
+        return terms.screen
+    is_built_in = not specification.architecture.startswith(RECIPE_PREFIX)
+    return Screen.ON if is_built_in and specification.combination is Combination.MEAN else Screen.OFF
 
 
 def has_solver_state(terms: Terms | None) -> bool:
@@ -416,6 +443,8 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
         yield FieldFault("terms.compressed_bytes", fault, "give the size of a compressed update, and otherwise 0")
     if terms.sums is not None:
         yield from _sum_faults(specification, terms, terms.sums)
+    if terms.screen is Screen.STRICT and terms.epsilon_milli:
+        yield FieldFault("terms.screen", "is strict, but noise hides the direction of an update", "use on")
     if terms.optimiser is not None:
         yield from _optimiser_faults(specification, terms, terms.optimiser)
     if terms.selection is not None:
@@ -479,6 +508,7 @@ def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) 
         "specification.similarity": (specification.similarity is not Similarity.UPDATES, "updates"),
         "terms.election": (terms.election is Election.CACC, "stake or race"),
         "terms.compression": (compresses(terms), "none"),
+        "terms.screen": (terms.screen in (Screen.ON, Screen.STRICT), "off"),
         "terms.pay": (sums.is_masked and terms.pay is Pay.SHAPLEY, "bfln"),
     }
     for field, (is_set, instead) in needs_single_updates.items():

@@ -35,6 +35,7 @@ from bflnode.consensus.codec.types import (
     Unsigned,
 )
 
+from .screen_records import Agreement, Norm
 from .selection_terms import ReportBytes
 from .specification import TaskSpecification
 from .terms import MAX_LOSSES_BYTES, Terms
@@ -85,6 +86,7 @@ class Kind(IntEnum):
     DECIDE = 24
     TASK_ABSTAIN = 25
     REPORT_REVEAL = 26
+    SCREENED_AGGREGATE = 27
 
 
 class Fault(IntEnum):
@@ -415,6 +417,14 @@ class AggregateBody(Record):
     opening: ProbeOpening | None
 
 
+@dataclass(frozen=True, slots=True)
+class ScreenedAggregate(AggregateBody):
+    """An AGGREGATE with measurements of all included updates. Its similarities and outputs cover the accepted ones."""
+
+    norms: Annotated[tuple[Norm, ...], AtMost(MAX_CLIENTS)]
+    agreements: Annotated[tuple[Agreement, ...], AtMost(MAX_CLIENTS)]
+
+
 class SumOutcome(IntEnum):
     """What a round's sum means for its task."""
 
@@ -480,6 +490,7 @@ BODIES: dict[Kind, type[Body]] = {
     Kind.DECIDE: Decide,
     Kind.TASK_ABSTAIN: TaskAbstain,
     Kind.REPORT_REVEAL: ReportReveal,
+    Kind.SCREENED_AGGREGATE: ScreenedAggregate,
 }
 KINDS = {body: kind for kind, body in BODIES.items()}
 ROUND_KINDS = frozenset(
@@ -493,6 +504,7 @@ ROUND_KINDS = frozenset(
         Kind.MASKED_COMMIT,
         Kind.SUM_AGGREGATE,
         Kind.REPORT_REVEAL,
+        Kind.SCREENED_AGGREGATE,
     }
 )
 """Kinds that belong to a learning round."""

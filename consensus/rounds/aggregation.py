@@ -16,6 +16,7 @@ from bflnode.consensus.validators.leaders import head_start_ms
 
 from .aggregators import require_place
 from .clustering import centroids, cluster, matrix_from_triangle
+from .screening import claimed_verdicts
 from .sums import accept_sum, state_among, sum_outputs
 
 
@@ -26,7 +27,7 @@ def accept_aggregation(
 
     Raises:
         Premature: the sender's turn hasn't come.
-        Rejection: NOT_AGGREGATOR, DUPLICATE, UNSUPPORTED, COMMITMENT_MISMATCH, WRONG_OUTPUTS.
+        Rejection: NOT_AGGREGATOR, DUPLICATE, UNSUPPORTED, COMMITMENT_MISMATCH, WRONG_SIZE, WRONG_OUTPUTS.
     """
     task = work.task(current.slot.task)
     specification, common_models = task.specification, 0 if task.terms is None else 1
@@ -36,9 +37,11 @@ def accept_aggregation(
     else:
         require_place(work, current, sender, start_ms)
     _check_opening(work, current, specification.probe_mode, body.opening)
+    screened = claimed_verdicts(current, body)
     if sums_of(task.terms) is not None or isinstance(body, SumAggregate):
         return accept_sum(task, current, sender, body, transaction)
-    labels, representatives = clustered(body.triangle, len(current.included), specification.clusters)
+    accepted = len(current.included) - sum(not update.is_accepted for update in screened)
+    labels, representatives = clustered(body.triangle, accepted, specification.clusters)
     if optimiser_of(task.terms) is not None:
         if len(body.outputs) != 3 or body.outputs != sum_outputs(body.outputs[0], state_among(body.outputs)):
             raise Rejection(Reason.WRONG_OUTPUTS, outputs=len(body.outputs), expected="model, moments, model")
@@ -52,6 +55,7 @@ def accept_aggregation(
         opening=body.opening,
         labels=labels,
         centroids=representatives,
+        screened=screened,
     )
 
 

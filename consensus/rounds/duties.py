@@ -9,6 +9,7 @@ from typing import TypeAlias
 
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.chain.screen_records import ScreenContext
 from bflnode.consensus.chain.specification import ProbeMode, TaskSpecification
 from bflnode.consensus.chain.task import (
     MISSES_BEFORE_LEAVING,
@@ -45,6 +46,7 @@ from bflnode.consensus.validators.leaders import acting_aggregators
 
 from .publication import can_open, may_accept
 from .registration import has_broken_too_often
+from .screening import context_for
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,6 +213,8 @@ class Aggregate:
     terms: Terms | None = field(default=None, compare=False)
     state: BlobId = NO_BLOB
     """The solver state that a round on sums starts from."""
+    screen: ScreenContext | None = None
+    """The context for screening `models`; None if they are not screened."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -229,6 +233,8 @@ class AttestTo:
     terms: Terms | None = field(default=None, compare=False)
     state: BlobId = NO_BLOB
     """The solver state that a round on sums starts from."""
+    screen: ScreenContext | None = None
+    """The context for screening `models`; None if they are not screened."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -476,16 +482,18 @@ def _vote_duty(current: LearningRound, task: Task, account: AccountId) -> list[D
 
 
 def _aggregate_duty(current: LearningRound, task: Task) -> Aggregate:
+    models = _offered(current)
     return Aggregate(
         slot=current.slot,
         specification=task.specification,
-        models=_offered(current),
+        models=models,
         probe_seed=current.probe_seed,
         probe=current.line[current.acting].probe,
         deadline_ms=current.deadline_header_ms,
         is_contract=task.terms is not None,
         terms=task.terms,
         state=current.state,
+        screen=context_for(current, [model.index for model in models]),
     )
 
 
@@ -507,6 +515,7 @@ def _attest_duty(current: LearningRound, task: Task, account: AccountId) -> list
             decides_alone=committee.is_quorum(committee.stake_of(account)),
             terms=task.terms,
             state=current.state,
+            screen=context_for(current, current.included),
         )
     ]
 

@@ -39,6 +39,7 @@ from bflnode.consensus.chain.transaction import (
     ReportReveal,
     Reveal,
     RoundBody,
+    ScreenedAggregate,
     Slot,
     SumAggregate,
     Transaction,
@@ -65,6 +66,7 @@ from .availability import available_models, has_quorum_voted, is_availability_kn
 from .copies import ordering_height, remember_revealed
 from .registration import expire_registrations, open_next, tick
 from .replacement import give_up_place, has_places, has_probe, next_aggregator, replace_aggregator
+from .screening import after_screening
 from .selection import checked_report
 from .settlement import end_evaluation, salts_hash, settle, void
 from .stragglers import extend, fewest_clients, have_enough_committed, have_most_acted, restart, shorten, step_ms
@@ -116,6 +118,8 @@ def apply(work: Workspace, transaction: Transaction, body: RoundBody) -> None:
     if isinstance(body, (MaskedCommit, SumAggregate)) and not work.rules.has_sums:  # never premature, so never relayed
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
     if isinstance(body, ReportReveal) and not work.rules.has_selection:
+        raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
+    if isinstance(body, ScreenedAggregate) and not work.rules.screens_updates:
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
     match body:
         case Probe():
@@ -334,7 +338,7 @@ def _attest(work: Workspace, sender: AccountId, body: Attest, transaction: Trans
         raise Rejection(Reason.WRONG_AGGREGATE, aggregate=body.aggregate, current=current.aggregation.transaction)
     if any(vote.account == sender for vote in current.attestations):
         raise Rejection(Reason.DUPLICATE, sender=sender)
-    _check_bitmap(body.flags, len(current.included))
+    _check_bitmap(body.flags, len(after_screening(current).included))
     attestation = Attestation(sender, body.fault, body.flags, transaction)
     work.put_round(replace(current, attestations=(*current.attestations, attestation)))
 

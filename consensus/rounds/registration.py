@@ -42,6 +42,7 @@ from bflnode.consensus.store.workspace import EventKind, Workspace
 
 from .aggregators import draw_places
 from .copies import ordering_height, remember_model
+from .screening import opening_context
 from .selection import scored_model
 from .sums import previous_round, state_after
 
@@ -97,6 +98,8 @@ def register(work: Workspace, sender: AccountId, body: TaskRegister) -> None:
         is_leaving=False,
         reputation=0 if known is None else known.reputation,
         included=0 if known is None else known.included,
+        agreement_sum=0 if known is None else known.agreement_sum,
+        expected_sum=0 if known is None else known.expected_sum,
     )
     PARTICIPANTS.put(work.view, key, participant)
     work.put_task(replace(task, clients=task.clients + 1))
@@ -151,7 +154,7 @@ def newcomers_base(reader: StateReader, task: Task) -> BlobId:
 
 
 def has_broken_too_often(participant: Participant | None) -> bool:
-    """Whether a client of a contract has left too many commitments unkept to go on in it."""
+    """Whether a client of a contract has too many broken commitments or rejected updates to go on in it."""
     return participant is not None and participant.reputation <= BROKEN_TO_LEAVE
 
 
@@ -283,6 +286,7 @@ def open_round(work: Workspace, task: Task) -> None:
         opened_header_ms=now_ms,
         state=state_after(previous_round(work.view, task)) if has_solver_state(task.terms) else NO_BLOB,
         scored=scored_model(work.view, task),
+        screen=opening_context(work.view, task, participants),
     ).with_places(draw_places(work, task))
     work.put_task(replace(task, status=TaskStatus.RUNNING))
     work.put_round(opened)

@@ -46,6 +46,7 @@ from .convergence import has_converged
 from .copies import ordering_height, remember_model
 from .registration import end_task, has_broken_too_often, largest_cluster, open_round, wait_for_turn
 from .revealed import aggregate_again, note_available, paid_without_aggregation
+from .screening import SCREENED_OUT, after_screening, penalised_positions, record_history
 from .selection import is_out_of_patience, record_metric, scored_model
 from .sums import has_failed, previous_round, retry_without_dropouts, without_clients
 
@@ -114,7 +115,8 @@ def settle(work: Workspace, current: LearningRound) -> None:
     """SETTLE: pay from the escrow, update participants, queue, beacon and archive, and open the next learning round."""
     aggregation = current.aggregation
     assert aggregation is not None, "only an attested aggregation is settled"
-    task = work.task(current.slot.task)
+    current = after_screening(current)
+    task = record_history(work, current, work.task(current.slot.task))
     task = _pay(work, current, task, _divide(work, current, aggregation, task))
     if any(client.is_unchanged for client in current.clients) and has_converged(work.view, task):
         task = replace(task, is_converged=True)
@@ -181,10 +183,11 @@ def _pay(work: Workspace, current: LearningRound, task: Task, division: Division
 
 
 def _score(work: Workspace, current: LearningRound, paid: tuple[int, ...]) -> None:
-    """Reputation from facts on chain: a point for a new model that was paid, minus one for a commitment not kept."""
+    """Reputation from facts on chain: a point for a new model that was paid, minus one for a fault."""
+    rejected = penalised_positions(current)
     is_counted = current.aggregation is not None and work.task(current.slot.task).terms is not None
     for position, client in enumerate(current.clients):
-        points = 1 if position in paid else -1 if client.exclusion in FAULTS else 0
+        points = 1 if position in paid else -1 if client.exclusion in FAULTS or position in rejected else 0
         if points:
             key = participant_key(current.slot.task, client.account)
             participant = PARTICIPANTS.get(work.view, key)
@@ -202,6 +205,7 @@ def _update_participants(work: Workspace, current: LearningRound, aggregation: A
         current.clients[position].account: aggregation.outputs[label]
         for position, label in zip(current.included, aggregation.labels, strict=True)
     }
+    bases |= {client.account: aggregation.outputs[-1] for client in current.clients if client.exclusion in SCREENED_OUT}
     newcomers = aggregation.outputs[largest_cluster(aggregation.labels)]
     for key, participant in PARTICIPANTS.scan(work.view, task.id):
         PARTICIPANTS.put(work.view, key, replace(participant, base=bases.get(participant.account, newcomers)))
@@ -211,17 +215,23 @@ def _update_participants(work: Workspace, current: LearningRound, aggregation: A
 def _count_misses(work: Workspace, current: LearningRound, task: Task) -> Task:
     """Take out who has missed too many attempts in a row, or has broken too many commitments."""
     missed = {client.account: client.exclusion is Exclusion.NO_COMMIT for client in current.clients}
+    oversized = {client.account for client in current.clients if client.exclusion is Exclusion.OVERSIZED}
+    screened = () if current.screen is None else current.clients
+    delivered = {client.account for client in screened if client.is_candidate or client.exclusion in SCREENED_OUT}
     left = 0
     for key, participant in PARTICIPANTS.scan(work.view, task.id):
         updated = participant
         # A third miss would make a client that has left by itself register again.
         if participant.account in missed and not (work.rules.skips_leavers and participant.is_leaving):
             updated = _count_miss(participant, missed[participant.account])
-        if task.terms is not None and has_broken_too_often(updated):
+        # Screening makes such a client harmless, while expelling it would stop the task for the others.
+        is_needed = participant.account in delivered and task.clients - left <= task.fewest_clients
+        if task.terms is not None and has_broken_too_often(updated) and not is_needed:
             updated = replace(updated, is_leaving=True)
         if updated.is_leaving and not participant.is_leaving:
             left += 1
             why = "no COMMIT three times in a row" if updated.misses else "commitments that it didn't keep"
+            why = "its updates were rejected as oversized" if updated.account in oversized else why
             work.note(EventKind.CLIENT_LEFT, current.slot, why, account=updated.account)
         if updated != participant:
             PARTICIPANTS.put(work.view, key, updated)
@@ -309,5 +319,6 @@ def _archive(work: Workspace, current: LearningRound, division: Division | None)
         aggregator_income=0 if division is None else division.aggregator,
         aggregator_balance_before=0 if aggregation is None else work.balance(aggregation.aggregator),
         state=current.state,
+        screen=current.screen,
     )
     SETTLED.put(work.view, settled_key(current.slot.task, current.slot.number), settled)

@@ -17,16 +17,18 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.economy.contribution import TOLERANCE, Coalition, agree, coalitions, packed, unpacked
 from bflnode.consensus.economy.valuation import players
+from bflnode.consensus.rounds.screening import context_for, measured_positions
 from bflnode.consensus.store.task_tables import Valuation
 from bflnode.fl.models.task_model import task_model
 from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.coalition_jobs import UnusableError, coalitions_job, open_samples, round_files
-from bflnode.node.workers.round_schemes import Paths, RoundInputs, RoundScheme, round_scheme
+from bflnode.node.workers.round_schemes import Paths, RoundInputs, RoundScheme, round_scheme, wrong_measurement
 from bflnode.node.workers.worker_protocol import (
     CoalitionsResult,
     Job,
     MatrixResult,
     Result,
+    ScreenResult,
     UnsettledResult,
 )
 from bflnode.storage.blob_store import BlobStore
@@ -151,6 +153,7 @@ class AggregationAudit(_Audit):
         inputs = self._inputs()
         paths, missing = self._find([*inputs.updates, *self.scheme.input_files(inputs)])
         if not missing:
+            inputs = self._check_screening(inputs, paths)
             self._check_outputs(inputs, paths)
         # A pruned output is no gap, but a changed one is a fault.
         self._find([output for output in self.aggregation.outputs if self.blobs.has(output)])
@@ -167,7 +170,8 @@ class AggregationAudit(_Audit):
         return [self.settled.clients[position] for position in self.settled.included]
 
     def _inputs(self) -> RoundInputs:
-        clients, claim = self._clients(), self.aggregation
+        positions, claim = measured_positions(self.settled), self.aggregation
+        clients = [self.settled.clients[position] for position in positions]
         updates = tuple(client.revealed.model for client in clients if client.revealed)
         assert len(updates) == len(clients), "an included client has revealed its model"
         return RoundInputs(
@@ -179,7 +183,19 @@ class AggregationAudit(_Audit):
             opening=claim.opening,
             state=self.settled.state,
             has_global_model=len(claim.outputs) > len(claim.centroids),  # the ledger has checked their number
+            screen=context_for(self.settled, positions),
         )
+
+    def _check_screening(self, inputs: RoundInputs, paths: Paths) -> RoundInputs:
+        """Measure the updates again, and return the inputs of the accepted ones."""
+        if (job := self.scheme.screen_job(inputs, paths)) is None:
+            return inputs
+        measured = self._run(job, Path(job.model_paths[0]))
+        assert isinstance(measured, ScreenResult), measured
+        screened = inputs.screened(measured)
+        if wrong := wrong_measurement(screened, self.aggregation):
+            raise self._found(Check.OUTPUT, "screen", f"{self._name()}, {wrong.subject}", wrong.computed, wrong.claimed)
+        return screened
 
     def _check_outputs(self, inputs: RoundInputs, paths: Paths) -> None:
         scheme, claim = self.scheme, self.aggregation

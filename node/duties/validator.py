@@ -41,6 +41,8 @@ from bflnode.node.workers.round_schemes import (
     SimilarityJob,
     UpdateCheck,
     round_scheme,
+    with_measurements,
+    wrong_measurement,
 )
 from bflnode.node.workers.trainer import JobError
 from bflnode.node.workers.worker_protocol import (
@@ -239,12 +241,14 @@ class ValidatorWork(Work):
             opening = ProbeOpening(samples, await self.derive_salt("probe", duty.slot))
         inputs = _round_inputs(duty, opening)
         await self._fetch_inputs(duty, scheme, inputs)
-        job = await self._similarity_job(scheme, inputs)
+        await self._fetch_probe(scheme, inputs)
         has_inputs()
+        inputs = await self._screen(scheme, inputs)
+        job = await self._similarity_job(scheme, inputs)
         triangle, labels = b"", (0,) * len(duty.models)
         if job is not None:
             triangle = (await self._tools.trainer.run(job)).triangle
-            labels, _ = clustered(triangle, len(duty.models), duty.specification.clusters)  # the ledger reuses it
+            labels, _ = clustered(triangle, len(inputs.updates), duty.specification.clusters)  # the ledger reuses it
         computed = await self._outputs(scheme, inputs, triangle, labels, purpose)
         if not scheme.is_exact:
             return computed
@@ -261,7 +265,7 @@ class ValidatorWork(Work):
         waits as long as others need for it: one vote alone would take a block of its own.
         """
         fault, misjudged = await self._judge(duty)
-        return Attest(duty.slot, duty.aggregation.transaction, fault, bitmap(misjudged, len(duty.models)))
+        return Attest(duty.slot, duty.aggregation.transaction, fault, bitmap(misjudged, len(duty.aggregation.labels)))
 
     async def _judge(self, duty: AttestTo) -> tuple[Fault, set[int]]:
         """What is wrong with an aggregation, and the positions of clients whose similarities are."""
@@ -272,6 +276,7 @@ class ValidatorWork(Work):
             ours = known or await self._compute(duty, lambda: None, "output")
             return Fault.OUTPUT_MISMATCH if scheme.wrong_output(ours.body, aggregation) else Fault.NONE, set()
         claimed = AggregateBody(duty.slot, aggregation.triangle, aggregation.outputs, aggregation.opening)
+        claimed = with_measurements(claimed, aggregation.screened)
         if known is not None and known.body == claimed:
             await self.precomputations.store(known, aggregation.outputs)
             return Fault.NONE, set()
@@ -281,6 +286,9 @@ class ValidatorWork(Work):
             return Fault.NONE, set()
         inputs = _round_inputs(duty, aggregation.opening)
         await self._fetch_inputs(duty, scheme, inputs)
+        inputs = await self._screen(scheme, inputs)
+        if wrong_measurement(inputs, aggregation):
+            return Fault.OUTPUT_MISMATCH, set()
         computed = await self._outputs(scheme, inputs, aggregation.triangle, aggregation.labels, "output")
         try:
             if scheme.wrong_output(computed.body, aggregation):
@@ -328,11 +336,21 @@ class ValidatorWork(Work):
         """How long to try until a deadline in header time."""
         return max(PATIENCE_FLOOR_S, (deadline_ms - self._tools.time_ms()) / 1000 * CUT_OFF)
 
-    async def _similarity_job(self, scheme: RoundScheme, inputs: RoundInputs) -> SimilarityJob | None:
-        """Fetch the probe, if there is one, and plan the comparison of the clients."""
+    async def _screen(self, scheme: RoundScheme, inputs: RoundInputs) -> RoundInputs:
+        """Measure the updates of a screened round, and keep the accepted ones."""
+        job = await trio.to_thread.run_sync(lambda: scheme.screen_job(inputs, self._paths(scheme, inputs)))
+        return inputs if job is None else inputs.screened(await self._tools.trainer.run(job))
+
+    async def _fetch_probe(self, scheme: RoundScheme, inputs: RoundInputs) -> list[BlobId]:
+        """Fetch the probe, if there is one."""
         probes = [] if (probe := scheme.probe_file(inputs)) is None else [probe]
         for blob in probes:
             await self._tools.exchange.fetch(blob, max_bytes=MAX_SAMPLES_BYTES)
+        return probes
+
+    async def _similarity_job(self, scheme: RoundScheme, inputs: RoundInputs) -> SimilarityJob | None:
+        """Fetch the probe, if there is one, and plan the comparison of the clients."""
+        probes = await self._fetch_probe(scheme, inputs)
         return await trio.to_thread.run_sync(
             lambda: scheme.similarity_job(inputs, self._paths(scheme, inputs, *probes))
         )
@@ -371,4 +389,5 @@ def _round_inputs(duty: Aggregate | AttestTo, opening: ProbeOpening | None) -> R
         opening=opening,
         state=duty.state,
         has_global_model=duty.is_contract,
+        screen=duty.screen,
     )

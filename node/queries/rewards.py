@@ -55,6 +55,8 @@ REASONS = {
         "The client revealed a model, but members with at most a third of the committee's stake could fetch it; "
         "that costs a reputation point."
     ),
+    Exclusion.OVERSIZED: "Screening rejected the client's update as oversized.",
+    Exclusion.DISAGREES: "Strict screening left out the client's update.",
 }
 """Why a client was not paid, in words."""
 

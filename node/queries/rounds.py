@@ -22,6 +22,7 @@ from bflnode.consensus.chain.task import (
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.rounds.clustering import matrix_from_triangle
+from bflnode.consensus.rounds.screening import after_screening
 from bflnode.consensus.rounds.sums import has_failed
 from bflnode.consensus.store.tables import TASKS, current_round, running_rounds
 from bflnode.consensus.store.tree import StateReader
@@ -119,6 +120,7 @@ def round_json(
         told: epsilon of what clients' models have told by then; nothing where training is ordinary.
         own: what this node measured in it.
     """
+    found = after_screening(found) if isinstance(found, LearningRound) else found
     common: learning_types.RoundDetails = {
         "task": task.id.hex(),
         "task_name": task.specification.name,
@@ -237,6 +239,7 @@ def round_line(settled: SettledRound) -> learning_types.RoundLine:
 
 def clusters_json(found: LearningRound | SettledRound, aggregation: Aggregation) -> learning_types.Clusters:
     """Clusters with their members, and the similarity matrix in units of 1e-4; summed vectors have none."""
+    found = after_screening(found) if isinstance(found, LearningRound) else found
     accounts = [account_text(found.clients[position].account) for position in found.included]
     is_compared = bool(aggregation.triangle) or len(accounts) == 1
     return {

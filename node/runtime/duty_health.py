@@ -67,6 +67,8 @@ _ACTIVITIES = {
 }
 
 _EXCLUSIONS = {
+    Exclusion.OVERSIZED: ("its update was oversized", "check its data"),
+    Exclusion.DISAGREES: ("its update disagrees with the others", "check its data"),
     Exclusion.NO_COMMIT: ("its update did not arrive in time", "keep the node running and connected"),
     Exclusion.NO_REVEAL: ("it did not reveal its update in time", "keep the node running and connected"),
     Exclusion.COPY: ("its model equals another one", "check that training changes the model (`bflnode journal`)"),

@@ -191,6 +191,7 @@ class Retention:
             if settled is not None:
                 yield settled.state
                 yield from _of_clients(settled.clients)
+                yield from () if settled.screen is None else (site.previous_base for site in settled.screen.sites)
                 yield from _of_aggregation(settled.aggregation)
 
     def _of_journal(self, entries: Iterable[RoundEntry]) -> Iterator[BlobId]:

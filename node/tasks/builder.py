@@ -34,6 +34,7 @@ from bflnode.consensus.chain.terms import (
     ImageShifts,
     LocalTraining,
     Pay,
+    Screen,
     Terms,
     contract_faults,
     seal_of,
@@ -292,6 +293,7 @@ def build_terms(
         selection=selection_terms(settings),
         local_training=LocalTraining[choice_value(settings.local_training or "unset")],
         image_shifts=ImageShifts[choice_value(settings.image_shifts)],
+        screen=Screen[choice_value(settings.screen or "unset")],
         **numbers,
     )
     if settings.pay != "shapley":
@@ -319,7 +321,7 @@ def _optimiser_terms(settings: TaskSettings) -> OptimiserTerms | None:
 def optional_terms(settings: TaskSettings, key: Hash | None = None, manifest: BlobId = NO_BLOB) -> Terms | None:
     """The terms of a genesis task, or None if it needs none and so runs on every edition."""
     terms = build_terms(settings, key, manifest=manifest)
-    return None if terms == BFLN_TERMS else terms
+    return None if terms in (BFLN_TERMS, replace(BFLN_TERMS, screen=Screen.OFF)) else terms
 
 
 def check_task(specification: TaskSpecification, terms: Terms | None) -> None:

@@ -103,6 +103,8 @@ _OPTIMISER = Condition("<server_optimiser>", lambda s: s.server_optimiser)
 _SELECT, _EVALUATE = used("select", "evaluate")
 _SCORING = Condition("<evaluate> with <select>", lambda s: s.evaluate and s.select)
 _SHAPLEY = equals("pay", "shapley")
+_STRICT = equals("screen", "strict")
+_SCREENED = (equals("screen", "on"), _STRICT)
 _SHIFTS = equals("image_shifts", "on")
 _REGULARISED = (equals("local_training", "regularised"), _SHIFTS)
 _TERMS = Condition(
@@ -154,6 +156,7 @@ _SINGLE_UPDATES: tuple[tuple[Condition, str], ...] = (
     (chosen("election", "cacc"), "electing cluster centroids"),
     *((chosen("rule", name), strategy.technique) for name, strategy in STRATEGIES.items() if name != "paa"),
     (_ROBUST, "robust aggregation"),
+    *((one, "screening") for one in _SCREENED),
 )
 """The settings that compare the sites' models, each with the technique that it selects."""
 
@@ -471,6 +474,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
     ),
     Scope.TASK: (
+        Conflict((_STRICT,), (_EPSILON,), "noise hides the direction of an update"),
         Conflict(
             (_SHIFTS,),
             (_SCHEMA, _ENCODER, Condition("an <architecture> for rows", lambda s: "/1x1x" in s.architecture)),
@@ -726,6 +730,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_selection": (_SELECT,),
     "has_class_means": (equals("solver", "class-means"),),
     "has_regularised_training": (*used("local_training"), changed("image_shifts")),
+    "screens_updates": tuple(used("screen")),
     "has_contracts": (_TERMS,),
 }
 """The settings that need a consensus rule, by the rule's flag in `edition.Rules`."""

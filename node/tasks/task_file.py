@@ -311,6 +311,8 @@ class TaskSettings(Section):
     """Label smoothing, image shifts and a separate personalised model, or none of them. The chain sets the default."""
     image_shifts: Literal["auto", "on", "off"] = "auto"
     """Data augmentation by small random translations."""
+    screen: Annotated[Literal["on", "off", "strict"] | None, _ANY_CASE] = None
+    """Clip long updates and reject oversized ones; `strict` also omits disagreeing ones. The chain sets the default."""
     solver: Annotated[Literal["newton", "gradient", "class-means"] | None, _ANY_CASE] = None
     """Newton's method or class means on sums, or local gradient steps; `sums.resolve_method` chooses the default."""
     depth: Annotated[int, Field(ge=1, le=MAX_DEPTH)] | None = None

@@ -21,6 +21,8 @@ LEFT_OUT = {
     Exclusion.NO_REVEAL: "not revealed",
     Exclusion.COPY: "copy",
     Exclusion.UNAVAILABLE: "unavailable",
+    Exclusion.OVERSIZED: "rejected",
+    Exclusion.DISAGREES: "disagrees",
 }
 """Why a client wasn't paid for a learning round, in a word or two."""
 

@@ -11,6 +11,7 @@ from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.economy.contribution import Coalition
+from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.task_model import TaskModel
@@ -20,7 +21,7 @@ from bflnode.node.keys.sealing import open_sealed
 
 from .learners import check_validation_set
 from .sum_jobs import sum_round
-from .worker_protocol import CoalitionsJob, LookAhead, ValuedClient
+from .worker_protocol import Clip, CoalitionsJob, LookAhead, Start, ValuedClient
 
 
 class UnusableError(ValueError):
@@ -82,7 +83,13 @@ def coalitions_job(
     size = (len(clients) + 7) // 8
     masks = tuple(one.members.to_bytes(size, "little") for one in wanted)
     current = sum_round(sums, number, clients[0].base_path, paths.get(rounds[index].state, ""))
-    return CoalitionsJob(specification.architecture, clients, str(data), masks, time_s, sums=current)
+    accepted = [update for update in verdicts_of(rounds[index]).values() if update.is_accepted]
+    clips = tuple(
+        Clip(at, Start(clients[at].base_path, clients[at].ahead), update.factor)
+        for at, update in enumerate(accepted)
+        if update.is_clipped
+    )
+    return CoalitionsJob(specification.architecture, clients, str(data), masks, time_s, sums=current, clips=clips)
 
 
 def round_files(rounds: Sequence[SettledRound], index: int) -> tuple[BlobId, ...]:

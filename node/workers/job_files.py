@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
+from bflnode.fl.aggregate.screen import clipped_model
 from bflnode.fl.data.samples import LabelledData, load_shard
 from bflnode.fl.models.task_model import TaskModel, compressed_format
 from bflnode.fl.tensors.compression import DecodedModel, is_compressed, residual_table
@@ -18,7 +19,7 @@ from bflnode.fl.train.momentum import looked_ahead
 from bflnode.storage.durable import atomic_file
 from bflnode.storage.errors import disk_errors
 
-from .worker_protocol import LookAhead, Memory
+from .worker_protocol import Clip, LookAhead, Memory, Start
 
 PARTIAL_SUFFIX = ".partial"
 """A fixed name, so that what a killed worker leaves is overwritten by the next attempt instead of piling up."""
@@ -54,13 +55,35 @@ def mapped_models(paths: Sequence[str], chosen: TaskModel) -> Iterator[list[memo
 
 
 def read_models(
-    paths: Sequence[str], chosen: TaskModel, base_paths: Sequence[str] = ()
+    paths: Sequence[str], chosen: TaskModel, base_paths: Sequence[str] = (), clips: Sequence[Clip] = ()
 ) -> tuple[list[Tensors], list[Tensors]]:
     """Checked models, and their base models if those are given: one object for each file, and none read into memory."""
     bases = {path: _read_model(path, chosen) for path in dict.fromkeys(base_paths)}
     received = [bases[path] for path in base_paths]
     sent = [_read_model(path, chosen, received[index] if received else None) for index, path in enumerate(paths)]
+    for clip, start in zip(clips, read_starts([clip.start for clip in clips], chosen), strict=True):
+        sent[clip.index] = ComputedModel(chosen.table, partial(_clipped_part, sent[clip.index], start, clip.factor))
     return sent, received
+
+
+def _clipped_part(sent: Tensors, start: Tensors, factor: float, part: Part) -> Tensors:
+    return clipped_model(part_of(sent, part), part_of(start, part), factor)
+
+
+def read_starts(starts: Sequence[Start], chosen: TaskModel) -> list[Tensors]:
+    """The models that screening measures updates from: one object for equal ones, and none read into memory."""
+    models = {start: _read_start(start, chosen) for start in dict.fromkeys(starts)}
+    return [models[start] for start in starts]
+
+
+def _read_start(start: Start, chosen: TaskModel) -> Tensors:
+    base = _read_model(start.base_path, chosen)
+    if start.ahead is None:
+        return base
+    before, share, statistics = _read_model(start.ahead.path, chosen), start.ahead.share, chosen.roles.statistics
+    return ComputedModel(
+        chosen.table, lambda part: looked_ahead(part_of(base, part), part_of(before, part), share, statistics)
+    )
 
 
 def _read_model(path: str, chosen: TaskModel, base: Tensors | None = None) -> Tensors:

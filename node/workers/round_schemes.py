@@ -8,16 +8,26 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import compress
 from pathlib import Path
 
 from bflnode.consensus.chain.optimiser_terms import OptimiserTerms
-from bflnode.consensus.chain.specification import ProbeMode, TaskSpecification
+from bflnode.consensus.chain.screen_records import ScreenContext, ScreenedUpdate
+from bflnode.consensus.chain.specification import PERMILLE, ProbeMode, TaskSpecification
 from bflnode.consensus.chain.sum_terms import SumTerms
 from bflnode.consensus.chain.task import Aggregation
 from bflnode.consensus.chain.terms import NO_BLOB, Terms, compresses, manifest_id
-from bflnode.consensus.chain.transaction import AggregateBody, ProbeOpening, Slot, SumAggregate, SumOutcome
+from bflnode.consensus.chain.transaction import (
+    AggregateBody,
+    ProbeOpening,
+    ScreenedAggregate,
+    Slot,
+    SumAggregate,
+    SumOutcome,
+)
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.clustering import matrix_from_triangle
+from bflnode.consensus.rounds.screening import judge
 from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.models.task_model import compressed_format, task_model
@@ -25,6 +35,7 @@ from bflnode.fl.sums.ring import TRAILER_WORDS, SpoiltSumError, total
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tensors.compression import UpdateFormat
 from bflnode.fl.tensors.weights import InvalidWeights, TensorTable, WeightsFault, check_weights
+from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.storage.blob_files import StagedBlob, stage
 from bflnode.storage.blob_store import BlobStore
 
@@ -33,11 +44,16 @@ from .optimiser_jobs import server_optimiser
 from .sum_jobs import max_state_bytes, sum_files, sum_task
 from .worker_protocol import (
     AggregateJob,
+    Clip,
+    LookAhead,
     MatrixJob,
     OptimiserStep,
     ProbeSamples,
     PublicProbe,
     Result,
+    ScreenJob,
+    ScreenResult,
+    Start,
     SumJob,
     SumResult,
     SumRound,
@@ -65,6 +81,8 @@ class RoundInputs:
         opening: the aggregator's own probe, which replaces the probe set.
         state: the solver state that a round on sums starts from.
         has_global_model: whether a model of all clients follows the clusters' outputs.
+        screen: the context for screening the updates; None if they are not screened.
+        verdicts: on all measured updates, once `screened` has reduced the other sequences to the accepted ones.
     """
 
     slot: Slot
@@ -75,6 +93,27 @@ class RoundInputs:
     opening: ProbeOpening | None
     state: BlobId
     has_global_model: bool
+    screen: ScreenContext | None = None
+    verdicts: tuple[ScreenedUpdate, ...] = ()
+
+    def screened(self, measured: ScreenResult) -> "RoundInputs":
+        """The inputs of clustering and aggregation, given the result of the `screen_job`."""
+        assert self.screen is not None, "only screened rounds are measured"
+        verdicts = judge(self.screen, measured.norms, measured.agreements)
+        kept = [update.is_accepted for update in verdicts]
+        return replace(
+            self,
+            clients=tuple(compress(self.clients, kept)),
+            updates=tuple(compress(self.updates, kept)),
+            bases=tuple(compress(self.bases, kept)),
+            screen=replace(self.screen, sites=tuple(compress(self.screen.sites, kept))),
+            verdicts=verdicts,
+        )
+
+    @property
+    def previous_bases(self) -> tuple[BlobId, ...]:
+        """In a screened round, the model from which each client's momentum looks ahead, or `NO_BLOB`."""
+        return () if self.screen is None else tuple(site.previous_base for site in self.screen.sites)
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,6 +218,10 @@ class RoundScheme(ABC):
         """The samples that `similarity_job` needs besides the `input_files`."""
         return None
 
+    def screen_job(self, inputs: RoundInputs, paths: Paths) -> ScreenJob | None:  # noqa: ARG002 - as above
+        """The job that measures the updates, before all others; None without screening. Reads the task's files."""
+        return None
+
     def similarity_job(self, inputs: RoundInputs, paths: Paths) -> SimilarityJob | None:  # noqa: ARG002 - as above
         """The job that compares the clients; None if they are not compared. Reads the task's files."""
         return None
@@ -222,8 +265,9 @@ class ModelScheme(RoundScheme):
         return UpdateCheck(key, partial(self._check_compressed, layout), accepts_base=True)
 
     def input_files(self, inputs: RoundInputs) -> dict[BlobId, int]:
-        """The manifest, and the base models if decoding, comparing or aggregating needs them."""
-        bases = dict.fromkeys(self._bases(inputs), self._specification.model_bytes)
+        """The manifest, and the base models if decoding, screening, comparing or aggregating needs them."""
+        bases = dict.fromkeys((*self._bases(inputs), *inputs.previous_bases), self._specification.model_bytes)
+        bases.pop(NO_BLOB, None)
         return dict.fromkeys(self.format_files, MAX_MANIFEST_BYTES) | bases
 
     def probe_file(self, inputs: RoundInputs) -> BlobId | None:
@@ -232,15 +276,23 @@ class ModelScheme(RoundScheme):
             return None
         return self._specification.probe_set if inputs.opening is None else inputs.opening.samples
 
+    def screen_job(self, inputs: RoundInputs, paths: Paths) -> ScreenJob | None:
+        """Measure each model against the model that its training started from."""
+        if inputs.screen is None:
+            return None
+        models, starts = _files(paths, inputs.updates), self._starts(inputs, paths)
+        return ScreenJob(self._specification.architecture, models, starts, self._manifest())
+
     def similarity_job(self, inputs: RoundInputs, paths: Paths) -> SimilarityJob:
         """Compare the models by their prototypes on the probe, or else by their updates."""
         architecture, psi = self._specification.architecture, self._specification.psi
         models, bases = _files(paths, inputs.updates), _files(paths, self._bases(inputs))
+        clips = self._clips(inputs, paths)
         if (samples := self.probe_file(inputs)) is None:
-            return UpdateMatrixJob(architecture, models, bases, self._manifest())
+            return UpdateMatrixJob(architecture, models, bases, self._manifest(), clips)
         if inputs.opening is None:
-            return MatrixJob(architecture, models, PublicProbe(paths[samples], inputs.probe_seed, psi), bases)
-        return MatrixJob(architecture, models, ProbeSamples(paths[samples], psi), bases)
+            return MatrixJob(architecture, models, PublicProbe(paths[samples], inputs.probe_seed, psi), bases, clips)
+        return MatrixJob(architecture, models, ProbeSamples(paths[samples], psi), bases, clips)
 
     def plan_outputs(
         self, inputs: RoundInputs, paths: Paths, triangle: bytes, labels: tuple[int, ...], place: Callable[[str], Path]
@@ -250,14 +302,15 @@ class ModelScheme(RoundScheme):
         models, bases = _files(paths, inputs.updates), _files(paths, self._bases(inputs))
         files = AggregationFiles(models, bases, tuple(map(str, outputs)))
         job = aggregate_job(self._specification, inputs.clients, triangle, labels, files, self._manifest())
-        return OutputPlan(job, outputs, triangle)
+        return OutputPlan(replace(job, clips=self._clips(inputs, paths)), outputs, triangle)
 
     def collect(
         self, inputs: RoundInputs, plan: OutputPlan, _result: Result
     ) -> tuple[AggregateBody, tuple[StagedBlob, ...]]:
         """Every planned file is an output."""
         staged = stage(plan.files)
-        return AggregateBody(inputs.slot, plan.triangle, tuple(file.id for file in staged), inputs.opening), staged
+        body = AggregateBody(inputs.slot, plan.triangle, tuple(file.id for file in staged), inputs.opening)
+        return with_measurements(body, inputs.verdicts), staged
 
     def wrong_output(self, computed: AggregateBody, claim: Aggregation) -> WrongOutput | None:
         """Names the first cluster whose output differs."""
@@ -272,7 +325,19 @@ class ModelScheme(RoundScheme):
         return b"".join(map(self._blobs.get, self.format_files))
 
     def _bases(self, inputs: RoundInputs) -> tuple[BlobId, ...]:
-        return inputs.bases if self._is_compressed or needs_bases(self._specification) else ()
+        return inputs.bases if self._is_compressed or inputs.screen or needs_bases(self._specification) else ()
+
+    def _starts(self, inputs: RoundInputs, paths: Paths) -> tuple[Start, ...]:
+        share = share_of_last_round(self._specification.momentum_permille / PERMILLE, inputs.slot.number)
+        return tuple(
+            Start(paths[base], None if previous == NO_BLOB else LookAhead(paths[previous], share))
+            for base, previous in zip(inputs.bases, inputs.previous_bases, strict=True)
+        )
+
+    def _clips(self, inputs: RoundInputs, paths: Paths) -> tuple[Clip, ...]:
+        accepted = [update for update in inputs.verdicts if update.is_accepted]
+        starts = self._starts(inputs, paths) if accepted else ()
+        return tuple(Clip(at, starts[at], update.factor) for at, update in enumerate(accepted) if update.is_clipped)
 
     def _check_model(self, table: TensorTable, blob: BlobId) -> None:
         with self._blobs.opened(blob) as data:
@@ -388,6 +453,30 @@ def round_scheme(specification: TaskSpecification, terms: Terms | None, blobs: B
     if terms is not None and terms.optimiser is not None:
         return OptimisedScheme(specification, blobs, terms)
     return ModelScheme(specification, blobs, manifest_id(terms), is_compressed=compresses(terms))
+
+
+def with_measurements(body: AggregateBody, verdicts: Sequence[ScreenedUpdate]) -> AggregateBody:
+    """The aggregation as it is sent: with the measurements behind these verdicts, if there are any."""
+    if not verdicts:
+        return body
+    norms, agreements = tuple(one.norm for one in verdicts), tuple(one.agreement for one in verdicts)
+    return ScreenedAggregate(body.slot, body.triangle, body.outputs, body.opening, norms, agreements)
+
+
+def wrong_measurement(inputs: RoundInputs, claim: Aggregation) -> WrongOutput | None:
+    """The first update that a claim misjudges. A claim without measurements is right if screening finds nothing."""
+    claimed = {update.position: update for update in claim.screened}
+    for ours in inputs.verdicts:
+        theirs = claimed.get(ours.position)
+        if ours != theirs and (claimed or ours.norm > ours.limit or ours.disagrees):
+            return WrongOutput(
+                f"screening of client {ours.position}", _measurement_text(ours), _measurement_text(theirs)
+            )
+    return None
+
+
+def _measurement_text(update: ScreenedUpdate | None) -> str:
+    return "no measurement" if update is None else f"norm {update.norm}e-9, agreement {update.agreement}e-4"
 
 
 def check_vector(blobs: BlobStore, blob: BlobId, sums: SumTerms) -> None:

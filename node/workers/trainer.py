@@ -55,6 +55,8 @@ from .worker_protocol import (
     RunJob,
     ScoreJob,
     ScoreResult,
+    ScreenJob,
+    ScreenResult,
     StatisticJob,
     StatisticResult,
     SumJob,
@@ -183,6 +185,8 @@ class JobRunner(ABC):
     async def run(self, job: SumJob, on_progress: OnProgress | None = None) -> SumResult: ...
     @overload
     async def run(self, job: MatrixJob, on_progress: OnProgress | None = None) -> MatrixResult: ...
+    @overload
+    async def run(self, job: ScreenJob, on_progress: OnProgress | None = None) -> ScreenResult: ...
     @overload
     async def run(self, job: UpdateMatrixJob, on_progress: OnProgress | None = None) -> MatrixResult: ...
     @overload

@@ -33,7 +33,8 @@ def run_coalitions(job: CoalitionsJob, report: Report) -> CoalitionsResult:
     stayed = [(client.base_path, client.ahead.path) for client in job.clients if client.ahead is not None]
     files = sorted({path for pair in stayed for path in pair})
     with learner.validation(Path(job.data_path)) as loss_of:
-        sent, _ = read_models([one.model_path for one in job.clients], chosen, [one.base_path for one in job.clients])
+        bases = [one.base_path for one in job.clients]
+        sent, _ = read_models([one.model_path for one in job.clients], chosen, bases, job.clips)
         received = dict(zip(files, read_models(files, chosen)[0], strict=True))
         common = Coalitions(
             [started[client.base_path, client.ahead] for client in job.clients],

@@ -14,6 +14,7 @@ from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.task import held_classes
 from bflnode.fl import runtime
 from bflnode.fl.aggregate.robust import RobustRule
+from bflnode.fl.aggregate.screen import measure_updates
 from bflnode.fl.aggregate.strategies import AggregationRule, Aggregator, Contribution
 from bflnode.fl.data.samples import Inputs, load_shard
 from bflnode.fl.loaders.datasets import read_inputs
@@ -29,6 +30,7 @@ from .job_files import (
     read_prior,
     read_residual,
     read_samples,
+    read_starts,
     repeat_result,
     write_models,
     write_result,
@@ -61,6 +63,8 @@ from .worker_protocol import (
     Result,
     RuleSettings,
     ScoreJob,
+    ScreenJob,
+    ScreenResult,
     StatisticJob,
     SumJob,
     SumRound,
@@ -97,6 +101,8 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
             return _compress(job)
         case StatisticJob():
             return run_statistic(job)
+        case ScreenJob():
+            return _screen(job)
         case AggregateJob():
             return _aggregate(job, report)
         case SumJob():
@@ -150,6 +156,14 @@ def rule_of(settings: RuleSettings) -> AggregationRule:
     )
 
 
+def _screen(job: ScreenJob) -> ScreenResult:
+    if not 2 <= len(job.model_paths) == len(job.starts):
+        raise ValueError(f"{len(job.model_paths)} models with {len(job.starts)} starts: give one each, for two or more")
+    chosen = task_model(job.architecture_id, job.manifest)
+    sent, _ = read_models(job.model_paths, chosen, [start.base_path for start in job.starts])
+    return ScreenResult(*measure_updates(sent, read_starts(job.starts, chosen), chosen.roles.statistics))
+
+
 def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:
     chosen, count = task_model(job.architecture_id, job.manifest), len(job.input_paths)
     rule = replace(rule_of(job.rule), roles=chosen.roles)
@@ -159,7 +173,9 @@ def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:
         from bflnode.fl.aggregate.updates import sharing_by_evidence
 
         rule = sharing_by_evidence(rule, matrix_of_triangle(job.triangle, count), job.labels)
-    sent, received = read_models(job.input_paths, chosen, job.base_paths if len(job.base_paths) == count else ())
+    sent, received = read_models(
+        job.input_paths, chosen, job.base_paths if len(job.base_paths) == count else (), job.clips
+    )
     contributions = [
         Contribution(
             sent=sent[index],
@@ -268,7 +284,7 @@ def _update_matrix(job: UpdateMatrixJob) -> MatrixResult:
             "for at least one model"
         )
     chosen = task_model(job.architecture_id, job.manifest)
-    sent, received = read_models(job.model_paths, chosen, job.base_paths)
+    sent, received = read_models(job.model_paths, chosen, job.base_paths, job.clips)
     return MatrixResult(upper_triangle(update_correlations(sent, received, chosen.roles)))
 
 
@@ -276,7 +292,7 @@ class _ModelFiles(Sequence[memoryview]):
     """The canonical bytes of a job's models, of which one at a time is in memory."""
 
     def __init__(self, job: MatrixJob, chosen: TaskModel) -> None:
-        self._models, self._chosen = read_models(job.model_paths, chosen, job.base_paths)[0], chosen
+        self._models, self._chosen = read_models(job.model_paths, chosen, job.base_paths, job.clips)[0], chosen
 
     def __len__(self) -> int:
         return len(self._models)

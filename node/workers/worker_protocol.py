@@ -200,6 +200,41 @@ class CompressResult:
 
 
 @dataclass(frozen=True, slots=True)
+class Start:
+    """The model that a client trained from: its base model, moved on by momentum."""
+
+    base_path: str
+    ahead: LookAhead | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ScreenJob:
+    """Measure updates for screening; see `bflnode.fl.aggregate.screen`."""
+
+    architecture_id: str
+    model_paths: tuple[str, ...]
+    starts: tuple[Start, ...]
+    manifest: bytes = field(default=b"", repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class ScreenResult:
+    """Each update's norm and agreement, in the chain's units."""
+
+    norms: tuple[int, ...]
+    agreements: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Clip:
+    """Scales the update of the job's model at `index` before the job uses it."""
+
+    index: int
+    start: Start
+    factor: float
+
+
+@dataclass(frozen=True, slots=True)
 class RuleSettings:
     """The aggregation strategy and its settings, by their names in `fl.aggregate`; shares are in thousandths."""
 
@@ -247,6 +282,7 @@ class AggregateJob:
     triangle: bytes | None = None
     manifest: bytes = field(default=b"", repr=False)
     step: OptimiserStep | None = None
+    clips: tuple[Clip, ...] = ()
 
 
 def has_common_model(job: AggregateJob) -> bool:
@@ -326,6 +362,7 @@ class MatrixJob:
     model_paths: tuple[str, ...]
     probe: PublicProbe | ProbeSamples
     base_paths: tuple[str, ...] = ()
+    clips: tuple[Clip, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -336,6 +373,7 @@ class UpdateMatrixJob:
     model_paths: tuple[str, ...]
     base_paths: tuple[str, ...]
     manifest: bytes = field(default=b"", repr=False)
+    clips: tuple[Clip, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -544,6 +582,7 @@ class CoalitionsJob:
     manifest: bytes = field(default=b"", repr=False)
     recipe: RecipeRun | None = None
     sums: SumRound | None = None
+    clips: tuple[Clip, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -580,6 +619,7 @@ Job = (
     | CoalitionsJob
     | SumJob
     | CompressJob
+    | ScreenJob
 )
 Result = (
     TrainResult
@@ -597,6 +637,7 @@ Result = (
     | CoalitionsResult
     | SumResult
     | CompressResult
+    | ScreenResult
 )
 
 
@@ -674,5 +715,6 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation),
     *(SiteRules, DeviceUse, PersonalFiles),
+    *(Start, ScreenJob, ScreenResult, Clip),
     *(SumTask, SumRound, SumJob, SumResult, StatisticJob, StatisticResult, CompressJob, CompressResult),
 )

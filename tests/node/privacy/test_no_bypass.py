@@ -30,6 +30,7 @@ NEEDS = {
     Kind.REPORT_REVEAL: Event.METRIC,
     Kind.PROBE: Event.PROBE,
     Kind.AGGREGATE: Event.MODEL,
+    Kind.SCREENED_AGGREGATE: Event.MODEL,
 }
 
 WITHOUT_DATA = (

@@ -13,7 +13,7 @@ import tomli_w
 
 from bflnode.consensus.chain.optimiser_terms import Optimiser
 from bflnode.consensus.chain.specification import Combination, ProbeMode, Rule, Similarity, Weighting
-from bflnode.consensus.chain.terms import Compression, Election, ImageShifts, LocalTraining, Pay
+from bflnode.consensus.chain.terms import Compression, Election, ImageShifts, LocalTraining, Pay, Screen
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.data.manifest import Preprocessing, TaskManifest
@@ -88,6 +88,7 @@ CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
         "hostile": (0.34, "specification.hostile_permille", 340),
     },
     "compression": {"compression": ("int8", "terms.compression", Compression.INT8)},
+    "screening": {"screen": ("Strict", "terms.screen", Screen.STRICT)},
     "local training": {
         "local_training": ("Plain", "terms.local_training", LocalTraining.PLAIN),
         "image_shifts": ("on", "terms.image_shifts", ImageShifts.ON),

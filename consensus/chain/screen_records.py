@@ -1,0 +1,92 @@
+"""The inputs and results of update screening, as the state records them. The rules are in `rounds.screening`."""
+
+from dataclasses import dataclass
+from typing import Annotated
+
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.types import MAX_CLIENTS, AtMost, Between, BlobId, Unsigned
+
+MAX_NORM = 2**53 - 1
+"""Larger norms are recorded as this one, about nine million: JSON readers still hold it exactly."""
+
+RECENT_ROUNDS = 3
+"""Screened rounds whose median norms are remembered, so that one round of tiny updates rejects nobody."""
+
+Norm = Annotated[int, Between(0, MAX_NORM)]
+"""The L2 norm of an update, in units of 1e-9."""
+
+Agreement = Annotated[int, Between(-10_000, 10_000)]
+"""The cosine similarity of an update and a close peer's update, in units of 1e-4."""
+
+AgreementSum = Annotated[int, Between(-(2**53), 2**53)]
+Position = Annotated[int, Between(0, MAX_CLIENTS - 1)]
+
+
+@dataclass(frozen=True, slots=True)
+class SiteContext(Record):
+    """The facts about one client that screening uses, fixed when the round opens."""
+
+    position: Position
+    """The client's position in the round."""
+    samples: Unsigned
+    """The registered sample count, without the cap that applies to weights."""
+    previous_base: BlobId
+    """The base model of the previous round, from which momentum looks ahead; `NO_BLOB` without momentum."""
+    agreement_sum: AgreementSum = 0
+    expected_sum: AgreementSum = 0
+    """The sum of the median agreements of the rounds in `agreement_sum`."""
+    has_trivial_labels: bool = False
+    """The client trains with a label prior on a single class, so its update is close to zero."""
+
+
+@dataclass(frozen=True, slots=True)
+class ScreenContext(Record):
+    """Everything besides the updates that determines the screening of a round."""
+
+    sites: Annotated[tuple[SiteContext, ...], AtMost(MAX_CLIENTS)]
+    recent_norm: Norm = 0
+    """The largest median norm of the last `RECENT_ROUNDS` screened rounds."""
+    peak_norm: Norm = 0
+    """The largest median norm of all earlier rounds."""
+    is_strict: bool = False
+    is_noisy: bool = False
+    """The updates contain differential privacy noise."""
+
+
+@dataclass(frozen=True, slots=True)
+class ScreenedUpdate(Record):
+    """The measurements of one update, and the verdict on it."""
+
+    position: Position
+    norm: Norm
+    agreement: Agreement
+    limit: Norm
+    """A longer update is clipped to this norm."""
+    maximum: Norm
+    """A longer update is rejected."""
+    agreement_sum: AgreementSum
+    expected_sum: AgreementSum
+    """Both sums as in `SiteContext`, with this round."""
+    disagrees: bool = False
+    is_omitted: bool = False
+    """A strict task has left the update out because it disagrees."""
+
+    @property
+    def is_oversized(self) -> bool:
+        """Whether the update is rejected for its norm."""
+        return self.norm > self.maximum
+
+    @property
+    def is_accepted(self) -> bool:
+        """Whether the update is aggregated."""
+        return not (self.is_oversized or self.is_omitted)
+
+    @property
+    def is_clipped(self) -> bool:
+        """Whether the update is scaled down before it is aggregated."""
+        return self.is_accepted and self.norm > self.limit
+
+    @property
+    def factor(self) -> float:
+        """The scale of an accepted update: one correctly rounded division."""
+        return self.limit / self.norm if self.is_clipped else 1.0

@@ -1,0 +1,201 @@
+"""Update screening: which updates of a round are clipped, rejected as oversized, or found to disagree.
+
+The aggregator publishes each update's norm and agreement, which the committee recomputes bit for bit with
+`fl.aggregate.screen`. Every node derives the verdicts from these integers; start at `judge`. They take effect only when
+the round is settled, so a false measurement that the committee refuses harms nobody.
+"""
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from fractions import Fraction
+from statistics import median_high, median_low
+
+from bflnode.consensus.chain.screen_records import MAX_NORM, RECENT_ROUNDS, ScreenContext, ScreenedUpdate, SiteContext
+from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.task import MOST_MEDIAN_SAMPLES, Exclusion, LearningRound, Participant, SettledRound, Task
+from bflnode.consensus.chain.terms import NO_BLOB, Screen, screen_of
+from bflnode.consensus.chain.transaction import AggregateBody, ScreenedAggregate
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.store.workspace import Workspace
+
+from .sums import previous_round
+
+MIN_SITES = 3
+"""Of two updates, either could be the faulty one."""
+
+CLIP_MULTIPLE, REJECT_MULTIPLE = 2, 10
+"""Multiples of the usual norm. Clipping costs an honest site little, so only rejection needs a wide margin."""
+
+PEAK_MULTIPLE = 3
+"""Up to this multiple of the peak norm nothing is rejected: a latecomer to a converged task still has much to learn."""
+
+MAX_SIZE_RATIO = 100
+"""The most that a sample count raises the rejection threshold. A false count gains little, as clipping remains."""
+
+MIN_AGREEMENT_SITES = 4
+"""Among three non-IID sites, an honest one too often has no similar peer."""
+
+MIN_EXPECTED_AGREEMENT = 1_000
+"""Until the median agreements add up to 0.1, the sites have no common direction to disagree with."""
+
+AGREEMENT_DIVISOR = 6
+"""A site disagrees below this fraction of the expected agreement; noise has none, and a sign flip less than none."""
+
+SCREENED_OUT = frozenset({Exclusion.OVERSIZED, Exclusion.DISAGREES})
+
+
+def judge(context: ScreenContext, norms: Sequence[int], agreements: Sequence[int]) -> tuple[ScreenedUpdate, ...]:
+    """The verdicts on the measured updates of `context.sites`. At least one update is always accepted."""
+    usual = max(median_norm(context, norms), context.recent_norm)
+    tolerated = max(REJECT_MULTIPLE * usual, PEAK_MULTIPLE * context.peak_norm)
+    ceiling = max(usual, MAX_NORM - 1)  # the true norm behind MAX_NORM is unknown, so it cannot be clipped
+    updates = [
+        ScreenedUpdate(
+            position=site.position,
+            norm=norm,
+            agreement=agreement,
+            limit=min(ceiling, int(CLIP_MULTIPLE * usual * min(ratio, Fraction(MOST_MEDIAN_SAMPLES)))),
+            maximum=min(ceiling, int(tolerated * min(ratio, Fraction(MAX_SIZE_RATIO)))),
+            agreement_sum=site.agreement_sum,
+            expected_sum=site.expected_sum,
+        )
+        for site, ratio, norm, agreement in zip(context.sites, _size_ratios(context), norms, agreements, strict=True)
+    ]
+    if not context.is_noisy:
+        updates = _test_agreement(updates)
+    agreeing = sum(update.is_accepted and not update.disagrees for update in updates)
+    if context.is_strict and 2 * agreeing > len(updates):
+        updates = [replace(update, is_omitted=update.disagrees) for update in updates]
+    return tuple(updates)
+
+
+def median_norm(context: ScreenContext, norms: Sequence[int]) -> int:
+    """The upper median of a round's norms, without the sites that had nothing to learn.
+
+    Those sites do count if the others are too few to outvote a faulty one, unless the median would then be theirs.
+    """
+    learning = [norm for site, norm in zip(context.sites, norms, strict=True) if norm and not site.has_trivial_labels]
+    if len(learning) >= MIN_SITES or 0 < 2 * len(learning) < len(norms):
+        return median_high(learning)
+    return median_high(norms)
+
+
+def _size_ratios(context: ScreenContext) -> list[Fraction]:
+    """How much longer each update may be. A large site takes more steps; with noise, a small one has more of it."""
+    counts = [site.samples for site in context.sites]
+    low, high = median_low(counts), median_high(counts)
+    ratios = [Fraction(high, count) if context.is_noisy else Fraction(count, low) for count in counts]
+    return [max(ratio, Fraction(1)) for ratio in ratios]
+
+
+def _test_agreement(updates: list[ScreenedUpdate]) -> list[ScreenedUpdate]:
+    """Add this round to the sums of the updates that have a direction, and mark those that fall behind."""
+    tested = {update.position: update for update in updates if update.norm and update.is_accepted}
+    if len(tested) < MIN_AGREEMENT_SITES:
+        return updates
+    typical = median_low(update.agreement for update in tested.values())
+    for position, update in tested.items():
+        own, expected = update.agreement_sum + update.agreement, update.expected_sum + typical
+        disagrees = expected > MIN_EXPECTED_AGREEMENT and AGREEMENT_DIVISOR * own < expected
+        tested[position] = replace(update, agreement_sum=own, expected_sum=expected, disagrees=disagrees)
+    return [tested.get(update.position, update) for update in updates]
+
+
+def opening_context(reader: StateReader, task: Task, participants: Sequence[Participant]) -> ScreenContext | None:
+    """The context of all clients of a round that opens; None if the round is not screened."""
+    specification, mode = task.specification, screen_of(task.specification, task.terms)
+    if task.terms is None or mode is Screen.OFF or len(participants) < MIN_SITES:
+        return None
+    last = previous_round(reader, task) if specification.momentum_permille else None
+    bases = {} if last is None else {client.account: client.base for client in last.clients}
+    has_prior = specification.rule is Rule.PRIOR_ROWS and specification.classes > 1
+    sites = tuple(
+        SiteContext(
+            position=position,
+            samples=participant.samples,
+            previous_base=bases.get(participant.account, NO_BLOB),
+            agreement_sum=participant.agreement_sum,
+            expected_sum=participant.expected_sum,
+            has_trivial_labels=has_prior and participant.samples in participant.histogram,
+        )
+        for position, participant in enumerate(participants)
+    )
+    recent = max(task.recent_norms, default=0)
+    return ScreenContext(sites, recent, task.peak_norm, mode is Screen.STRICT, task.terms.epsilon_milli > 0)
+
+
+def measured_positions(found: LearningRound | SettledRound) -> tuple[int, ...]:
+    """The clients whose updates were available for aggregation, before screening."""
+    return tuple(verdicts_of(found)) or found.included
+
+
+def context_for(found: LearningRound | SettledRound, positions: Collection[int]) -> ScreenContext | None:
+    """A round's context for the clients at these positions; None if they are not screened."""
+    if found.screen is None or len(positions) < MIN_SITES:
+        return None
+    sites = []
+    for position in positions:
+        client, site = found.clients[position], found.screen.sites[position]
+        returns_base = client.revealed is not None and client.revealed.model == client.base
+        sites.append(replace(site, previous_base=NO_BLOB) if returns_base else site)
+    return replace(found.screen, sites=tuple(sites))
+
+
+def claimed_verdicts(current: LearningRound, body: AggregateBody) -> tuple[ScreenedUpdate, ...]:
+    """The verdicts that follow from an aggregation. A plain AGGREGATE claims that screening finds nothing.
+
+    Raises:
+        Rejection: UNSUPPORTED, WRONG_SIZE.
+    """
+    if not isinstance(body, ScreenedAggregate):
+        return ()
+    context = context_for(current, current.included)
+    if context is None:
+        raise Rejection(Reason.UNSUPPORTED, fault="this round is not screened")
+    expected = len(context.sites)
+    if not len(body.norms) == len(body.agreements) == expected:
+        raise Rejection(Reason.WRONG_SIZE, norms=len(body.norms), agreements=len(body.agreements), expected=expected)
+    return judge(context, body.norms, body.agreements)
+
+
+def verdicts_of(found: LearningRound | SettledRound) -> dict[int, ScreenedUpdate]:
+    """The verdicts of a round's aggregation, by the client's position."""
+    return {} if found.aggregation is None else {update.position: update for update in found.aggregation.screened}
+
+
+def after_screening(current: LearningRound) -> LearningRound:
+    """The round with only the accepted updates included, which the aggregation's labels refer to."""
+    left_out = {position: update for position, update in verdicts_of(current).items() if not update.is_accepted}
+    clients = list(current.clients)
+    for position, update in left_out.items():
+        exclusion = Exclusion.OVERSIZED if update.is_oversized else Exclusion.DISAGREES
+        clients[position] = replace(clients[position], exclusion=exclusion)
+    included = tuple(position for position in current.included if position not in left_out)
+    return replace(current, clients=tuple(clients), included=included)
+
+
+def penalised_positions(found: LearningRound | SettledRound) -> frozenset[int]:
+    """The clients whose rejection costs reputation: none unless two thirds of the updates were accepted."""
+    updates = verdicts_of(found).values()
+    if 3 * sum(update.is_accepted for update in updates) < 2 * len(updates):
+        return frozenset()
+    return frozenset(update.position for update in updates if update.is_oversized)
+
+
+def record_history(work: Workspace, current: LearningRound, task: Task) -> Task:
+    """Store the agreement sums of a round that is being settled, and return the task with its median norm."""
+    updates = verdicts_of(current)
+    context = context_for(current, updates)
+    if context is None:
+        return task
+    for position, update in updates.items():
+        key = participant_key(task.id, current.clients[position].account)
+        participant = PARTICIPANTS.get(work.view, key)
+        assert participant is not None, "participants are kept"
+        summed = replace(participant, agreement_sum=update.agreement_sum, expected_sum=update.expected_sum)
+        PARTICIPANTS.put(work.view, key, summed)
+    median = median_norm(context, [update.norm for update in updates.values()])
+    recent = (*task.recent_norms, median)[-RECENT_ROUNDS:]
+    return replace(task, recent_norms=recent, peak_norm=max(task.peak_norm, median))

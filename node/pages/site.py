@@ -29,7 +29,8 @@ from bflnode.node.api.methods import Questions
 from bflnode.node.api.named_metrics import format_metric, has_custom_metrics, metric_names, stage_values
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_names import with_names
-from bflnode.node.reports import analysis_export, analysis_files, analysis_plots, analysis_tables
+from bflnode.node.reports import analysis_files
+from bflnode.node.reports.sections import report_sections
 from bflnode.storage.task_archives import MissingArchiveError
 
 from . import contribution, shown
@@ -110,8 +111,7 @@ class Pages:
             selection_facts=selection_facts, pooled_chart=pooled_chart, format_metric=format_metric
         )
         self._templates.globals.update(comparison_text=comparison_text, calibration_plot=calibration_plot)
-        self._templates.globals.update(analysis_tables=analysis_tables, analysis_plots=analysis_plots)
-        self._templates.globals.update(analysis_export=analysis_export, analysis_files=analysis_files)
+        self._templates.globals.update(report_sections=report_sections, table_files=analysis_files.table_files)
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {
             "/": self._home,
             "/me": self._me,

@@ -6,9 +6,9 @@ from pathlib import Path
 from bflnode.fl.sums.analyses.results import Findings
 from bflnode.storage.durable import atomic_file
 
-from . import analysis_plots
 from .analysis_export import export_tables
 from .result_table import ResultTable
+from .sections import report_sections
 
 MEDIA_TYPES = {".csv": "text/csv; charset=utf-8", ".svg": "image/svg+xml"}
 
@@ -23,8 +23,8 @@ def result_files(
     files = {}
     for name, (table, is_formatted) in table_files(found).items() if tables else ():
         files[name] = table.to_csv(formatted=is_formatted).encode("utf-8-sig")
-    for stem, figure in analysis_plots.figures(found, terms).items() if figures else ():
-        files[f"{stem}.svg"] = figure.svg.encode()
+    for section in report_sections(found, with_figures=True, terms=terms) if figures else ():
+        files |= {f"{stem}.svg": figure.svg.encode() for stem, figure in section.figures.items()}
     return files
 
 

@@ -11,11 +11,12 @@ from typing import Any
 from bflnode.fl.sums.analyses.results import INTERCEPT, Coefficient, Comparison, Findings, TermGroup
 from bflnode.storage.durable import atomic_file
 
-from .analysis_export import by_stem, members, warnings
-from .analysis_tables import RATIOS, p_text, term_label, title
+from .analysis_tables import RATIOS, option_facts, p_text, term_label, title
+from .cautions import cautions_for, notes_of, subgroup_cautions
 from .curve_figures import draw_calibration, draw_histogram, draw_spline, draw_survival, numbers_at_risk
 from .drawing import Drawing
 from .forest_figure import ForestRow, draw_forest
+from .naming import by_stem, members
 from .noisy_tables import is_noisy
 
 SPLINE_POINTS = 60
@@ -24,8 +25,17 @@ SPLINE_POINTS = 60
 MAX_LISTED = 40
 """Terms that an error message offers."""
 
-_CURVE_GAPS = ("No survival curve for", "Survival is not reported", "Survival curves end early")
-_NOISE = "Differentially private. Error bars are 95 % noise intervals, without sampling error."
+_NOISE = "Error bars are 95 % noise intervals."
+
+_TABLES_OF_FIGURE = {
+    "forest": ("estimates", "joint-tests", "hazards-tests"),
+    "sites": ("estimates", "sites", "sites-heterogeneity"),
+    "spline": ("estimates",),
+    "survival": ("survival", "log-rank"),
+    "calibration": ("calibration", "summary"),
+    "histogram": ("histograms", "columns", "table1"),
+}
+"""A figure carries the cautions of the tables that it illustrates."""
 
 
 class FigureError(ValueError):
@@ -93,7 +103,7 @@ def figures(found: Findings, terms: Sequence[str] = ()) -> dict[str, Figure]:
     sketches = [("", sketch) for sketch in _subgroup_forests(found, terms)]
     for label, one in finished:
         own = (*_model_forest(one, terms), *_site_forests(one, terms), *_splines(one), *_survival(one), *_others(one))
-        sketches += [(label, replace(sketch, notes=[*sketch.notes, *_restrictions(one)])) for sketch in own]
+        sketches += [(label, replace(sketch, notes=[*sketch.notes, *_result_notes(one, sketch)])) for sketch in own]
     named = []
     for label, sketch in sketches:
         heading = f"{label}: {sketch.title}" if label else sketch.title
@@ -109,12 +119,18 @@ def without_terms(found: Findings, terms: Sequence[str]) -> list[str]:
     return [label for label, one in members(found) if terms and _groups(one) and not _chosen(one, terms)]
 
 
-def _restrictions(found: Findings) -> list[str]:
-    """The full specification of an analysis with a subset or weights, without which its figures could mislead."""
+def _result_notes(found: Findings, sketch: _Sketch) -> Iterator[str]:
+    """A figure's cautions, the gaps in its curves, and the specification of an analysis with a subset or weights."""
+    notes = notes_of(found)
+    own = [one for one in notes if not one["subjects"] or sketch.subject in one["subjects"]]
+    # Only a histogram is independent of the other columns.
+    yield from cautions_for(own if sketch.kind == "histogram" else notes, *_TABLES_OF_FIGURE[sketch.kind])
+    if sketch.kind == "survival":
+        yield from (one["text"] for one in notes if one["code"] == "curve-gaps" and sketch.subject in one["subjects"])
     options = found.get("options")
     is_weighted = bool(options and (options["weights"] or options["propensity"]))
-    is_subset = found.get("rows_excluded", 0) != 0
-    return [note for note in found["notes"] if note.startswith("Analysed as: ") and (is_weighted or is_subset)]
+    if is_weighted or found.get("rows_excluded", 0) != 0:
+        yield from (one["text"] for one in notes if one["code"] == "specification")
 
 
 def _groups(found: Findings) -> list[TermGroup]:
@@ -174,11 +190,11 @@ def _model_forest(found: Findings, terms: Sequence[str]) -> Iterator[_Sketch]:
     names = {group["term"] for group in _groups(found)}
     has_interaction = any(":" in name and not names.isdisjoint(name.split(":")) for name in names)
     notes = [
-        f"{_counts_text(found)} Wald tests and intervals{_errors_text(found)}.",
+        f"{_counts_text(found)} Wald tests and intervals.",
+        _method_text(found),
         "A p-value without an estimate tests all coefficients of its term." * has_joint_test,
         others and f"The model also has {others}.",
         "A term within an interaction has this effect at the other terms' reference level, or at 0." * has_interaction,
-        *warnings(found),
     ]
     yield _Sketch("forest", "", title(found), _draw_effects(found, rows, "Term"), notes)
 
@@ -221,7 +237,7 @@ def _site_forests(found: Findings, terms: Sequence[str]) -> Iterator[_Sketch]:
             spread and f"Heterogeneity: {_heterogeneity_text(spread)}, τ² = {spread['tau_squared']:.3g}.",
             f"{title(found)}. The diamond is the estimate from all rows.",
             _model_text(found),
-            *warnings(found),
+            _method_text(found),
         ]
         drawing = _draw_effects(found, rows, "Site")
         yield _Sketch("sites", term["term"], f"{_effect_label(term)}, by site", drawing, [one or "" for one in notes])
@@ -249,10 +265,18 @@ def _subgroup_forests(found: Findings, terms: Sequence[str]) -> Iterator[_Sketch
             rows += [estimates.get(label, ForestRow(label, text="no estimate", role="member")) for label in labels]
             notes += [f"Heterogeneity by {heading}: {_heterogeneity_text(spread)}."] if spread else []
         notes.append(f"{title(model)}, fitted separately in each subgroup.")
-        notes += dict.fromkeys(_model_text(own) for _, _, own, _ in blocks)
-        notes += dict.fromkeys(note for _, levels, _, _ in blocks for one in levels for note in warnings(one))
+        notes += dict.fromkeys(f"{_model_text(own)} {_method_text(own)}".strip() for _, _, own, _ in blocks)
+        for comparison, levels, _, _ in blocks:
+            notes.append(_subsets_text(levels))
+            notes += cautions_for(subgroup_cautions(found, comparison["analysis"]), "subgroups")
         drawing = _draw_effects(model, rows, "Subgroup", "p, heterogeneity")
         yield _Sketch("subgroups", term["term"], f"{_effect_label(term)}, by subgroup", drawing, notes)
+
+
+def _subsets_text(levels: Sequence[Findings]) -> str:
+    """The rows of each subgroup, if a condition besides its level selects them."""
+    subsets = [options["subset"] or "" for one in levels if (options := one["options"])]
+    return f"Rows: {'; '.join(subsets)}." if any(" and " in subset for subset in subsets) else ""
 
 
 def _estimate_row(estimate: Mapping[str, Any], role: str, *, has_p: bool = True) -> ForestRow:
@@ -286,7 +310,7 @@ def _splines(found: Findings) -> Iterator[_Sketch]:
             f"{title(found)}. Restricted cubic spline between its outer knots (triangles), with a pointwise 95 % "
             "confidence band.",
             "The curve holds at the reference level of the terms that it interacts with, or at 0." * interacts,
-            *warnings(found),
+            _method_text(found),
         ]
         drawing = draw_spline(effects, knots, titles, is_ratio=found["analysis"] in RATIOS)
         yield _Sketch("spline", column, f"Effect of {column}, relative to {reference:.10g}", drawing, notes)
@@ -309,8 +333,6 @@ def _survival(found: Findings) -> Iterator[_Sketch]:
             continue
         remark = f"Log-rank {_p_clause(test['p'])}" if test and test["term"] == column else ""
         drawing = draw_survival(curves, _with_unit(found, found["time"] or "Time"), remark)
-        named = " for all rows" if column is None else f" {column} = "
-        gaps = [note for note in found["notes"] if note.startswith(_CURVE_GAPS) and named in note]
         has_dash = any(
             time not in numbers_at_risk(curve) and time <= max(one["points"][-1]["time"] for one in curves)
             for curve in curves
@@ -323,8 +345,6 @@ def _survival(found: Findings) -> Iterator[_Sketch]:
             * bool(remark),
             "A number at risk counts those without an event who were followed until at least its time."
             + " A dash marks a number that is not reported." * has_dash,
-            *gaps,
-            *warnings(found, has_curves=True),
         ]
         heading = (
             ("Unadjusted " if found["coefficients"] else "")
@@ -381,6 +401,8 @@ def _model_text(found: Findings) -> str:
     return f"Model: {options['formula']}." if options else ""
 
 
-def _errors_text(found: Findings) -> str:
-    options = found.get("options")
-    return f", with {options['errors']} standard errors" if options and options["errors"] != "model" else ""
+def _method_text(found: Findings) -> str:
+    sentences = [f"{name.capitalize()}: {text}." for name, text in option_facts(found)]
+    if (imputation := found.get("imputation")) and imputation["missing"]:
+        sentences.append(f"Pooled over {imputation['imputations']} imputations by Rubin's rules.")
+    return " ".join(sentences)

@@ -7,6 +7,7 @@ from bflnode.fl.sums.analyses.results import Bin, Coefficient, Curve, Findings, 
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 
 from . import noisy_tables
+from .cautions import notes_of
 from .result_table import Record, flat_record
 from .result_table import ResultTable as ResultTable
 from .result_text import MAX_DECIMALS as MAX_DECIMALS
@@ -92,15 +93,27 @@ def summary(found: Findings) -> list[tuple[str, str]]:
         null = metrics.get("null_log_likelihood")
         compared = "" if null is None else f" ({null:,.2f} without covariates)"
         lines.append(("log-likelihood", f"{metrics['log_likelihood']:,.2f}{compared}"))
-    return lines + _option_lines(found)
+    return lines + option_facts(found)
 
 
-def _option_lines(found: Findings) -> list[tuple[str, str]]:
+def _errors_used(found: Findings) -> str:
+    """The standard errors that were computed, which may not be the requested ones; empty if they are model-based."""
+    codes = {one["code"] for one in notes_of(found)}
+    if "not-clustered" in codes:
+        return f"{_ERRORS['robust']}, not clustered"
+    if "partly-clustered" in codes:
+        return f"{_ERRORS['clustered']} only at sites with a person column"
+    options = found.get("options")
+    return _ERRORS.get(options["errors"], "") if options else ""
+
+
+def option_facts(found: Findings) -> list[tuple[str, str]]:
+    """The standard errors, weights and other options of a regression, each with its name."""
     if not (options := found.get("options")):
         return []
     propensity = options["propensity"] and f"inverse probability of treatment, from {options['propensity']}"
     lines = {
-        "standard errors": _ERRORS.get(options["errors"]),
+        "standard errors": _errors_used(found),
         "weights": options["weights"] or propensity,
         "offset": options["offset"],
         "delayed entry": options["entry"],

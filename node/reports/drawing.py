@@ -99,7 +99,7 @@ class Drawing:
 
     def document(self, title: str, notes: Iterable[str]) -> str:
         """The SVG document. Its groups "title" and "notes" can be deleted where a journal wants a separate legend."""
-        room = self.width - 2 * MARGIN
+        room = 0.9 * (self.width - 2 * MARGIN)  # fallback fonts such as DejaVu Sans are wider
         heading = wrapped(title, room, TITLE_SIZE + 1)  # bold letters are wider
         footnotes = [line for note in notes for line in wrapped(note, room, SMALL_SIZE)]
         top = MARGIN + 17 * len(heading) + 10

@@ -3,8 +3,8 @@
 import csv
 import io
 import unicodedata
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from html import escape
 from typing import Any
 
@@ -30,6 +30,13 @@ class ResultTable:
     name: str = ""
     records: Sequence[Record] = ()
     notes: Sequence[str] = ()
+
+    def with_cautions(self, cautions: Sequence[str]) -> "ResultTable":
+        """With cautions under the cells and in each record. A matrix has no records, and must stay square."""
+        if not cautions or not self.records:
+            return self
+        records = [{**record, "warning": " ".join(cautions)} for record in self.records]
+        return replace(self, records=records, notes=[*self.notes, *cautions])
 
     def to_text(self) -> str:
         """The title, the cells in aligned columns, and the notes."""
@@ -72,6 +79,17 @@ class ResultTable:
 
     def _repr_html_(self) -> str:
         return self.to_html()
+
+
+def plain_table(heading: str, name: str, records: Iterable[Record]) -> ResultTable:
+    """A table whose cells are its records' values."""
+    records = list(records)
+    keys = list(dict.fromkeys(key for record in records for key in record))
+    values = ([record.get(key) for key in keys] for record in records)
+    rows = [
+        ["" if one is None else f"{one:.6g}" if isinstance(one, float) else str(one) for one in row] for row in values
+    ]
+    return ResultTable(heading, keys, rows, name, records)
 
 
 def flat_record(figures: Mapping[str, Any]) -> dict[str, Any]:

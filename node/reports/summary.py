@@ -1,25 +1,32 @@
 """The summary of a result, as text and as HTML."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from html import escape
 
 from bflnode.fl.sums.analyses.results import Findings
 
-from .analysis_export import members
-from .analysis_tables import plan_tables, result_tables, summary, survival_table, title
+from .cautions import cautions_for
 from .result_table import ResultTable, visible_text
+from .sections import Section, report_sections
 
 
 class Summary:
     """The content of `task result`. It prints as text, and a notebook shows its tables."""
 
     def __init__(self, found: Findings) -> None:
-        self._parts = list(_parts(found))
+        self._sections = report_sections(found)
+        self._parts = [part for section in self._sections for part in _parts(section)]
 
     @property
     def tables(self) -> list[ResultTable]:
-        """The tables, in order."""
-        return [part for part in self._parts if isinstance(part, ResultTable)]
+        """The tables in order, each with its cautions."""
+        tables = []
+        for section in self._sections:
+            if section.is_analysis and section.facts:
+                tables.append(replace(_fact_table(section), notes=cautions_for(section.notes, "summary")))
+            tables += section.tables
+        return tables
 
     def as_text(self) -> str:
         """Plain text with aligned columns."""
@@ -36,18 +43,17 @@ class Summary:
         return self.as_html()
 
 
-def _parts(found: Findings) -> Iterator[ResultTable | str]:
+def _parts(section: Section) -> Iterator[ResultTable | str]:
     """Tables, and lines of text between them."""
-    for label, one in members(found):
-        heading = f"{label}: {title(one)}" if label else title(one)
-        if one["status"] != "finished":
-            yield f"{heading}: failed: {one['message']}"
-            continue
-        yield ResultTable(heading, ["statistic", "value"], [list(line) for line in summary(one)], "summary")
-        yield from result_tables(one)
-        if not one["coefficients"]:
-            yield from (survival_table(one, curve) for curve in one["curves"][:1])
-        yield from one["notes"]
-    if found.get("analyses"):
-        yield from plan_tables(found)
-        yield from found["notes"]
+    yield _fact_table(section) if section.facts else section.heading
+    if section.obstacle:
+        yield section.obstacle
+    if section.cautions:
+        yield "Cautions:"
+        yield from (f"- {text}" for text in section.cautions)
+    yield from (replace(table, notes=section.legend(table)) for table in section.tables)
+    yield from section.remarks
+
+
+def _fact_table(section: Section) -> ResultTable:
+    return ResultTable(section.heading, ["statistic", "value"], [list(fact) for fact in section.facts], "summary")

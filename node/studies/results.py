@@ -6,17 +6,21 @@ from os import PathLike
 from pathlib import Path
 from typing import Any
 
+from bflnode.fl.sums.analyses.notes import Note
 from bflnode.fl.sums.analyses.regressions import inference
 from bflnode.fl.sums.analyses.regressions.inference import Estimate, InferenceError
-from bflnode.fl.sums.analyses.results import INTERCEPT, Findings, JointTest, analysis_label, combined
+from bflnode.fl.sums.analyses.results import INTERCEPT, Findings, JointTest, add_notes, analysis_label, combined
 from bflnode.fl.support.labelled import Frame, Series
 from bflnode.node.config.home import expanded
 from bflnode.node.reports import analysis_plots
-from bflnode.node.reports.analysis_export import export_tables, members
+from bflnode.node.reports.analysis_export import export_tables
 from bflnode.node.reports.analysis_files import result_files, write_files
 from bflnode.node.reports.analysis_plots import Figure
 from bflnode.node.reports.analysis_tables import RATIOS, title
+from bflnode.node.reports.cautions import notes_of
+from bflnode.node.reports.naming import members
 from bflnode.node.reports.result_table import ResultTable
+from bflnode.node.reports.sections import report_sections
 from bflnode.node.reports.summary import Summary
 
 from .errors import AnalysisFailed, StudyError, translated
@@ -75,6 +79,7 @@ class Results:
         else:
             found = combined(each, successful_rounds=max(one["rounds"] + one["stages"] for one in each))
             found["subgroups"] = [one for one in self.findings.get("subgroups", ()) if one["analysis"] == key]
+            add_notes(found, (one for one in notes_of(self.findings) if key in one["subjects"]))
             selected = _Subgroups(found, str(key))
         require_success(selected.findings, selected.name)
         return selected
@@ -92,6 +97,15 @@ class Results:
     def failures(self) -> dict[str, str]:
         """The cause of each failed analysis, by its label."""
         return {label: one["message"] for label, one in members(self.findings) if one["status"] == "failed"}
+
+    @property
+    def cautions(self) -> dict[str, list[Note]]:
+        """The notes that qualify estimates, intervals or tests, by the heading of their section in `summary()`."""
+        return {
+            section.heading: [one for one in section.notes if one["severity"] == "caution"]
+            for section in report_sections(self.findings)
+            if section.cautions
+        }
 
     @property
     def rounds(self) -> int:

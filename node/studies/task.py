@@ -49,7 +49,7 @@ class AnalysisTask:
             return self._progress(reader, reader.task(reference=self.id), names_sites=True)
 
     def wait(self, timeout: float | None = None) -> Results:
-        """Report the progress until the task has ended, and return its results. An interrupt does not stop the task.
+        """Report the progress and then the cautions, and return the results. An interrupt does not stop the task.
 
         Args:
             timeout: the most seconds to wait; 0 only fetches a result that is there.
@@ -79,6 +79,10 @@ class AnalysisTask:
             raise
         for label, message in results.failures.items():
             self._report(printable(f"Warning: analysis {label} failed: {message}"))
+        for heading, cautions in results.cautions.items():
+            self._report(printable(f"Cautions for {heading}:"))
+            for caution in cautions:
+                self._report(printable(f"- {caution['text']}"))
         return results
 
     def cancel(self) -> None:

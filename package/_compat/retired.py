@@ -112,12 +112,18 @@ RETIRED = {
     "fl.serving.unlabelled_text": {
         "read_text_rows": "_compat.names.fl.serving_unlabelled_text",
     },
+    "fl.sums.analyses.cautions": {
+        "curve_notes": "_compat.names.fl.analyses_notes",
+    },
     "fl.sums.analyses.engine": {
         "Analysis": "_compat.names.fl.analyses_engine",
     },
     "fl.sums.analyses.limits": {
         "MIN_ROUNDS": "_compat.names.fl.analyses_limits",
         "ROUNDS": "_compat.names.fl.analyses_limits",
+    },
+    "fl.sums.analyses.regressions.imputation_report": {
+        "imputation_notes": "_compat.names.fl.analyses_notes",
     },
     "fl.tables.checks.checking": {
         "FEWEST": "fl.tables.schemas.findings",
@@ -263,6 +269,13 @@ RETIRED = {
     "node.p2p.transport.tunnel": {
         "STATUS_LINE": "_compat.names.node.transport_tunnel",
     },
+    "node.reports.analysis_export": {
+        "Item": "node.reports.naming",
+        "MAX_PART_BYTES": "node.reports.naming",
+        "OLD_CURVES": "node.reports.older_notes",
+        "members": "node.reports.naming",
+        "warnings": "_compat.names.node.reports_analysis_export",
+    },
     "node.reports.analysis_plots": {
         "BOTTOM": "_compat.names.node.pages_analysis_plots",
         "Bar": "_compat.names.node.pages_analysis_plots",
@@ -283,6 +296,7 @@ RETIRED = {
         "forest_plot": "_compat.names.node.pages_analysis_plots",
         "histogram_bars": "_compat.names.node.pages_analysis_plots",
         "survival_plots": "_compat.names.node.pages_analysis_plots",
+        "warnings": "_compat.names.node.reports_analysis_export",
     },
     "node.privacy.guarantee": {
         "exposure_json": "_compat.names.node.privacy_guarantee",

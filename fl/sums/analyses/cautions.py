@@ -10,10 +10,12 @@ from .changes import ChangeCounts, other_codes
 from .curves.gaps import Gap
 from .curves.kaplan_meier import MAX_BINNING_ERROR, MAX_LEVELS, MIN_POINTS, SurvivalCurves
 from .limits import MIN_CELL, ROWS_PER_BIN
-from .results import Change, CurvePoint, Findings
+from .notes import Note, note
+from .results import Change, CurvePoint, Findings, add_note
 from .state import State
 from .survival import MAX_GROUPINGS
 
+_CHANGE_CODES = {"merged": "merged-values", "missing": "discarded-values", "repeated": "repeated-persons"}
 _CHANGES = {
     "merged": (
         "{column}: values that the schema does not list were merged into its level 'other' in {rows}. To keep them "
@@ -43,11 +45,14 @@ def add_changes(found: Findings, counts: ChangeCounts, state: State) -> None:
                 found["changes"].append(Change(kind=kind, column=column, rows=rows))
                 text = "some rows (count suppressed)" if rows is None else f"{rows:,} rows"
                 if kind != "repeated" or not _accounts_for_repeats(state):
-                    found["notes"].append(_CHANGES[kind].format(column=column, rows=text))
+                    subjects = [] if column is None else [column]
+                    add_note(found, _CHANGE_CODES[kind], _CHANGES[kind].format(column=column, rows=text), subjects)
     if sites := int(state.number("unrecorded_sites")):
-        found["notes"].append(
+        add_note(
+            found,
+            "uncounted-changes",
             f"At {sites} of {state.sites} sites, changed values and repeated identifiers were not counted, because "
-            "bflnode 0.3.0 stored the dataset: `bflnode data check` shows them there."
+            "bflnode 0.3.0 stored the dataset: `bflnode data check` shows them there.",
         )
 
 
@@ -56,35 +61,49 @@ def _accounts_for_repeats(state: State) -> bool:
     return "sites_without_unit" in state.arrays and not state.number("sites_without_unit")
 
 
-def curve_notes(state: State, survival: SurvivalCurves, columns: Sequence[SchemaColumn]) -> Iterator[str]:
+def gap_notes(state: State, survival: SurvivalCurves, columns: Sequence[SchemaColumn]) -> Iterator[Note]:
     """Name the curves, ends of curves and report times that the result lacks, each with its reason."""
     if "curve gaps" not in state.arrays:
-        yield "There are no survival curves. The disclosure checks withheld the outcome or the follow-up time."
+        yield note(
+            "no-curves",
+            "There are no survival curves. The disclosure checks withheld the outcome or the follow-up time.",
+        )
         return
     gaps, reasons = [Gap(int(gap)) for gap in state["curve gaps"]], _gap_reasons(bool(survival.report_times))
     if not any(f"curve {index}" in state.arrays for index in range(len(gaps))):
-        yield f"There are no survival curves. {reasons[gaps[0]]}"
+        yield note("no-curves", f"There are no survival curves. {reasons[gaps[0]]}")
         return
-    absent, unreported, short = (dict[Gap, list[str]]() for _ in range(3))
+    absent, unreported, short = (dict[Gap, list[tuple[str, str]]]() for _ in range(3))
     for index, (group, gap) in enumerate(zip(survival.groups, gaps, strict=True)):
-        label = "all rows"
+        subject, label = "", "all rows"
         if group is not None and isinstance(column := columns[group[0]], CategoryColumn):
-            label = f"{column.name} = {column.levels[group[1]]}"
+            subject, label = column.name, f"{column.name} = {column.levels[group[1]]}"
         if f"curve {index}" not in state.arrays:
-            absent.setdefault(gap, []).append(label)
+            absent.setdefault(gap, []).append((subject, label))
         elif gap:
-            short.setdefault(gap, []).append(f"at {state[f'curve {index}'].reshape(-1, 5)[-1, 0]:g} for {label}")
+            short.setdefault(gap, []).append(
+                (subject, f"at {state[f'curve {index}'].reshape(-1, 5)[-1, 0]:g} for {label}")
+            )
         own = state.arrays.get(f"curve {index} gaps", ())
         for reason in sorted({Gap(int(one)) for one in own if one}):
             times = (f"{time:g}" for time, one in zip(survival.report_times, own, strict=True) if one == reason)
-            unreported.setdefault(reason, []).append(f"at {', '.join(times)} for {label}")
-    yield from (f"No survival curve for {', '.join(labels)}. {reasons[gap]}" for gap, labels in absent.items())
+            unreported.setdefault(reason, []).append((subject, f"at {', '.join(times)} for {label}"))
+    yield from _notes_by_reason("No survival curve for", ", ", absent, reasons)
     categories = (at for at, column in enumerate(columns) if isinstance(column, CategoryColumn))
     if ungrouped := [columns[at].name for at in categories if at not in survival.groupings]:
         limit = f"the first {MAX_GROUPINGS} columns with 2 to {MAX_LEVELS} levels"
-        yield f"No survival curves by {', '.join(ungrouped)}: only {limit} get them."
-    yield from (f"Survival is not reported {'; '.join(texts)}. {reasons[gap]}" for gap, texts in unreported.items())
-    yield from (f"Survival curves end early {'; '.join(texts)}. {reasons[gap]}" for gap, texts in short.items())
+        yield note("no-curves", f"No survival curves by {', '.join(ungrouped)}: only {limit} get them.")
+    yield from _notes_by_reason("Survival is not reported", "; ", unreported, reasons)
+    yield from _notes_by_reason("Survival curves end early", "; ", short, reasons)
+
+
+def _notes_by_reason(
+    opening: str, separator: str, curves: dict[Gap, list[tuple[str, str]]], reasons: dict[Gap, str]
+) -> Iterator[Note]:
+    """`curves` has the column and the description of each curve with a gap."""
+    for gap, affected in curves.items():
+        columns, texts = zip(*affected, strict=True)
+        yield note("curve-gaps", f"{opening} {separator.join(texts)}. {reasons[gap]}", columns)
 
 
 def _gap_reasons(has_report_times: bool) -> dict[Gap, str]:
@@ -122,11 +141,13 @@ def mark_first_version_curves(found: Findings) -> None:
         curve["points"] = _before_collapse(curve["points"])
     found["curves"] = [curve for curve in found["curves"] if len(curve["points"]) >= MIN_POINTS]
     omitted = before - sum(len(curve["points"]) for curve in found["curves"])
-    found["notes"].append(
+    add_note(
+        found,
+        "version-1-curves",
         "Warning: the survival curves are from version 1 of the analysis, whose values can be far too low from the "
         "time at which many patients' follow-up ends, and whose last point can lie after that end. "
         + (f"Omitted: {omitted} points, after sudden falls or in curves of one or two points. " if omitted else "")
-        + "Other figures are not affected. For correct curves, publish the analysis again on a chain of edition 5."
+        + "Other figures are not affected. For correct curves, publish the analysis again on a chain of edition 5.",
     )
 
 

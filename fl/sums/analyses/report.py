@@ -8,7 +8,7 @@ from bflnode.fl.sums.analysis_registry import load
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
 
-from .cautions import add_changes, curve_notes, mark_first_version_curves, uncounted_merges
+from .cautions import add_changes, gap_notes, mark_first_version_curves, uncounted_merges
 from .cells import SUPPRESSED
 from .comparisons.reporting import add_groups
 from .comparisons.table_one import TableOne
@@ -33,6 +33,8 @@ from .results import (
     LevelCount,
     RiskGroup,
     Variable,
+    add_note,
+    add_notes,
     combined,
     no_findings,
 )
@@ -92,7 +94,9 @@ def analysis_findings(engine: SingleAnalysis, state: State, withheld: str = "") 
     found["metrics"] = {shown: state.number(name) for name, shown in _METRICS.items() if name in state.arrays}
     if "sites_with_rows" in state.arrays and (sites := int(state.number("sites_with_rows"))) < state.sites:
         found["sites"] = sites
-        found["notes"].append(f"Only {sites} of the task's {state.sites} sites have rows in this analysis.")
+        add_note(
+            found, "sites-without-rows", f"Only {sites} of the task's {state.sites} sites have rows in this analysis."
+        )
     if engine.changes is not None:
         add_changes(found, engine.changes, state)
     load(task.analysis.reporter)(found, analysis, state)
@@ -113,17 +117,18 @@ def add_description(found: Findings, description: Description, state: State) -> 
     if withheld := ", ".join(one["name"] for one in found["variables"] if one["is_withheld"]):
         sites = description.task.min_sites
         reason = f"fewer than {MIN_CELL} rows vary within sites, or fewer than {sites} sites have values"
-        found["notes"].append(f"Withheld because {reason}: {withheld}.")
+        add_note(found, "withheld-columns", f"Withheld because {reason}: {withheld}.")
     _add_curves_and_cautions(found, description, state)
 
 
 def _add_curves_and_cautions(found: Findings, analysis: Regression | Description, state: State) -> None:
     found["curves"] = _curves(analysis, state)
     if analysis.task.version == 1:
-        found["notes"] += uncounted_merges(analysis.selection.columns)
+        for text in uncounted_merges(analysis.selection.columns):
+            add_note(found, "uncounted-merges", text)
     if isinstance(analysis.survival, SurvivalCurves):
         columns = analysis.selection.columns
-        found["notes"] += curve_notes(state, analysis.survival, columns[:1] if "table_one" in found else columns)
+        add_notes(found, gap_notes(state, analysis.survival, columns[:1] if "table_one" in found else columns))
         drawn = (f"curve {at}" for at in range(len(analysis.survival.groups)) if f"curve {at}" in state.arrays)
         medians = [state.number(f"{name} median") if f"{name} median" in state.arrays else None for name in drawn]
         add_medians(found, medians, has_report_times=bool(analysis.survival.report_times))
@@ -194,7 +199,11 @@ def add_evaluation(found: Findings, evaluation: ModelEvaluation, state: State) -
     """Add the intervals, calibration and notes of a finished evaluation."""
     metrics, rows, persons = found["metrics"], found["rows_used"], int(state.number("persons"))
     if persons < rows:
-        found["notes"].append(f"The rows belong to {persons:,} persons. Each row counts once, so no interval is given.")
+        add_note(
+            found,
+            "metrics-per-row",
+            f"The rows belong to {persons:,} persons. Each row counts once, so no interval is given.",
+        )
     elif "auc_se" in state.arrays and all(change["kind"] != "repeated" for change in found["changes"]):
         margin = NORMAL_QUANTILE * state.number("auc_se")
         metrics |= {"auc_low": max(0.0, metrics["auc"] - margin), "auc_high": min(1.0, metrics["auc"] + margin)}
@@ -206,4 +215,4 @@ def add_evaluation(found: Findings, evaluation: ModelEvaluation, state: State) -
             found["calibration"].append(RiskGroup(rows=int(count), predicted=risks / count, observed=cases / count))
     elif "auc" in metrics:
         scored = f"{int(state.number('scored_classes'))} classes with at least {MIN_CELL} persons"
-        found["notes"].append(f"The AUC is the mean one-versus-rest AUC of the {scored}.")
+        add_note(found, "averaged-auc", f"The AUC is the mean one-versus-rest AUC of the {scored}.")

@@ -1,6 +1,9 @@
 """The result of an analysis as JSON, in original units. Intervals have 95 % confidence. Light to import."""
 
+from collections.abc import Iterable
 from typing import NotRequired, TypedDict
+
+from .notes import Note, note
 
 INTERCEPT = "(Intercept)"
 """The term of a common intercept."""
@@ -255,7 +258,8 @@ class Findings(TypedDict):
     `rounds` counts the successful rounds without the `stages` of disclosure checks. `rows_excluded` are outside
     the subset, and not among `rows_dropped`; the count is None if it is suppressed.
 
-    `units` has the unit of each column for which the schema states one.
+    `units` has the unit of each column for which the schema states one. `notes` has the texts of `typed_notes`,
+    which nodes before 0.5.0 do not send.
 
     An exact description with `by` is one analysis, with `table_one` and perhaps `log_rank`. A regression may have
     `per_site`, whose "site 1" is the first of the task's cohort. A plan with `by` on a regression has `subgroups`.
@@ -294,6 +298,7 @@ class Findings(TypedDict):
     stages: int
     rows_excluded: int | None
     analyses: list["Findings"]
+    typed_notes: NotRequired[list[Note]]
     units: NotRequired[dict[str, str]]
     imputation: NotRequired[Imputation]
     table_one: NotRequired[GroupTable]
@@ -326,6 +331,7 @@ def no_findings(analysis: str, *, site_effects: bool, version: int = 1) -> Findi
         curves=[],
         calibration=[],
         notes=[],
+        typed_notes=[],
         version=version,
         covariance=[],
         changes=[],
@@ -341,6 +347,18 @@ def no_findings(analysis: str, *, site_effects: bool, version: int = 1) -> Findi
         rows_excluded=0,
         analyses=[],
     )
+
+
+def add_note(found: Findings, code: str, text: str, subjects: Iterable[str] = ()) -> None:
+    """Add a note of one of `NOTE_KINDS`."""
+    add_notes(found, [note(code, text, subjects)])
+
+
+def add_notes(found: Findings, notes: Iterable[Note]) -> None:
+    """Add notes to `typed_notes`, and their texts to `notes`."""
+    for one in notes:
+        found.setdefault("typed_notes", []).append(one)
+        found["notes"].append(one["text"])
 
 
 def analysis_label(name: str, by: str | None, level: str | None) -> str:
@@ -362,5 +380,6 @@ def combined(each: list[Findings], *, successful_rounds: int) -> Findings:
         found["message"] = f"none of its {len(each)} analyses has a result"
     elif all(one["status"] != "running" for one in each):
         found["status"] = "finished"
-        found["notes"] += [f"{len(failed)} of {len(each)} analyses failed: {', '.join(failed)}."] if failed else []
+        if failed:
+            add_note(found, "failed-analyses", f"{len(failed)} of {len(each)} analyses failed: {', '.join(failed)}.")
     return found

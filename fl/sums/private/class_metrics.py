@@ -7,7 +7,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.scoring.evaluation import log_probabilities
-from bflnode.fl.sums.analyses.results import Findings, RiskGroup
+from bflnode.fl.sums.analyses.results import Findings, RiskGroup, add_note
 from bflnode.fl.sums.ring import Vector
 
 from . import intervals
@@ -57,7 +57,7 @@ class ClassMetrics:
     def report(self, found: Findings, known: Measurements) -> None:
         """Add the metrics."""
         self._add_losses(found, known, known["correct"])
-        found["notes"].append("With an epsilon, the AUC is only reported for two classes.")
+        add_note(found, "no-auc", "With an epsilon, the AUC is only reported for two classes.")
 
     def _add_losses(self, found: Findings, known: Measurements, *partitions: Measured) -> None:
         (persons,), correct, (loss,) = intervals.forms(
@@ -71,7 +71,7 @@ class ClassMetrics:
             "accuracy": intervals.proportion(intervals.adding_up(correct, persons)[1], persons),
         }
         put_metrics(found, metrics)
-        found["notes"].append(f"The log loss of a row is capped at {self.max_loss:.1f}.")
+        add_note(found, "clipped-log-loss", f"The log loss of a row is capped at {self.max_loss:.1f}.")
 
 
 class BinaryMetrics(ClassMetrics):

@@ -6,7 +6,7 @@ from itertools import pairwise
 import numpy as np
 
 from bflnode.fl.data.samples import Shard
-from bflnode.fl.sums.analyses.results import Bin, Findings, LevelCount, Variable
+from bflnode.fl.sums.analyses.results import Bin, Findings, LevelCount, Variable, add_note
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
@@ -68,9 +68,9 @@ class PrivateDescription:
         put_persons(found, intervals.forms([persons])[0][0])
         found["variables"] = [self._variable(found, index, persons, known) for index in range(len(self.columns))]
         if target := self.variables.counted_target:
-            found["notes"].append(f"Rows without a usable value of {target} are not counted.")
+            add_note(found, "dropped-rows", f"Rows without a usable value of {target} are not counted.")
         if self.schema.time is not None:
-            found["notes"].append("With an epsilon there are no survival curves.")
+            add_note(found, "no-curves", "With an epsilon there are no survival curves.")
 
     def _variable(self, found: Findings, index: int, persons: Measured, known: Measurements) -> Variable:
         column, names = self.columns[index], (f"{name} {index}" for name in ("cells", "sum", "squares"))
@@ -97,9 +97,12 @@ class PrivateDescription:
         if intervals.is_significant(clipped):
             is_useless = bool(clipped[0] > MAX_CLIPPED * present[0])
             effect = "are withheld" if is_useless else "are those of the clipped values"
-            found["notes"].append(
+            add_note(
+                found,
+                "clipped-values",
                 f"About {clipped[0]:,.0f} values of {column.name} lie outside {span}, so its mean and SD {effect}: "
-                "correct its centre and scale in the schema."
+                "correct its centre and scale in the schema.",
+                [column.name],
             )
             if is_useless:
                 variable["is_withheld"] = True

@@ -3,7 +3,7 @@
 import numpy as np
 
 from bflnode.fl.data.samples import LabelledData
-from bflnode.fl.sums.analyses.results import Findings
+from bflnode.fl.sums.analyses.results import Findings, add_note
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.tables.schemas.columns import NumberColumn
 
@@ -68,7 +68,7 @@ class ErrorMetrics:
         clipped, note = intervals.adding_up(cells, persons)[1], f"Errors are clipped at ±{bound:.6g}"
         if intervals.is_significant(clipped):
             note += f", which changes about {clipped[0]:,.0f} of them, so the true errors are larger"
-        found["notes"].append(f"{note}. For R², the target is clipped to the range {self._range}.")
+        add_note(found, "clipped-errors", f"{note}. For R², the target is clipped to the range {self._range}.")
         is_useless = intervals.is_significant(clipped) and clipped[0] > MAX_CLIPPED * persons[0]
         if intervals.is_significant(persons) and not is_useless:
             mean_square, size = intervals.proportion(squares, persons), intervals.proportion(absolute, persons)

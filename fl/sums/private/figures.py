@@ -3,7 +3,7 @@
 import math
 from typing import Any
 
-from bflnode.fl.sums.analyses.results import Findings
+from bflnode.fl.sums.analyses.results import Findings, add_note
 from bflnode.fl.sums.ring import Vector
 
 from . import intervals
@@ -28,7 +28,7 @@ def put_persons(found: Findings, form: Vector) -> None:
     """Set the number of persons."""
     put_count(found, "rows_used", form)
     if not intervals.is_significant(form):
-        found["notes"].append("The number of persons is within the noise: there may be none.")
+        add_note(found, "count-within-noise", "The number of persons is within the noise: there may be none.")
 
 
 def put_metrics(found: Findings, metrics: dict[str, Estimate | None]) -> None:

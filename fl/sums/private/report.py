@@ -1,6 +1,6 @@
 """Derives the reported result of private analyses from their noisy sums. Not part of consensus."""
 
-from bflnode.fl.sums.analyses.results import Findings, no_findings
+from bflnode.fl.sums.analyses.results import Findings, add_note, no_findings
 from bflnode.fl.sums.task import SumTask
 
 from .engine import PrivateEngine, State
@@ -30,7 +30,8 @@ def private_findings(task: SumTask, state_bytes: bytes) -> list[Findings]:
         if len(set(state.sites)) > 1:
             found["status"], found["failure"], found["message"] = "failed", "cohort_changed", COHORT_CHANGED
         elif len(state.sums) == task.rounds:
-            found["status"], found["notes"] = "finished", [NOISE_NOTE]
+            found["status"] = "finished"
+            add_note(found, "noise", NOISE_NOTE)
             analysis.report(found, known)
         results.append(found)
     return results

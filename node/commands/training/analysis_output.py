@@ -8,9 +8,9 @@ import click
 from bflnode.fl.sums.analyses.results import Findings
 from bflnode.node.commands.console.options import CommandError
 from bflnode.node.commands.console.output import printable
-from bflnode.node.reports.analysis_export import members
 from bflnode.node.reports.analysis_files import check_free, result_files, write_files
 from bflnode.node.reports.analysis_plots import FigureError, without_terms
+from bflnode.node.reports.naming import members
 
 Folders = list[tuple[str, Path, dict[str, bytes]]]
 """For "tables" and "figures": the folder, and its files by name."""

@@ -86,7 +86,7 @@ def test_what_templates_read_is_in_the_types_of_answers(monkeypatch: pytest.Monk
     monkeypatch.setitem(FILTERS, "default", lambda value, _: value)
     monkeypatch.setattr(shown, "OPEN", ("",))  # so that a task is the best
     # These answers do not add up to a model, so Python code that derives figures from them is tested elsewhere.
-    monkeypatch.setattr(analysis_plots, "figures", lambda _: {"a": analysis_plots.Figure("forest", "", "", "", "")})
+    monkeypatch.setattr(analysis_plots, "figures", lambda *_: {"a": analysis_plots.Figure("forest", "", "", "", "")})
     pages = site.Pages(answer).routes()
     with TestClient(Starlette(routes=[Route(path, page) for path, page in pages.items()])) as browser:
         expected = dict.fromkeys(pages, 200) | {"/tasks/{task}/files/{name}": 404}

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from urllib.parse import unquote
 
+import numpy as np
 import pytest
 from markupsafe import escape
 
@@ -20,6 +21,7 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.sums.analyses.curves.kaplan_meier import MAX_LEVELS
 from bflnode.node.reports.analysis_plots import CURVE_STYLES, forest_plot
 from bflnode.storage.blob_store import BlobStore
+from bflnode.studies import connect
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
 from tests.consensus.rounds.test_sums import ALL, SHAPE, aggregate, release, settle, terms, vote
 from tests.fl.sums.analyses.sites import Study, patients
@@ -77,6 +79,17 @@ def test_the_printed_check_reproduces_the_table_although_the_genesis_has_expired
     assert f"{drug['ratio']:.3f} {drug['ratio_low']:.3f} to {drug['ratio_high']:.3f}" in words
     assert "rows used 300 at 3 sites rows dropped 0" in words
     assert run(*printed_check(shown)).stdout.startswith(shown.partition("wrote the proof")[0])
+
+
+def test_python_and_the_check_of_a_proof_report_the_cautions(tmp_path):
+    home, found = analysed(tmp_path, "logistic", {"age": np.where(np.arange(300) < 18, COLUMNS["age"], np.nan)})
+    lines, caution = [], "- With fewer than 10 events per term, the intervals may be unreliable."
+    fit = connect(home.root, report=lines.append).task("order").wait(0)
+    check = printed_check(run("task", "result", "--home", home.root).stdout)
+
+    [(heading, cautions)] = fit.cautions.items()
+    assert (lines, cautions) == ([f"Cautions for {heading}:", caution], found["typed_notes"])
+    assert f"Cautions:\n{caution}\n" in run(*check).stdout
 
 
 def test_json_has_the_findings_and_asking_again_keeps_the_first_proof(cox):

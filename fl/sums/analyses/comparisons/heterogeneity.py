@@ -7,7 +7,15 @@ import numpy as np
 
 from bflnode.fl.sums.analyses.regression import Regression
 from bflnode.fl.sums.analyses.regressions.inference import chi_squared_test, estimate
-from bflnode.fl.sums.analyses.results import INTERCEPT, Coefficient, Comparison, Findings, GroupEstimate, Heterogeneity
+from bflnode.fl.sums.analyses.results import (
+    INTERCEPT,
+    Coefficient,
+    Comparison,
+    Findings,
+    GroupEstimate,
+    Heterogeneity,
+    add_note,
+)
 from bflnode.fl.sums.analyses.state import State
 
 from .site_estimates import ESTIMATES, ROWS
@@ -54,10 +62,12 @@ def add_sites(found: Findings, regression: Regression, state: State) -> None:
             )
             found["per_site"].append(comparison)
     if absent := state.sites - len(sites):
-        found["notes"].append(
+        add_note(
+            found,
+            "omitted-sites",
             f"{absent} of {state.sites} sites have no estimates of their own. A site is left out if its rows alone "
             "fail the disclosure checks, lack a level or cannot be fitted. The smallest other site is then left out "
-            "too, so that the pooled estimates do not expose it. The pooled estimates include all sites."
+            "too, so that the pooled estimates do not expose it. The pooled estimates include all sites.",
         )
 
 

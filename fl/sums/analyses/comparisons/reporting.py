@@ -8,8 +8,9 @@ import numpy as np
 
 from bflnode.fl.sums.analyses.cells import SUPPRESSED
 from bflnode.fl.sums.analyses.limits import MIN_CELL, ROWS_PER_BIN
+from bflnode.fl.sums.analyses.notes import Note, note
 from bflnode.fl.sums.analyses.regressions.inference import chi_squared_test
-from bflnode.fl.sums.analyses.results import Findings, Group, GroupTable, LevelCount, Variable
+from bflnode.fl.sums.analyses.results import Findings, Group, GroupTable, LevelCount, Variable, add_notes
 from bflnode.fl.sums.analyses.state import State
 
 from .quartiles import MIN_VALUES
@@ -33,7 +34,7 @@ def add_groups(found: Findings, table: TableOne, state: State) -> None:
     if len(state.arrays.get("log_rank", ())):
         statistic, freedom = state["log_rank"].tolist()
         found["log_rank"] = chi_squared_test(by["name"], statistic, int(freedom))
-    found["notes"] += _notes(found, found["table_one"], table)
+    add_notes(found, _notes(found, found["table_one"], table))
 
 
 def standardised_difference(groups: Sequence[Variable]) -> float | None:
@@ -86,31 +87,47 @@ def _add_details(variable: Variable, state: State, quartiles: str) -> None:
         variable["has_exact_quartiles"] = bool(is_exact)
 
 
-def _notes(found: Findings, shown: GroupTable, table: TableOne) -> Iterator[str]:
+def _notes(found: Findings, shown: GroupTable, table: TableOne) -> Iterator[Note]:
     by, sites, groups = shown["by"], table.task.min_sites, [group for group in shown["groups"] if group["rows"]]
     cells = [*found["variables"], *(one for group in groups for one in group["variables"])]
     if found["rows_dropped"]:
-        yield f"The table leaves out rows without a value of {by}, and rows without the outcome if there is one."
+        yield note(
+            "dropped-rows",
+            f"The table leaves out rows without a value of {by}, and rows without the outcome if there is one.",
+        )
     if hidden := [group["level"] for group in shown["groups"] if group["rows"] is None]:
-        yield (
+        yield note(
+            "withheld-groups",
             f"Withheld groups of {by}: {', '.join(hidden)}. A group needs {ROWS_PER_BIN} rows at {sites} sites, and is "
             "also withheld if the overall column minus the groups would expose a smaller one. Standardised "
-            "differences and the log-rank test compare only the other groups."
+            "differences and the log-rank test compare only the other groups.",
+            [by],
         )
     released = [at for at, one in enumerate(found["variables"]) if not one["is_withheld"]]
     if names := [cells[at]["name"] for at in released if any(one["variables"][at]["is_withheld"] for one in groups)]:
-        yield (
+        yield note(
+            "withheld-columns",
             f"Withheld in some groups, because few rows have a value or vary there, or to protect such a group: "
-            f"{', '.join(names)}. Their standardised differences are withheld too."
+            f"{', '.join(names)}. Their standardised differences are withheld too.",
+            names,
         )
     if names := list(dict.fromkeys(one["name"] for one in cells for level in one["levels"] if level["rows"] is None)):
-        yield (
+        yield note(
+            "suppressed-counts",
             f"Counts below {MIN_CELL} are suppressed, with enough others that none follows from the totals: "
-            f"{', '.join(names)}. Their standardised differences are withheld too: merge rare levels."
+            f"{', '.join(names)}. Their standardised differences are withheld too: merge rare levels.",
+            names,
         )
     if names := list(dict.fromkeys(one["name"] for one in cells if not one.get("has_exact_quartiles", True))):
-        yield f"Medians and quartiles are interpolated from histograms, and so approximate, for {', '.join(names)}."
+        yield note(
+            "approximate-quartiles",
+            f"Medians and quartiles are interpolated from histograms, and so approximate, for {', '.join(names)}.",
+            names,
+        )
     if any(one["mean"] is not None and "quartiles" not in one for one in cells):
-        yield f"Medians and quartiles need {MIN_VALUES} values."
+        yield note("no-quartiles", f"Medians and quartiles need {MIN_VALUES} values.")
     if table.survival and "log_rank" not in found:
-        yield f"There is no log-rank test. It needs two groups that share risk sets, and events at {sites} sites."
+        yield note(
+            "no-log-rank",
+            f"There is no log-rank test. It needs two groups that share risk sets, and events at {sites} sites.",
+        )

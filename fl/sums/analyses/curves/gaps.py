@@ -4,7 +4,7 @@ from enum import IntEnum
 
 
 class Gap(IntEnum):
-    """`cautions.curve_notes` has the text of each reason."""
+    """`cautions.gap_notes` has the text of each reason."""
 
     NONE = 0
     FEW_EVENTS = 1

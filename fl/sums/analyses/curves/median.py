@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from itertools import pairwise
 
-from bflnode.fl.sums.analyses.results import Findings, MedianSurvival
+from bflnode.fl.sums.analyses.results import Findings, MedianSurvival, add_note
 
 
 def add_medians(found: Findings, times: Sequence[float | None], *, has_report_times: bool) -> None:
@@ -13,7 +13,7 @@ def add_medians(found: Findings, times: Sequence[float | None], *, has_report_ti
     """
     if has_report_times:
         if any(point["survival"] <= 0.5 for curve in found["curves"] for point in curve["points"]):
-            found["notes"].append("Median survival needs the even grid of times: remove report_times.")
+            add_note(found, "no-median", "Median survival needs the even grid of times: remove report_times.")
         return
     for curve, time in zip(found["curves"], times, strict=True):
         low = half_time([(point["time"], point["low"]) for point in curve["points"]])

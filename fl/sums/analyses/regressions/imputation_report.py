@@ -3,6 +3,7 @@
 import math
 from collections.abc import Iterator
 
+from bflnode.fl.sums.analyses.notes import Note, note
 from bflnode.fl.sums.analyses.results import Findings, Imputation
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.sums.analysis_registry import IMPUTATION_SWEEPS
@@ -28,28 +29,31 @@ def imputation(family: Family, state: State, between: list[list[float]]) -> Impu
     )
 
 
-def imputation_notes(found: Findings) -> Iterator[str]:
+def pooling_notes(found: Findings) -> Iterator[Note]:
     """The assumptions, and warnings about too few imputations or sweeps."""
     used = found["imputation"]
     if not used["missing"]:
-        yield "No value is missing, so nothing was imputed."
+        yield note("nothing-imputed", "No value is missing, so nothing was imputed.")
         return
-    yield (
+    yield note(
+        "imputation-assumptions",
         "Imputation assumes that values are missing at random, given the model's terms and outcome, and that the "
         "imputed terms are roughly normal. A pooled fit has no likelihood, R², concordance or test of proportional "
-        "hazards."
+        "hazards.",
     )
     largest = max(term["fmi"] for term in found["coefficients"])
     if (
         used["imputations"] < (advised := min(100, 10 * math.ceil(10 * largest)))
         and used["imputations"] < 100 * largest
     ):
-        yield (
+        yield note(
+            "few-imputations",
             f"Up to {100 * largest:.0f} % of the information is missing, so another run may give noticeably different "
-            f"standard errors: use {advised} imputations."
+            f"standard errors: use {advised} imputations.",
         )
     if slow := [name for name, count in used["missing"].items() if count > SLOW_SHARE * found["rows_used"]]:
-        yield (
+        yield note(
+            "imputation-convergence",
             f"Warning: over {100 * SLOW_SHARE:.0f} % of the rows lack {', '.join(slow)}. The {used['sweeps']} sweeps "
-            "may not have converged, which biases the estimates and makes the standard errors too small."
+            "may not have converged, which biases the estimates and makes the standard errors too small.",
         )

@@ -7,13 +7,23 @@ import numpy as np
 from bflnode.fl.formulas.terms import quoted, value_text
 from bflnode.fl.formulas.text import formula_text, subset_text
 from bflnode.fl.sums.analyses.design import Design, reference_levels
-from bflnode.fl.sums.analyses.results import ALL_TERMS, Coefficient, Findings, ModelOptions, ReferenceLevel, TermGroup
+from bflnode.fl.sums.analyses.notes import Note, note
+from bflnode.fl.sums.analyses.results import (
+    ALL_TERMS,
+    Coefficient,
+    Findings,
+    ModelOptions,
+    ReferenceLevel,
+    TermGroup,
+    add_note,
+    add_notes,
+)
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.sums.linalg import symmetric
 
 from .diagnostics import term_groups
 from .families import Family
-from .imputation_report import imputation, imputation_notes
+from .imputation_report import imputation, pooling_notes
 from .inference import InferenceError, barnard_rubin, chi_squared_test, estimate, wald_test
 
 EVENTS_PER_TERM = 10
@@ -56,8 +66,10 @@ def add_estimates(found: Findings, design: Design, family: Family, state: State)
         found["metrics"]["persons"] = state.number("persons")
     _add_coefficients(found, design, family, state)
     _add_tests(found, design, state)
-    found["notes"] += [*_data_notes(found, design, family, state), *_method_notes(found, family, state)]
-    found["notes"] += imputation_notes(found) if "imputation" in found else []
+    add_notes(found, _data_notes(found, design, family, state))
+    add_notes(found, _method_notes(found, family, state))
+    if "imputation" in found:
+        add_notes(found, pooling_notes(found))
 
 
 def _add_coefficients(found: Findings, design: Design, family: Family, state: State) -> None:
@@ -105,41 +117,60 @@ def _add_tests(found: Findings, design: Design, state: State) -> None:
             try:
                 found["joint_tests"].append(wald_test(found, name))
             except InferenceError as error:
-                found["notes"].append(f"There is no joint test of {name}, because {error}.")
+                add_note(found, "no-joint-test", f"There is no joint test of {name}, because {error}.")
     if "hazards_tests" in state.arrays:
         sizes = [*((name, len(positions)) for name, positions in groups.items()), (ALL_TERMS, len(fitted))]
         tests = zip(sizes, state["hazards_tests"].tolist(), strict=True)
         found["hazards_tests"] = [chi_squared_test(name, statistic, size) for (name, size), statistic in tests]
 
 
-def _data_notes(found: Findings, design: Design, family: Family, state: State) -> Iterator[str]:
+def _data_notes(found: Findings, design: Design, family: Family, state: State) -> Iterator[Note]:
     if empty := [term.name for term, count in zip(design.terms, state["counts"], strict=True) if not count]:
-        yield f"Levels without rows are left out: {', '.join(empty)}."
+        yield note("empty-levels", f"Levels without rows are left out: {', '.join(empty)}.")
     if idle := state.sites - int(state.number("informative_sites")):
         reason = "they have no complete rows, or their outcome does not vary"
-        yield f"{idle} of {state.sites} sites do not affect the estimates: {reason}."
+        yield note("uninformative-sites", f"{idle} of {state.sites} sites do not affect the estimates: {reason}.")
     if (events := found["events"]) is not None:
         rarer = family.effective_events(events, found["rows_used"])
         if rarer < EVENTS_PER_TERM * len(found["coefficients"]):
-            yield f"With fewer than {EVENTS_PER_TERM} events per term, the intervals may be unreliable."
+            yield note(
+                "few-events", f"With fewer than {EVENTS_PER_TERM} events per term, the intervals may be unreliable."
+            )
 
 
-def _method_notes(found: Findings, family: Family, state: State) -> Iterator[str]:
+def _method_notes(found: Findings, family: Family, state: State) -> Iterator[Note]:
     persons = found["metrics"].get("persons", found["rows_used"])
     if family.planned and family.planned.errors == "clustered" and (sites := int(state.number("sites_without_unit"))):
-        yield (
+        yield note(
+            "not-clustered" if sites == state.sites else "partly-clustered",
             f"At {sites} of {state.sites} sites the dataset names no person column, so each row counts as one person. "
-            "If persons have several rows there, add the dataset again with `--unit COLUMN`."
+            "If persons have several rows there, add the dataset again with `--unit COLUMN`.",
         )
     if persons < found["rows_used"] and not family.is_robust:
-        yield 'Persons have several rows. If they can have several events, set errors = "clustered".'
+        yield note(
+            "repeated-events", 'Persons have several rows. If they can have several events, set errors = "clustered".'
+        )
     if family.is_robust and persons < FEW_CLUSTERS:
-        yield f"With fewer than {FEW_CLUSTERS} persons, robust standard errors tend to be too small."
+        yield note(
+            "few-clusters", f"With fewer than {FEW_CLUSTERS} persons, robust standard errors tend to be too small."
+        )
     if family.planned and family.planned.propensity:
-        yield "The standard errors treat the propensity weights as known, which usually makes them a little too large."
+        yield note(
+            "estimated-weights",
+            "The standard errors treat the propensity weights as known, which usually makes them a little too large.",
+        )
     if family.is_random and not state.number("site_sd"):
-        yield "The sites differ no more than chance explains, so the estimates equal those with a common intercept."
+        yield note(
+            "no-site-variance",
+            "The sites differ no more than chance explains, so the estimates equal those with a common intercept.",
+        )
     if "events" in state.arrays and family.diagnostics_layout(1) and not found["hazards_tests"]:
-        yield "There is no test of proportional hazards: an event has time 0, or the event times hardly differ."
+        yield note(
+            "no-hazards-test",
+            "There is no test of proportional hazards: an event has time 0, or the event times hardly differ.",
+        )
     elif found["hazards_tests"] and (family.is_weighted or persons < found["rows_used"]):
-        yield "The test of proportional hazards is model-based, as in R: with weights or repeated events it is a guide."
+        yield note(
+            "model-based-hazards-test",
+            "The test of proportional hazards is model-based, as in R: with weights or repeated events it is a guide.",
+        )

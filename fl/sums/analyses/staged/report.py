@@ -8,7 +8,7 @@ from bflnode.fl.sums.analyses.comparisons.heterogeneity import add_sites, subgro
 from bflnode.fl.sums.analyses.comparisons.site_estimates import ROWS
 from bflnode.fl.sums.analyses.regression import Regression
 from bflnode.fl.sums.analyses.report import analysis_findings
-from bflnode.fl.sums.analyses.results import Findings, combined
+from bflnode.fl.sums.analyses.results import Findings, add_note, combined
 from bflnode.fl.sums.analyses.state import State, Status
 from bflnode.fl.sums.task import SumTask
 
@@ -35,7 +35,9 @@ def task_findings(task: SumTask, state_bytes: bytes) -> Findings:
     found = combined(each, successful_rounds=state.shared.rounds)
     if compared := list(subgroups(each)):
         found["subgroups"] = compared
-        found["notes"] += subgroup_notes(each)
+        for name in dict.fromkeys(one["name"] for one in each):
+            for text in subgroup_notes([one for one in each if one["name"] == name]):
+                add_note(found, "omitted-subgroup", text, [name])
     return found
 
 
@@ -48,7 +50,9 @@ def _member_findings(member: Member, own: State, state: TaskState) -> Findings:
         add_sites(found, member.steps, own)
     if (planned := member.task.planned) is not None:
         planned = replace(planned, terms=planned.terms[1:]) if planned.by else planned
-        found["notes"].append(f"Analysed as: {analysis_text(planned)}.")
+        if any(one["code"] in ("not-clustered", "partly-clustered") for one in found["typed_notes"]):
+            planned = replace(planned, errors="robust")
+        add_note(found, "specification", f"Analysed as: {analysis_text(planned)}.")
     if "excluded" in own.arrays:
         excluded = int(own.number("excluded"))
         found["rows_excluded"] = None if excluded == SUPPRESSED else excluded

@@ -319,6 +319,8 @@ class BlobStore:
 
     def is_cached(self, blob: BlobId, index: int) -> bool:
         """Whether `read_chunk` can be expected to neither hash the blob nor wait for the disk."""
+        if not hasattr(os, "RWF_NOWAIT"):  # conda's Python cannot ask, so its callers always use a thread
+            return False
         if (known := self._known(blob)) is not None and 0 <= index < len(known.manifest.chunks):
             last = index * CHUNK_BYTES + known.manifest.chunk_size(index) - 1
             with suppress(OSError), self._file(blob).open("rb", buffering=0) as file:

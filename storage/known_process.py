@@ -9,9 +9,10 @@ import contextlib
 import os
 import re
 import select
-import signal
 from pathlib import Path
 from typing import Self
+
+from .system_calls import pidfd_open, pidfd_send_signal
 
 _PROC = Path("/proc")
 
@@ -36,7 +37,7 @@ class KnownProcess:
         """
         self.pid = pid
         self._descriptor = -1
-        self._descriptor = os.pidfd_open(pid)
+        self._descriptor = pidfd_open(pid)
 
     def fileno(self) -> int:
         """A descriptor that is readable once the process has ended."""
@@ -57,7 +58,7 @@ class KnownProcess:
             PermissionError: it belongs to another user.
         """
         with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self._descriptor, number)
+            pidfd_send_signal(self._descriptor, number)
 
     def wait(self, timeout_s: float | None = None) -> bool:
         """Whether it has ended, after waiting so long for that; None waits for its end."""

@@ -10,7 +10,6 @@ import subprocess
 import sys
 import sysconfig
 import tomllib
-import venv
 from collections.abc import Iterable
 from dataclasses import dataclass
 from importlib.metadata import distribution
@@ -98,9 +97,9 @@ def build_wheel(folder: Path) -> Path:
     return next(folder.glob("*.whl"))
 
 
-def create_environment(prefix: Path, borrowed: Iterable[Path]) -> Installation:
+def create_environment(prefix: Path, borrowed: Iterable[Path], python: str = sys.executable) -> Installation:
     """Create an empty virtual environment that also imports from the borrowed folders."""
-    venv.create(prefix, symlinks=True)
+    subprocess.run([python, "-m", "venv", "--without-pip", prefix], check=True)
     installation = Installation(prefix)
     (installation.site_packages / "borrowed.pth").write_text("".join(f"{folder}\n" for folder in borrowed))
     return installation

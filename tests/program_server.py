@@ -27,6 +27,9 @@ OWN_PATHS = os.environ.get("PYTHONPATH", "").split(os.pathsep)
 
 PR_SET_PDEATHSIG = 1
 
+pidfd_open = runpy.run_path(str(Path(__file__).parents[1] / "storage/system_calls.py"))["pidfd_open"]
+"""conda's Python has no `os.pidfd_open`, and a released bflnode has no such module."""
+
 
 def serve(arguments: Sequence[str]) -> NoReturn:
     """Fork a program for each caller. SIGTERM ends this process and all that it has forked."""
@@ -61,7 +64,7 @@ def serve(arguments: Sequence[str]) -> NoReturn:
                 callers[process] = caller
                 caller.sendall(process.to_bytes(4, "big"))
                 selector.register(caller, selectors.EVENT_READ, process)
-                selector.register(os.pidfd_open(process), selectors.EVENT_READ, process)
+                selector.register(pidfd_open(process), selectors.EVENT_READ, process)
                 continue
             caller = callers[event.data]
             if event.fileobj is caller:  # it has been killed

@@ -20,6 +20,7 @@ from bflnode.node.workers.launcher_messages import WORKER_ENTRY
 from bflnode.node.workers.trainer import open_trainer
 from bflnode.node.workers.worker_protocol import InitialModelJob, TrainJob
 from bflnode.node.workers.worker_start import worker_starter
+from bflnode.storage.system_calls import pidfd_open
 from tests.containers import in_container
 from tests.fork_server import ForkServer, fork_launcher, fork_server, forking
 from tests.waiting import DEADLINE_S
@@ -35,7 +36,7 @@ def launcher() -> ForkServer:
 def wait_for_end(process_id: int) -> None:
     """Return when a process that isn't our child has ended; at once when it is gone already."""
     try:
-        descriptor = os.pidfd_open(process_id)
+        descriptor = pidfd_open(process_id)
     except ProcessLookupError:
         return
     try:

@@ -44,6 +44,7 @@ from bflnode.node.workers.worker_protocol import (
     ValuedClient,
 )
 from bflnode.node.workers.worker_start import SpawnedWorker, worker_starter
+from bflnode.storage.system_calls import pidfd_open
 from tests.fork_server import forking
 from tests.waiting import DEADLINE_S
 
@@ -97,7 +98,7 @@ def has_ended(process_id: int) -> bool:
 async def wait_for_end(process_id: int) -> None:
     """Return when a process that isn't our child has ended; at once when it is gone already."""
     try:
-        descriptor = os.pidfd_open(process_id)
+        descriptor = pidfd_open(process_id)
     except ProcessLookupError:
         return
     try:

@@ -16,6 +16,7 @@ from libp2p.pubsub.pb import rpc_pb2
 
 from bflnode.consensus.codec.rejection import Reason, Rejection
 
+from .protection.handler_failures import HandlerFailures
 from .protection.penalties import BYTES_COST, REFUSAL_COST, VIOLATION_COST
 from .transport.rate_limits import GOSSIP, RateLimits
 from .transport.streams import (
@@ -70,6 +71,7 @@ class Inbound:
         self._limits = limits
         self._traffic = traffic
         self._charge = charge
+        self.failures = HandlerFailures()
 
     async def serve_pushes(self, stream: INetStream) -> None:
         """Take frames until the peer closes its stream."""
@@ -136,6 +138,7 @@ class Inbound:
             with trio.fail_after(ANSWER_TIMEOUT_S):
                 body = await self._handlers.on_request(protocol, sender, data)
             if len(body) <= MAX_ANSWER_BYTES:
+                self.failures.clear(protocol, sender)
                 return bytes([AnswerStatus.OK]) + body
             logger.error("answer to %s has %d bytes, more than %d", protocol, len(body), MAX_ANSWER_BYTES)
         except Rejection as rejection:
@@ -143,8 +146,9 @@ class Inbound:
             return bytes([AnswerStatus.REFUSED]) + str(rejection).encode()[:MAX_REASON_BYTES]
         except trio.TooSlowError:
             return bytes([AnswerStatus.FAILED]) + b"no answer in time"
-        except Exception:  # the daemon's edge: bytes of a peer met a bug of ours
+        except Exception as error:  # the daemon's edge: bytes of a peer met a bug of ours
             logger.exception("request handler failed on %s of %s", protocol, sender)
+            self.failures.record(protocol, sender, error)
         return bytes([AnswerStatus.FAILED]) + b"internal error"
 
     def deliver_gossip(self, forwarder: ID, message: rpc_pb2.Message) -> None:
@@ -163,11 +167,15 @@ class Inbound:
     ) -> bool | None:
         """What the handler says; None where it failed."""
         try:
-            return handler(channel, sender, data)
+            verdict = handler(channel, sender, data)
         except Rejection as rejection:
             is_forged = rejection.reason is Reason.BAD_SIGNATURE
             cost = VIOLATION_COST if is_forged else REFUSAL_COST + len(data) / BYTES_COST
             self._charge(sender, f"{channel}: {rejection}", cost, rejection.reason)
-        except Exception:  # the daemon's edge, likewise
+        except Exception as error:  # the daemon's edge, likewise
             logger.exception("handler failed on %s of %s", channel, sender)
+            self.failures.record(channel, sender, error)
+        else:
+            self.failures.clear(channel, sender)
+            return verdict
         return None

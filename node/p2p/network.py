@@ -192,6 +192,7 @@ class Network:
         self._scores = Scores(trio.current_time)
         self._misdeeds = Misdeeds(self.peer_id, self._scores, bans, self._traffic.refused, self._send_away)
         self._inbound = Inbound(handlers, self._traffic, self._misdeeds.charge, limits)
+        self.handler_failures = self._inbound.failures
         self._pubsub = RepairedPubsub(
             self._host, self._gossip, config.topics, self._inbound.deliver_gossip, self._inbound.admit_gossip
         )

@@ -53,6 +53,7 @@ class Cause(StrEnum):
     RESULT_EVICTED = "result-evicted"
     PEER_ABSENT = "peer-absent"
     NOTIFICATIONS = "notifications"
+    HANDLER = "handler"
 
 
 @dataclass(frozen=True, slots=True)

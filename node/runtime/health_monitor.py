@@ -25,7 +25,9 @@ from bflnode.node.config.home import Home
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.formatting import duration
 from bflnode.node.keys.async_signing import KeyWatch
+from bflnode.node.p2p.network import Network
 from bflnode.node.p2p.peers import Peer, Peers
+from bflnode.node.p2p.protection.handler_failures import EXPIRY_S
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.pruning import EVICTION_REMEDY, Pruner, eviction_text
 from bflnode.node.sync.following import Follower
@@ -85,6 +87,7 @@ class MonitoredNode(Protocol):
     home: Home
     key: AccountKey
     key_watch: KeyWatch
+    network: Network
     participant: DutyRunner
     peers: Peers
     pruner: Pruner
@@ -135,6 +138,7 @@ class Watch:
         genesis, state = chain.genesis, chain.tree
         has_credential = node.participant.credential is not None
         yield from account_findings(genesis, state, account, has_credential=has_credential, refusals=self._refusals())
+        yield from self._handler_findings()
         if node.synchroniser.is_far_behind:
             return
         yield from jail_findings(genesis, state, account, node.unjailer.obstacle)
@@ -150,6 +154,24 @@ class Watch:
         for problem in node.evaluation_problems() if is_owner else ():
             remedy = "correct the cause in the error; only this node's own metrics are affected"
             yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
+
+    def _handler_findings(self) -> Iterator[Rated]:
+        """Message handlers that keep failing.
+
+        A malicious peer might provoke errors, so they are a problem only once an honest validator must be affected.
+        """
+        node = self._node
+        for handler in node.network.handler_failures.failing():
+            validators, accounts = current_validators(node.chain.tree), node.peers.accounts()
+            affected = {accounts[peer] for peer in handler.peers if peer in accounts}
+            if not affected:
+                continue
+            peers = "1 peer" if len(affected) == 1 else f"{len(affected)} peers"
+            text = f"the handler of {handler.channel} keeps failing with {handler.error_type}, for {peers}"
+            remedy = 'search the node\'s log for "handler failed", and correct or report the error'
+            goes_on = f"this clears when the handler succeeds, or {EXPIRY_S / 60:.0f} minutes after its last error"
+            is_problem = validators.exceeds_third(validators.weight_of(affected))
+            yield Rated(Finding(Cause.HANDLER, "this node", text, remedy, goes_on), is_problem)
 
     def _present(self) -> set[AccountId]:
         """The accounts whose nodes are known to run. Only validators connect to all sites, so other nodes ask them."""

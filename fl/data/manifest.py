@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Self, TypeVar
 
+from bflnode.fl.support.characters import is_printable
 from bflnode.fl.tensors.weights import MAX_DIMENSIONS, MAX_FILE_SIZE, MAX_TENSORS, DType, TensorSpec, TensorTable
 
 from .recipe_settings import Values, setting_values
@@ -241,7 +242,7 @@ def _optional(parse: Callable[[Any], Part], value: Any) -> Part | None:
 
 
 def _are_names(names: tuple[str, ...]) -> bool:
-    return all(name.isprintable() and 0 < len(name) <= MAX_NAME for name in names) and len(set(names)) == len(names)
+    return all(is_printable(name) and 0 < len(name) <= MAX_NAME for name in names) and len(set(names)) == len(names)
 
 
 def _require(condition: object, fault: str) -> None:

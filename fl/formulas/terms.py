@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from itertools import pairwise
 from types import MappingProxyType
 
+from bflnode.fl.support.characters import is_printable, substitute_new_characters
+
 MAX_FACTORS = 3
 """Factors of one term. The cells of higher interactions are too small to pass the disclosure checks."""
 
@@ -137,7 +139,7 @@ class Condition:
 
 def check_text(text: object, what: str) -> None:
     """Raise `PlanError` unless this is a name that can be shown."""
-    if not isinstance(text, str) or not 0 < len(text) <= MAX_TEXT or not text.isprintable():
+    if not isinstance(text, str) or not 0 < len(text) <= MAX_TEXT or not is_printable(text):
         raise PlanError(f"{what} is not valid: use 1 to {MAX_TEXT} printable characters")
 
 
@@ -175,7 +177,7 @@ def number_text(number: float) -> str:
 
 def quoted(name: str) -> str:
     """A name as a formula spells it: in backticks unless it is plain, with inner backticks doubled."""
-    return name if PLAIN_NAME.fullmatch(name) else f"`{name.replace('`', '``')}`"
+    return name if PLAIN_NAME.fullmatch(substitute_new_characters(name)) else f"`{name.replace('`', '``')}`"
 
 
 def value_text(value: Value) -> str:

@@ -13,6 +13,7 @@ import numpy as np
 
 from bflnode.fl.data.manifest import ManifestError, RecipeSpec
 from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.support.characters import is_printable
 from bflnode.fl.tensors.weights import Tensors, serialize, table_of
 
 from .calls import Request, call, stop_processes
@@ -180,7 +181,7 @@ def _metrics(response: dict[str, Any], *, needs_loss: bool) -> Metrics:
     if not isinstance(metrics, dict) or len(metrics) > MAX_METRICS:
         raise Failure(Fault.METRICS, f"Return a dict of at most {MAX_METRICS} numbers.")
     for name, value in metrics.items():
-        if not name.isprintable() or not 0 < len(name) <= MAX_METRIC_NAME:
+        if not is_printable(name) or not 0 < len(name) <= MAX_METRIC_NAME:
             raise Failure(Fault.METRICS, f"The name {name!r} is not 1 to {MAX_METRIC_NAME} printable characters.")
         if not isinstance(value, float) or (name == "loss" and not math.isfinite(value)):
             raise Failure(Fault.NOT_FINITE, f"The metric {name} is {value}.")

@@ -46,6 +46,7 @@ from bflnode.fl.models.architectures import MAX_CLASSES
 from bflnode.fl.models.forest import DEFAULT_LEARNING_RATE, DEFAULT_TREES, MAX_DEPTH, TREES
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 from bflnode.fl.sums.plans.keys import PLAN_KEYS
+from bflnode.fl.support.characters import is_printable
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.toml_file import Section, TomlFileError, first_fault, parse_toml, read_bytes, shown
 from bflnode.node.workers.aggregation_jobs import choice_name
@@ -112,7 +113,7 @@ def _checked_classes(names: tuple[str, ...]) -> tuple[str, ...]:
     if len(names) > MAX_CLASSES:
         raise ValueError(f"{len(names)} classes are named, the maximum is {MAX_CLASSES}: merge or remove some")
     for name, count in Counter(names).items():
-        if not name.isprintable() or not 0 < len(name) <= MAX_NAME:
+        if not is_printable(name) or not 0 < len(name) <= MAX_NAME:
             raise ValueError(f"{shown(repr(name))} is not a class name: use 1 to {MAX_NAME} printable characters")
         if count > 1:
             raise ValueError(f"{shown(name)} is named {count} times: give each class a unique name")

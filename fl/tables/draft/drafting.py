@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import MAX_CLASS_NAME, DatasetError, printable
 from bflnode.fl.models.architectures import MAX_ROW
+from bflnode.fl.support.characters import is_printable
 from bflnode.fl.tables.checks.code_hints import with_hints
 from bflnode.fl.tables.checks.number_checks import is_likely_code
 from bflnode.fl.tables.readers.gaps import codes_among
@@ -352,7 +353,7 @@ def _repeated_column(table: Table, own: Column) -> Column | None:
 
 
 def _is_name(text: str) -> bool:
-    return 0 < len(text) <= MAX_NAME and text.isprintable()
+    return 0 < len(text) <= MAX_NAME and is_printable(text)
 
 
 def _remark(remarks: dict[str, str], name: str, text: str) -> None:
@@ -574,7 +575,7 @@ def _classes(
         raise DatasetError(
             f"{table.path}: most values of {target.name} are too rare to be classes: group them, or change --target"
         )
-    if unusable := [name for name in names if len(name) > MAX_CLASS_NAME or not name.isprintable()]:
+    if unusable := [name for name in names if len(name) > MAX_CLASS_NAME or not is_printable(name)]:
         raise DatasetError(
             f"{table.path}: {target.name} has the value {printable(unusable[0])!r}: shorten class names to "
             f"{MAX_CLASS_NAME} printable characters"

@@ -5,12 +5,12 @@ so they can never change: bytes that a network has agreed on would mean somethin
 """
 
 import math
-import unicodedata
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 from bflnode.fl.data.samples import MAX_CLASS_NAME, DatasetError, printable
+from bflnode.fl.support.characters import compose, is_printable
 
 from .derived import operands
 
@@ -270,7 +270,7 @@ def plain_number(value: float) -> int | float:
 
 def comparable(text: str) -> str:
     """A name or value without what people write differently: letter case, and how accents are encoded."""
-    return unicodedata.normalize("NFC", unicodedata.normalize("NFC", text).casefold())
+    return compose(compose(text).casefold())
 
 
 def check_name(name: str, longest: int = MAX_NAME) -> None:
@@ -279,7 +279,7 @@ def check_name(name: str, longest: int = MAX_NAME) -> None:
     Raises:
         SchemaError: it is too long, empty, or has control characters.
     """
-    if not 0 < len(name) <= longest or not name.isprintable():
+    if not 0 < len(name) <= longest or not is_printable(name):
         raise SchemaError(f"has the name {printable(name)!r}: use 1 to {longest} printable characters")
 
 

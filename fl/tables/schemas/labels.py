@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from bflnode.fl.data.class_names import label_key, number_of, whole_number
+from bflnode.fl.support.characters import is_printable
 from bflnode.fl.tables.values.cells import as_text, is_missing_category, is_number, negative_signs, plain
 
 from .findings import SHOWN_VALUES
@@ -51,7 +52,7 @@ class ReadLabels:
 def read_labels(cells: Sequence[str], rules: LabelRules) -> ReadLabels:
     """Read one label per record. Labels that are no class of the task are returned too, for the caller to refuse."""
     counts = Counter(cells)
-    spelled = {cell: "".join(filter(str.isprintable, as_text(cell))) for cell in counts}  # a manifest needs this
+    spelled = {cell: "".join(filter(is_printable, as_text(cell))) for cell in counts}  # a manifest needs this
     reader = _Reader(rules, spelled.values())
     meant, markers, kept = dict[str, str](), Counter[str](), Counter[str]()
     for cell, text in spelled.items():

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.support.characters import is_printable
+
 from .cells import plain
 from .numerals import numeral
 from .raw import FormattedNumber, IndexedCells, cell_text
@@ -136,7 +138,7 @@ def stated_unit(column: Column) -> str:
     if isinstance(column.raw, IndexedCells):
         for cell, rows in zip(column.raw.values, np.bincount(column.raw.codes).tolist(), strict=False):
             if isinstance(cell, str | FormattedNumber) and (found := numeral(plain(cell_text(cell)))):
-                units[found.unit if found.unit.isprintable() else ""] += rows
+                units[found.unit if is_printable(found.unit) else ""] += rows
     return max(units, key=units.__getitem__, default="") or split_unit(column.name)[1]
 
 

@@ -1,0 +1,50 @@
+"""Character properties that are the same on every supported Python, for names on which nodes must agree.
+
+Python 3.11 has Unicode 14.0, 3.12 has 15.0 and 3.13 has 15.1. `str.isprintable` and regular expressions treat a
+character of a later version as unassigned. Names follow Unicode 15.1, which includes every name that a node may have
+stored. The tables list the printable characters added since 14.0.
+"""
+
+import re
+import unicodedata
+
+_LETTERS = (
+    "\U0001123f-\U00011240\U00011f02\U00011f04-\U00011f10\U00011f12-\U00011f33\U0001342f"
+    "\U00013441-\U00013446\U0001b132\U0001b155\U0001d2c0-\U0001d2d3\U0001df25-\U0001df2a"
+    "\U0001e030-\U0001e06d\U0001e4d0-\U0001e4eb\U0002b739\U0002ebf0-\U0002ee5d\U00031350-\U000323af"
+)
+_DIGITS = "\U00011f50-\U00011f59\U0001e4f0-\U0001e4f9"
+_SYMBOLS_AND_MARKS = (
+    "\U00000cf3\U00000ece\U00002ffc-\U00002fff\U000031ef\U00010efd-\U00010eff"
+    "\U00011241\U00011b00-\U00011b09\U00011f00-\U00011f01\U00011f03\U00011f34-\U00011f3a"
+    "\U00011f3e-\U00011f4f\U00013440\U00013447-\U00013455\U0001e08f\U0001e4ec-\U0001e4ef"
+    "\U0001f6dc\U0001f774-\U0001f776\U0001f77b-\U0001f77f\U0001f7d9\U0001fa75-\U0001fa77"
+    "\U0001fa87-\U0001fa88\U0001faad-\U0001faaf\U0001fabb-\U0001fabd\U0001fabf\U0001face-\U0001facf"
+    "\U0001fada-\U0001fadb\U0001fae8\U0001faf7-\U0001faf8"
+)
+
+_SUBSTITUTES = {
+    "a": re.compile(f"[{_LETTERS}]"),
+    "0": re.compile(f"[{_DIGITS}]"),
+    "+": re.compile(f"[{_SYMBOLS_AND_MARKS}]"),
+}
+_BETWEEN_NEW_MARKS = re.compile(f"[^{_SYMBOLS_AND_MARKS}]+")
+
+
+def substitute_new_characters(text: str) -> str:
+    """Replace each character added since Unicode 14.0 with an ASCII one of its class: letter, digit or other."""
+    for substitute, pattern in _SUBSTITUTES.items():
+        text = pattern.sub(substitute, text)
+    return text
+
+
+def is_printable(text: str) -> bool:
+    """`str.isprintable` according to Unicode 15.1."""
+    return text.isprintable() or substitute_new_characters(text).isprintable()
+
+
+def compose(text: str) -> str:
+    """Normalisation form C, except that new combining marks stay in place: Python 3.11 cannot order them."""
+    if text.isascii():
+        return text
+    return _BETWEEN_NEW_MARKS.sub(lambda run: unicodedata.normalize("NFC", run[0]), text)

@@ -4,6 +4,10 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 
+ifneq ($(shell uname -s),Linux)
+$(error bflnode supports only Linux: use a Linux container or virtual machine, or WSL 2 on Windows)
+endif
+
 # The first of these that really is Python 3.11, 3.12 or 3.13 (a pyenv shim may exist without its Python).
 IS_SUPPORTED := (3, 11) <= sys.version_info[:2] <= (3, 13)
 PYTHON ?= $(firstword $(foreach candidate,python3.11 python3.12 python3.13 python3,\
@@ -24,7 +28,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start hundreds of processes, each of which would compile the sources anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-slow test-lowest test-lowest-torch lint docs site serve-site check bench simulate reliability fuzz interop deployment bundle pictures view install install-validator install-dev compile system-check clean
+.PHONY: help demo test test-slow test-lowest test-lowest-torch lint docs site serve-site check bench simulate reliability fuzz interop deployment test-arm bundle pictures view install install-small install-validator install-dev compile system-check clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## */\1\t/' | expand -t 20
@@ -47,6 +51,9 @@ test-lowest: $(VENV)/.installed-dev  ## test the wheel with the lowest declared 
 
 test-lowest-torch: $(VENV)/.installed-dev  ## test the wheel with the lowest torch and torchvision (7 GB, not in CI); TESTS=files
 	PYTHONPATH=. $(BIN)/python -m tests.lowest_versions --torch $(TESTS)
+
+test-arm: $(VENV)/.installed-dev  ## re-execute the frozen chains on an emulated ARM processor (Debian 12; not in CI)
+	$(BIN)/python -m pytest -v -s tests/platforms/check_arm.py
 
 lint: $(VENV)/.installed-dev view  ## ruff (lint, formatting), mypy, import contracts
 	$(BIN)/ruff check .
@@ -96,7 +103,9 @@ bundle: | system-check  ## build an offline bundle with an SBOM in dist/; EXTRAS
 pictures: $(VENV)/.installed-dev  ## regenerate docs/pictures from a real network's dashboard (needs Chromium)
 	$(BIN)/python -m pytest -q tests/e2e/test_pages.py --pictures docs/pictures
 
-install: $(VENV)/.installed  ## install bflnode and its runtime dependencies into .venv
+install: $(VENV)/.installed  ## install bflnode and its runtime dependencies into .venv; TORCH_INDEX=URL selects a build of torch
+
+install-small: $(VENV)/.installed-small  ## install bflnode without torch, for tables and statistics
 
 install-validator: $(VENV)/.installed-validator  ## install bflnode without torch, for a validator that trains no networks
 
@@ -117,7 +126,12 @@ clean:  ## remove .venv, caches and build outputs
 # Large packages of which little is used are compiled only as far as they are imported.
 RARELY_USED = tests|testing|test|transformers/models|ray|_inductor|distributed|mypyc?|networkx|fontTools|onnxruntime|lexers
 COMPILE = $(BIN)/python -m compileall -q -j 0 -x '/($(RARELY_USED))/' $(VENV)/lib >/dev/null 2>&1 || true
+HAS_NVIDIA_DRIVER = $(wildcard /proc/driver/nvidia /usr/lib/wsl/lib/libcuda.so*)
+HAS_TORCH = $(wildcard $(VENV)/lib/*/site-packages/torch-*.dist-info)
+CPU_BUILD_ADVICE = bflnode: no Nvidia driver found, but the default build of torch includes over 4 GB of CUDA libraries. \
+  For less, use TORCH_INDEX=URL or make install-small (docs/how-to/installation.md).
 define install
+	@$(if $(HAS_NVIDIA_DRIVER)$(HAS_TORCH)$(TORCH_INDEX),:,echo '$(CPU_BUILD_ADVICE)')
 	$(BIN)/python -m pip install --quiet --no-compile -c constraints.txt -e '$(1)'
 	@$(COMPILE)
 endef
@@ -125,28 +139,40 @@ endef
 compile:
 	@$(COMPILE)
 
-$(VENV)/.installed: pyproject.toml constraints.txt | $(BIN)/python
+# The marker's name depends on the index, so that another index replaces an installed torch.
+ifneq ($(TORCH_INDEX),)
+CHOSEN_TORCH := $(VENV)/.torch-$(firstword $(shell echo '$(TORCH_INDEX)' | cksum))
+$(CHOSEN_TORCH): constraints.txt | $(VENV)/.has-pip
+	$(BIN)/python -m pip install --quiet --no-compile --no-deps --force-reinstall --index-url '$(TORCH_INDEX)' -c constraints.txt torch torchvision
+	@rm -f $(VENV)/.torch-*; touch $@
+endif
+
+$(VENV)/.installed: pyproject.toml constraints.txt $(CHOSEN_TORCH) | $(VENV)/.has-pip
 	$(call install,.)
 	@touch $@
 
-$(VENV)/.installed-validator: pyproject.toml constraints.txt requirements-validator.txt | $(BIN)/python
+$(VENV)/.installed-validator: pyproject.toml constraints.txt requirements-validator.txt | $(VENV)/.has-pip
 	$(BIN)/python -m pip install --quiet --no-compile --no-warn-conflicts -c constraints.txt -r requirements-validator.txt
 	$(BIN)/python -m pip install --quiet --no-deps -e .
 	@$(COMPILE)
 	@touch $@
 
-$(VENV)/.installed-dev: pyproject.toml constraints.txt | $(BIN)/python
+$(VENV)/.installed-small: $(VENV)/.installed-validator
+	$(BIN)/python -m pip install --quiet --no-compile --no-warn-conflicts -c constraints.txt scikit-learn
+	@touch $@
+
+$(VENV)/.installed-dev: pyproject.toml constraints.txt $(CHOSEN_TORCH) | $(VENV)/.has-pip
 	$(call install,.[dev])
 	@touch $(VENV)/.installed $@
 
 # Flower's dependency bounds conflict with ours, so its tests run it in an environment of its own.
-$(VENV)/.installed-flower: | $(BIN)/python
+$(VENV)/.installed-flower: | $(VENV)/.has-pip
 	$(BIN)/python -m venv --without-pip $(VENV)/flower
 	$(BIN)/python -m pip --python $(VENV)/flower/bin/python install --quiet --no-compile flwr==1.42.0
 	@touch $@
 
 # NVFlare's tests borrow torch and the other large packages from the main environment, and need none of its server's.
-$(VENV)/.installed-nvflare: | $(BIN)/python
+$(VENV)/.installed-nvflare: | $(VENV)/.has-pip
 	$(BIN)/python -m venv --without-pip $(VENV)/nvflare
 	packages='import sysconfig; print(sysconfig.get_path("purelib"))'; \
 	$(BIN)/python -c "$$packages" > "$$($(VENV)/nvflare/bin/python -c "$$packages")/bflnode.pth"
@@ -154,19 +180,31 @@ $(VENV)/.installed-nvflare: | $(BIN)/python
 	  nvflare==2.8.1 pyhocon==0.3.63 pytorch-lightning==2.6.6 torchmetrics==1.9.0 lightning-utilities==0.15.3
 	@touch $@
 
+# An environment from `uv venv` has no pip.
+$(VENV)/.has-pip: | $(BIN)/python
+	@$(BIN)/python -c 'import pip' 2>/dev/null || $(BIN)/python -m ensurepip --default-pip >/dev/null
+	@touch $@
+
 $(BIN)/python: | system-check
 	$(PYTHON) -m venv $(VENV)
 
 # One dependency of libp2p (fastecdsa) is compiled on installation: it needs a C compiler, Python.h and gmp.h.
 # plyvel has wheels only up to Python 3.12 on x86-64; elsewhere it is compiled against the system's LevelDB.
+CHECKED = $(or $(wildcard $(BIN)/python),$(PYTHON))
+bundle: CHECKED = $(PYTHON)
 system-check:
 	@fail() { printf '\nbflnode: %s\n' "$$1" >&2; exit 1; }; \
-	[ -n "$(PYTHON)" ] || fail 'no Python 3.11, 3.12 or 3.13 found. Install one (Debian 12, Ubuntu 24.04: apt install python3 python3-venv python3-dev) or name it: make PYTHON=/path/to/python3.11'; \
-	$(PYTHON) -c 'import sys; sys.exit(not $(IS_SUPPORTED))' || fail '$(PYTHON) is not Python 3.11, 3.12 or 3.13: name one with make PYTHON=/path/to/python3.11'; \
-	$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || fail '$(PYTHON) lacks venv: apt install python3-venv'; \
+	[ -n "$(CHECKED)" ] || fail 'no Python 3.11, 3.12 or 3.13 found. Install one (Debian 12, Ubuntu 24.04: apt install python3 python3-venv python3-dev) or name it: make PYTHON=/path/to/python3.11'; \
+	$(CHECKED) -c 'import sys; sys.exit(not $(IS_SUPPORTED))' || fail '$(CHECKED) is not Python 3.11, 3.12 or 3.13: $(if $(filter $(BIN)/python,$(CHECKED)),run make clean and )name one with make PYTHON=/path/to/python3.11'; \
+	$(CHECKED) -c 'import ensurepip, venv' 2>/dev/null || fail '$(CHECKED) lacks venv: apt install python3-venv'; \
 	command -v cc >/dev/null || fail 'no C compiler found: apt install build-essential'; \
-	include=$$($(PYTHON) -c 'import sysconfig; print(sysconfig.get_path("include"))'); \
+	include=$$($(CHECKED) -c 'import sysconfig; print(sysconfig.get_path("include"))'); \
 	[ -e "$$include/Python.h" ] || fail "$$include/Python.h is missing: apt install python3-dev"; \
-	echo '#include <gmp.h>' | cc -E -x c - >/dev/null 2>&1 || fail 'gmp.h is missing: apt install libgmp-dev (macOS: brew install gmp)'; \
-	$(PYTHON) -c 'import platform, sys; sys.exit(sys.version_info >= (3, 13) or platform.machine() != "x86_64")' || \
+	echo '#include <gmp.h>' | cc -E -x c - >/dev/null 2>&1 || fail 'gmp.h is missing: apt install libgmp-dev'; \
+	$(CHECKED) -c 'import platform, sys; sys.exit(sys.version_info >= (3, 13) or platform.machine() != "x86_64")' || \
 	echo '#include <leveldb/db.h>' | c++ -E -x c++ - >/dev/null 2>&1 || fail 'a C++ compiler or leveldb/db.h is missing: apt install build-essential libleveldb-dev'
+ifeq ($(origin PYTHON),command line)
+	@base='import os, sys; print(os.path.realpath(sys.base_prefix), sys.version)'; \
+	[ "$$($(PYTHON) -c "$$base")" = "$$($(CHECKED) -c "$$base")" ] || \
+	echo 'bflnode: $(VENV) exists and keeps its own Python. To use $(PYTHON), run make clean or add VENV=FOLDER.' >&2
+endif

@@ -1,7 +1,8 @@
 """Amounts, ids, percentages and times as people read and write them."""
 
 import re
-from collections.abc import Sequence
+import unicodedata
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 
 from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, Amount
@@ -14,6 +15,9 @@ MAX_DIGITS = len(str(MAX_SUPPLY // TOKEN))
 
 SHORT_ID = 12
 """Digits of an id in tables: enough to tell thousands apart, and commands take them as they are."""
+
+SHOWN_CLASSES = 20
+"""Classes in one line of text; a task may have 1,000."""
 
 
 def tokens_text(amount: Amount) -> str:
@@ -87,3 +91,40 @@ def split_credentials(url: str) -> tuple[str, str]:
 def without_password(url: str) -> str:
     """A URL for messages, without its `user:password@`."""
     return split_credentials(url)[1]
+
+
+def printable(value: object) -> str:
+    """A value as text that can't control the terminal: names come from other people."""
+    if value is None:
+        return "-"
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    return "".join(character if character.isprintable() or _is_spacing(character) else "?" for character in str(value))
+
+
+def _is_spacing(character: str) -> bool:
+    """Whether it is a space such as the no-break space, or a joiner that Persian and Indic spelling need."""
+    return unicodedata.category(character) == "Zs" or character in "\u200c\u200d"
+
+
+def size_text(size_bytes: int) -> str:
+    """A size on disk."""
+    size = float(size_bytes)
+    for unit in ("bytes", "KiB", "MiB"):
+        if size < 1024:
+            return f"{size:.0f} {unit}" if unit == "bytes" else f"{size:.1f} {unit}"
+        size /= 1024
+    return f"{size:.1f} GiB"
+
+
+def class_list(names: Sequence[str]) -> str:
+    """The first classes, and the number of the others."""
+    more = f" and {len(names) - SHOWN_CLASSES} more (--json lists all)" if len(names) > SHOWN_CLASSES else ""
+    return ", ".join(names[:SHOWN_CLASSES]) + more
+
+
+def fact_lines(pairs: Iterable[tuple[str, object]]) -> list[str]:
+    """Names and values in two aligned columns."""
+    known = [(printable(name), printable(value)) for name, value in pairs]
+    width = max((len(name) for name, _ in known), default=0)
+    return [f"{name:<{width}}  {value}" for name, value in known]

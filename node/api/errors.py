@@ -5,6 +5,10 @@ Here and not beside their raisers, so that the command line can name them withou
 
 from typing import Any
 
+NOT_FOUND, REFUSED, STORAGE_FAILED, FORBIDDEN = -32001, -32002, -32003, -32004
+"""Our RPC codes: what was asked for isn't there; a transaction was refused (`data.reason`); the disk is at fault; it
+takes the home's token."""
+
 
 class QuestionError(Exception):
     """A node was asked, and there is no answer: any of the errors below."""
@@ -34,7 +38,7 @@ class RpcError(QuestionError):
     """The node's answer is an error.
 
     Attributes:
-        code: JSON-RPC's, or one of `server`'s.
+        code: JSON-RPC's, or one of ours above.
         data: details, such as the reason for which a transaction was refused.
     """
 

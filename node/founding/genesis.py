@@ -21,11 +21,12 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import duration, listed
 from bflnode.node.p2p.transport.hosts import is_loopback
 from bflnode.node.tasks.analysis_version import with_analysis_version
-from bflnode.node.tasks.builder import manifest_setting, unsupported_setting
+from bflnode.node.tasks.builder import unsupported_setting
+from bflnode.node.tasks.conflicts import missing_rule
 from bflnode.node.tasks.venues import FOUNDING
 
 from .member import Member, SignedMember
-from .network_file import Agreement, first_task
+from .network_file import Agreement, founding_task
 
 POCKET = TOKEN
 """Free tokens of a founder at the start, to pay for transfers."""
@@ -100,20 +101,12 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     # `join` must find the genesis again that an earlier release made, whose deadlines did not grow with the model.
     validators = len(network.validating) if rules.has_member_votes else 0
     venue = replace(FOUNDING, sizes_deadlines=rules.scales_founding_deadlines, validators=validators)
-    task = first_task(
-        network,
-        agreement.folder,
-        max(1, participants),
-        seed,
-        has_sums=rules.has_sums,
-        has_class_means=rules.has_class_means,
-        venue=venue,
-    )
+    task = founding_task(network, agreement.folder, rules, max(1, participants), seed, venue=venue)
     task = with_analysis_version(task, rules)
     if network.links.model_fields_set and not venue.sizes_deadlines:
         raise FoundingError(f"edition {edition} does not support links in a founding task: use the latest edition")
-    if setting := unsupported_setting(task.body.terms, rules):
-        setting = manifest_setting(network) or setting
+    missing = missing_rule(task.settings, rules)
+    if setting := missing.setting if missing else unsupported_setting(task.body.terms, rules):
         raise FoundingError(f"edition {edition} does not support {setting}: use the latest edition")
     if network.validators and not rules.has_member_votes:
         raise FoundingError(f"edition {edition} does not support validators: use the latest edition")

@@ -20,6 +20,7 @@ from typing import Annotated, Any, Self
 import tomli_w
 from pydantic import AfterValidator, Field, model_validator
 
+from bflnode.consensus.chain.edition import Rules, rules_of
 from bflnode.consensus.chain.genesis import MAX_MEMBERS
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import MAX_CLIENTS, Hash
@@ -36,7 +37,7 @@ from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes, shown
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
-from bflnode.node.tasks.assembly import resolve
+from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import RECIPE_PHASE_MS, OrderError, fit_on_chain
 from bflnode.node.tasks.conditions import violations
 from bflnode.node.tasks.conflicts import CONFLICTS, Scope
@@ -267,28 +268,21 @@ def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
 
 def provisional_task(network: NetworkFile, folder: Path) -> Draft:
     """The founding task before the members and the edition are known; it defines the data that founders need."""
-    return first_task(network, folder, len(network.founders) if network.needs_all_updates else 1)
+    rules = rules_of(3)  # the edition is not chosen yet, so no method on sums is a default
+    return founding_task(network, folder, rules, len(network.founders) if network.needs_all_updates else 1)
 
 
-def first_task(
-    network: NetworkFile,
-    folder: Path,
-    participants: int = 1,
-    seed: int = 1,
-    *,
-    has_sums: bool = False,
-    has_class_means: bool = False,
-    venue: Venue = FOUNDING,
+def founding_task(
+    network: NetworkFile, folder: Path, rules: Rules, participants: int = 1, seed: int = 1, *, venue: Venue = FOUNDING
 ) -> Draft:
     """The founding task. Somebody else may have written the settings, so nothing is run or downloaded.
 
     Args:
         network: the founders' settings.
         folder: the base of their relative paths.
+        rules: the chain's consensus rules, which decide the default method.
         participants: the number of founders with data, unless the file sets `participants`.
         seed: the seed of the initial weights, unless the file sets `seed`.
-        has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables.
-        has_class_means: likewise for class means, the default for an encoder with an epsilon.
         venue: `FOUNDING`, or its variant for an earlier edition.
 
     Raises:
@@ -297,7 +291,7 @@ def first_task(
     expected = min(max(participants, network.min_participants or 1), network.max_participants or MAX_CLIENTS)
     defaults = {"participants": expected, "seed": seed}
     filled = network.model_copy(update={key: defaults[key] for key in defaults.keys() - network.model_fields_set})
-    settings = resolve(filled, venue, has_sums, has_class_means=has_class_means)
+    settings = resolve_settings(filled, venue, rules)
     if settings.needs_code_approval:
         start = described_start(settings, folder)
         if start is None:

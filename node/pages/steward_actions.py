@@ -3,16 +3,15 @@
 Each method blocks, takes what its page showed and the form's fields, and returns a notice for the next page.
 """
 
-import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 
-from bflnode.consensus.chain.transaction import Body, Transaction, sign_transaction
-from bflnode.consensus.codec.rejection import Rejection
-from bflnode.node.api.errors import InspectionError
+from bflnode.consensus.chain.transaction import Body, sign_transaction
 from bflnode.node.api.methods import Questions
-from bflnode.node.api.nonces import with_unused_nonce
-from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import listed
+from bflnode.node.operations.errors import NotReadyError
+from bflnode.node.operations.sending import send, submit
 from bflnode.node.privacy.datasets.withdrawal_plan import WithdrawalPlan, plan_withdrawal
 from bflnode.node.privacy.datasets.withdrawing import withdraw
 from bflnode.node.state.decision_file import MAX_FILE_BYTES, DecisionFile, parse_decision
@@ -25,13 +24,8 @@ from bflnode.node.stewardship.task_review import TaskReview, approve_reviewed
 
 from .forms import Fields
 
-VALID_FOR_MS = 3_600_000
-"""As for the commands' transactions."""
-
 BLOCK_WAIT_S = 40.0
 """Below the 60 s after which nginx gives up on a response."""
-
-POLL_S = 0.2
 
 MAX_SHOWN = 10
 """Numbers of lines with unknown identifiers that a message lists."""
@@ -107,7 +101,9 @@ class StewardActions:
         if obstacle := decisions.review(self._reader, self._home, file)["obstacle"]:
             raise HomeError(obstacle)
         decisions.record_action(self._home, Event.SUBMITTED, file)
-        height = self._submit(sign_transaction(self._home.load_account_key(), file.chain_id, file.decision))
+        transaction = sign_transaction(self._home.load_account_key(), file.chain_id, file.decision)
+        with _explaining_timeout():
+            height = submit(self._reader, transaction, BLOCK_WAIT_S)["height"]
         steps = "".join(f" Next step: {step}." for step in decisions.next_steps(self._home, file))
         return f"Decision {file.decision.number} was applied in block {height}.{steps}"
 
@@ -118,26 +114,17 @@ class StewardActions:
         return "The decision was discarded here. Signatures that were sent to others stay valid."
 
     def _send(self, body: Body) -> None:
-        key, chain_id = self._home.load_account_key(), self._home.load_genesis().chain_id
-        until_ms = max(self._reader.status()["head_time_ms"], now_ms()) + VALID_FOR_MS
-        with_unused_nonce(
-            self._reader,
-            self._reader.account()["next_nonce"],
-            lambda nonce: self._submit(sign_transaction(key, chain_id, body, nonce=nonce, valid_until_ms=until_ms)),
-            (Rejection, InspectionError),
-        )
+        with _explaining_timeout():
+            send(self._reader, self._home, body, wait_s=BLOCK_WAIT_S)
 
-    def _submit(self, transaction: Transaction) -> int | None:
-        """Send a transaction, and return the height of its block."""
-        sent, deadline = (
-            self._reader.broadcast_tx(transaction=transaction.encoded.hex()),
-            time.monotonic() + BLOCK_WAIT_S,
-        )
-        while (found := self._reader.tx(reference=sent["id"]))["status"] != "included":
-            if time.monotonic() > deadline:
-                raise HomeError("the transaction was sent, but no block has it yet: open this page again later")
-            time.sleep(POLL_S)
-        return found["height"]
+
+@contextmanager
+def _explaining_timeout() -> Iterator[None]:
+    """Advise a next step that needs no command line."""
+    try:
+        yield
+    except NotReadyError as error:
+        raise HomeError("the transaction was sent, but no block has it yet: open this page again later") from error
 
 
 def _lasting(effects: list[str]) -> list[str]:

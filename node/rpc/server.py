@@ -30,7 +30,15 @@ from starlette.responses import PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
 
 from bflnode.consensus.codec.rejection import Rejection
-from bflnode.node.api.errors import ForbiddenError, InspectionError, ParameterError
+from bflnode.node.api.errors import (
+    FORBIDDEN,
+    NOT_FOUND,
+    REFUSED,
+    STORAGE_FAILED,
+    ForbiddenError,
+    InspectionError,
+    ParameterError,
+)
 from bflnode.node.bft.rejection_text import refusal_message
 from bflnode.node.config.home import HomeError
 from bflnode.node.pages.forms import USER
@@ -71,9 +79,6 @@ BACKLOG = 100
 
 PARSE_ERROR, INVALID_REQUEST, METHOD_NOT_FOUND, INVALID_PARAMS = -32700, -32600, -32601, -32602
 """JSON-RPC 2.0's own codes."""
-NOT_FOUND, REFUSED, STORAGE_FAILED, FORBIDDEN = -32001, -32002, -32003, -32004
-"""Ours: what was asked for isn't there; a transaction was refused (`data.reason`); the disk is at fault; it takes the
-home's token."""
 
 
 HTTP_STATUS = {NOT_FOUND: 404, INVALID_PARAMS: 400}

@@ -6,10 +6,10 @@ from contextlib import contextmanager
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.formulas.terms import PlanError
 from bflnode.node.api.errors import QuestionError, UnreachableError
-from bflnode.node.commands.console.options import UNREACHABLE, CommandError
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import TomlFileError
 from bflnode.node.keys.signer_messages import SignerError
+from bflnode.node.operations.errors import NodeStoppedError, OperationError
 from bflnode.node.reports.analysis_plots import FigureError
 from bflnode.node.tasks.builder import OrderError
 from bflnode.storage.errors import StorageError
@@ -37,16 +37,16 @@ class AnalysisFailed(StudyError):
 
 @contextmanager
 def translated(kind: type[StudyError] = StudyError) -> Iterator[None]:
-    """Turn the errors that the command line prints into public exceptions; `kind` is for those without their own."""
+    """Turn the errors of operations into public exceptions; `kind` is for those without their own."""
     try:
         yield
     except (OrderError, PlanError, TomlFileError, DatasetError, FigureError) as error:
         raise SettingsError(str(error)) from None
     except UnreachableError:
         raise
-    except CommandError as error:
-        raise (UnreachableError if error.code == UNREACHABLE else kind)(error.message) from None
-    except QuestionError as error:
+    except NodeStoppedError as error:
+        raise UnreachableError(str(error)) from None
+    except (OperationError, QuestionError) as error:
         raise kind(str(error)) from None
     except (HomeError, StorageError, SignerError) as error:
         raise StudyError(str(error)) from None

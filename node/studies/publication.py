@@ -1,10 +1,8 @@
 """Publishes a study's task as `task publish` does, but only once: repeating a request finds the earlier task."""
 
 import hashlib
-import io
 import json
 from collections.abc import Mapping
-from contextlib import redirect_stdout
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -14,12 +12,13 @@ from pydantic import ValidationError
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.node.api.learning_types import Task
-from bflnode.node.commands.console.task_report import Plan, render_plan
-from bflnode.node.commands.training.task_plan import draft_for_chain, has_settings_of
-from bflnode.node.commands.training.tasks import publish_draft, require_publishable, review_draft
 from bflnode.node.config.home import Home
 from bflnode.node.config.toml_file import first_fault
 from bflnode.node.formatting import tokens_text
+from bflnode.node.operations.drafting import draft_task
+from bflnode.node.operations.publishing import publish_draft, require_publishable
+from bflnode.node.operations.quote import Plan, plan_text
+from bflnode.node.operations.review import has_settings_of, review_draft
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.task_file import Order
@@ -58,9 +57,7 @@ class Quote:
     def __repr__(self) -> str:
         if self.existing is not None:
             return f"{self.existing!r} has these analyses already: publish() reuses it, and pays nothing."
-        with redirect_stdout(io.StringIO()) as text:
-            render_plan({**self.details, "model_label": "statistics", "defines_inputs": False})
-        return text.getvalue().rstrip()
+        return plan_text({**self.details, "model_label": "statistics", "defines_inputs": False})
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +100,7 @@ class Request:
             if note.startswith("Warning"):
                 self.report(note)
         try:
-            sent = publish_draft(reader, self.home, order, wait=True)
+            sent = publish_draft(reader, self.home, order, notify=self.report)
         except KeyboardInterrupt:
             self.report("Interrupted. The task may have been published: repeat the call, which does not pay twice.")
             raise
@@ -120,7 +117,7 @@ class Request:
         except ValidationError as error:
             raise SettingsError(": ".join(filter(None, first_fault(error)))) from None
         with translated(SettingsError):
-            order = draft_for_chain(settings, Path(), self.home, dry_run=False, for_recipe={})
+            order = draft_task(self.home, settings, Path(), notify=self.report)
         if self.is_named:
             return order
         digest = hashlib.sha256(_query(record_to_json(order.body.terms)).encode()).hexdigest()

@@ -12,7 +12,7 @@ from bflnode.fl.sums.plans.building import build_plan
 from bflnode.fl.sums.plans.keys import ANALYSIS_KEYS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
-from bflnode.node.commands.console.options import DEFAULT_HOME
+from bflnode.node.config.default_home import DEFAULT_HOME
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.datasets.store import DatasetStore

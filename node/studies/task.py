@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 from bflnode.node.api.errors import UnreachableError
 from bflnode.node.api.learning_types import ENDED, Task, TaskLine
-from bflnode.node.commands.console.output import printable
-from bflnode.node.commands.training.tasks import cancel_task
 from bflnode.node.config.account_names import Names, named_account
 from bflnode.node.config.home import Home
+from bflnode.node.formatting import printable
+from bflnode.node.operations.publishing import cancel_task
 from bflnode.node.privacy.disclosure.objections import own_objections
 from bflnode.node.queries.reader import Reader, open_reader
 
@@ -88,7 +88,7 @@ class AnalysisTask:
     def cancel(self) -> None:
         """Cancel a task that this home published. Unspent escrow is refunded; raises `PublicationError`."""
         with translated(PublicationError), open_reader(self._home) as reader:
-            cancel_task(reader, self._home, self.id, wait=True)
+            cancel_task(reader, self._home, self.id)
 
     @property
     def _resuming(self) -> str:

@@ -12,7 +12,8 @@ from bflnode.fl.sums.methods import stages_of
 from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.sum_jobs import sum_task
 
-from .builder import PLAN_SETTINGS, OrderError
+from .builder import OrderError
+from .conflicts import missing_rule
 from .publish import Draft
 from .sums import with_sized_sums
 
@@ -30,11 +31,9 @@ def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
         return draft
     terms, sums = draft.body.terms, draft.body.terms.sums
     assert sums is not None, "statistics are sums"
-    if terms.epsilon_milli and not rules.has_private_analyses:
-        raise OrderError("an analysis with an epsilon needs edition 5: see `bflnode chain upgrade status`")
+    if missing := missing_rule(draft.settings, rules, ["has_private_analyses", "has_plans", "has_analysis_versions"]):
+        raise OrderError(missing.obstacle)
     if not rules.has_analysis_versions:
-        if setting := PLAN_SETTINGS if draft.plan else "report_times" if sums.report_times_milli else "":
-            raise OrderError(f"{setting} needs edition 5: leave it out, or see `bflnode chain upgrade status`")
         return draft
     files = {manifest_of([content]).id: content for content in draft.files}
     terms = with_sized_sums(draft.body.specification, terms, replace(sums, version=LATEST_VERSION), files.__getitem__)

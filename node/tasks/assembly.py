@@ -7,6 +7,7 @@ The entry points differ only in their `Venue`. Nothing here reads a disk or draw
 
 from dataclasses import replace
 
+from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, Terms, update_bytes
 from bflnode.consensus.codec.blob import manifest_of
@@ -33,22 +34,16 @@ from .task_file import STANDARD_TASK, TaskSettings
 from .venues import Venue
 
 
-def resolve(
-    settings: TaskSettings,
-    venue: Venue,
-    has_sums: bool,
-    spell: Spelling = toml_spelling,
-    *,
-    has_class_means: bool = False,
+def resolve_settings(
+    settings: TaskSettings, venue: Venue, rules: Rules, spell: Spelling = toml_spelling
 ) -> TaskSettings:
     """Choose the method, apply the defaults that follow from it, and refuse conflicts.
 
     Args:
         settings: with the final number of participants.
         venue: the entry point.
-        has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables.
+        rules: the chain's consensus rules, which decide the default method.
         spell: for messages.
-        has_class_means: likewise for class means, the default for an encoder with an epsilon.
 
     Raises:
         OrderError: names the first setting that conflicts, has no effect or is missing.
@@ -56,13 +51,13 @@ def resolve(
     settings = with_task_schema(settings, spell)
     refuse(venue.unsupported, settings, spell)
     check_model_settings(settings, spell)
-    settings = resolve_method(settings, has_sums, spell, has_class_means=has_class_means)
+    settings = resolve_method(settings, rules.has_sums, spell, has_class_means=rules.has_class_means)
     check_for_venue(settings, venue, spell)
     return with_used_columns(settings)
 
 
 def check_for_venue(settings: TaskSettings, venue: Venue, spell: Spelling = toml_spelling) -> None:
-    """The checks of `resolve` that follow the choice of the method; raises `OrderError`."""
+    """The checks of `resolve_settings` that follow the choice of the method; raises `OrderError`."""
     check_settings(settings, spell)
     plan_of(settings)
     refuse(venue.required, settings, spell)

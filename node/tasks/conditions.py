@@ -104,9 +104,13 @@ def violations(
             template = conflict.message + setting.advice
             for name, text in (("setting", setting.label), ("other", other.label), ("reason", conflict.reason)):
                 template = template.replace(f"{{{name}}}", text)
-            spelled = SETTING.sub(lambda found: spell(found[1], found[2] or ""), template)
             key = SETTING.fullmatch(setting.label)
-            yield key[1] if key else "", spelled.format(s=settings)
+            yield key[1] if key else "", spelled(template, settings, spell)
+
+
+def spelled(template: str, settings: TaskSettings, spell: Spelling = toml_spelling) -> str:
+    """A label or message with its settings as the user writes them."""
+    return SETTING.sub(lambda found: spell(found[1], found[2] or ""), template).format(s=settings)
 
 
 def refuse(conflicts: Iterable[Conflict], settings: TaskSettings, spell: Spelling = toml_spelling) -> None:

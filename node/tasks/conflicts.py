@@ -5,11 +5,11 @@
 """
 
 import logging
-from collections.abc import Iterator, Mapping
-from dataclasses import replace
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
-from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.edition import LATEST_EDITION, Rules, rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.sum_terms import CLASS_MEANS_ROUNDS, MAX_COHORT
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS, STRATEGIES, combinations_with
@@ -32,7 +32,20 @@ from .builder import (
     unsupported_setting,
     uses_prototypes,
 )
-from .conditions import ALWAYS, Condition, Conflict, changed, chosen, equals, given, refuse, used, violations, without
+from .conditions import (
+    ALWAYS,
+    Condition,
+    Conflict,
+    changed,
+    chosen,
+    equals,
+    given,
+    refuse,
+    spelled,
+    used,
+    violations,
+    without,
+)
 from .selection_settings import CLASS_METRICS, DIRECTIONS, NUMERIC_METRICS
 from .task_file import TaskSettings, Training
 
@@ -711,7 +724,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
         replace(one, advice=", or publish the task after `bflnode chain upgrade`") for one in _MANIFEST
     ),
     "has_tables": (replace(_EPSILON, label="differential privacy", title="<epsilon>"), _SCHEMA),
-    "has_sums": (_MASKED, _ANALYSIS, replace(equals("solver", "newton"), label="Newton's method")),
+    "has_sums": (*used("secure_aggregation"), _ANALYSIS, replace(equals("solver", "newton"), label="Newton's method")),
     "waits_for_approvals": used("times.approval"),
     "skips_leavers": used("wait_for_all"),
     "has_compression": (replace(_COMPRESSION, label="<compression>"),),
@@ -761,10 +774,40 @@ def unused_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> 
     return violations(CONFLICTS[Scope.UNUSED], settings, spell)
 
 
+@dataclass(frozen=True, slots=True)
+class MissingRule:
+    """A setting that needs a consensus rule which a chain lacks, the rule's flag, and advice for a new chain."""
+
+    setting: str
+    flag: str
+    advice: str
+
+    @property
+    def obstacle(self) -> str:
+        """The refusal on an existing chain."""
+        edition = next(one for one in range(1, LATEST_EDITION + 1) if getattr(rules_of(one), self.flag))
+        architecture = {"has_trees": "linear", "has_splines": "linear", "has_convnet": "cnn"}.get(self.flag)
+        remedy = f'use "{architecture}"' if architecture else "leave it out"
+        return f"{self.setting} needs edition {edition}: {remedy}, or see `bflnode chain upgrade status`"
+
+
+def missing_rule(
+    settings: TaskSettings | None, rules: Rules, flags: Iterable[str] = NEEDED_RULES
+) -> MissingRule | None:
+    """The first of these rows of `NEEDED_RULES` that refuses the settings."""
+    for flag in flags:
+        if settings is None or getattr(rules, flag):
+            continue
+        for condition in NEEDED_RULES[flag]:
+            if condition.holds(settings):
+                return MissingRule(spelled(condition.label, settings), flag, condition.advice)
+    return None
+
+
 def check_edition(settings: TaskSettings, edition: int) -> None:
     """Refuse settings that the edition of a new chain lacks; raises `OrderError`."""
     rules, message = rules_of(edition), f"edition {edition} does not support {{setting}}: leave out --edition"
-    missing = (needing for flag, needing in NEEDED_RULES.items() if not getattr(rules, flag))
-    refuse((Conflict(needing, (ALWAYS,), "", message) for needing in missing), settings)
+    if missing := missing_rule(settings, rules):
+        raise OrderError(message.format(setting=missing.setting) + missing.advice)
     if setting := unsupported_setting(optional_terms(settings), rules):
         raise OrderError(message.format(setting=setting))

@@ -6,7 +6,7 @@ A draft is complete before anything is written or sent, so that the requester ca
 import logging
 import secrets
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -33,7 +33,7 @@ from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, kind_and_place
 from bflnode.node.formatting import duration
 from bflnode.node.keys.sealing import seal
 
-from .assembly import assemble, resolve, task_inputs
+from .assembly import assemble, resolve_settings, task_inputs
 from .builder import OrderError, Spelling, fit_on_chain, needs_probe_set, toml_spelling
 from .conflicts import unused_settings
 from .declared import declared_settings, explaining
@@ -66,6 +66,7 @@ class Draft:
         warnings: how the initial model was adapted to the task, or what could not be checked.
         plan: the content of the analysis plan, which is also among the files; empty if the task has none.
         schema: the content of the task's schema, which is also among the files; empty if the task has none.
+        settings: the resolved settings that the task was built from.
     """
 
     body: TaskPublish
@@ -75,6 +76,7 @@ class Draft:
     warnings: tuple[str, ...] = ()
     plan: bytes = b""
     schema: bytes = b""
+    settings: TaskSettings | None = field(default=None, compare=False, repr=False)
 
     @property
     def model(self) -> TaskModel:
@@ -95,18 +97,14 @@ class Samples:
         return self.probe or self.validation
 
 
-def draft(
+def build_draft(
     order: TaskSettings,
     folder: Path,
+    rules: Rules,
     progress: Progress = silent,
     *,
-    has_manifests: bool = False,
-    python: str = "",
-    recipe_data: Path | None = None,
-    has_sums: bool = False,
-    has_class_means: bool = False,
+    site: RecipeSite | None = None,
     input_version: int = ANY_VERSION,
-    node_config: Mapping[str, object] | None = None,
     validators: int = 0,
 ) -> Draft:
     """Build a task and its files without publishing anything. This runs the task's recipe, if it has one.
@@ -114,33 +112,29 @@ def draft(
     Args:
         order: the task's settings.
         folder: the base of their relative paths.
+        rules: the chain's consensus rules, which decide the default method.
         progress: of reading samples.
-        has_manifests: whether the chain accepts manifests, which keep the samples' class names if the terms cannot.
-        python: the recipe's interpreter.
-        recipe_data: a dataset, for a recipe that needs one to build its model.
-        has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables.
-        has_class_means: likewise for class means, the default for an encoder with an epsilon.
+        site: the interpreter, data and settings with which a recipe builds its model.
         input_version: the version of the image readers that the chain will give the task.
-        node_config: the recipe's settings while it builds its model.
         validators: the chain's number of validators, for the deadlines; 0 if unknown.
 
     Raises:
         OrderError: the settings conflict, or the samples or the initial model cannot be used.
     """
-    order = resolve(with_evaluated_model(order, folder), PUBLISHED, has_sums, has_class_means=has_class_means)
+    order = resolve_settings(with_evaluated_model(order, folder), PUBLISHED, rules)
     warn_of_unused(order)
     venue = replace(PUBLISHED, validators=validators)
     if order.needs_code_approval:
         validation = recipe_validation(order, folder)
-        start = start_recipe(order, folder, RecipeSite(python, recipe_data, node_config or {}))
+        start = start_recipe(order, folder, site or RecipeSite())
         declared = declared_settings(start.declaration, order)
         with explaining(declared):
-            order = resolve(order.model_copy(update=declared.settings), PUBLISHED, has_sums)
+            order = resolve_settings(order.model_copy(update=declared.settings), PUBLISHED, rules)
             task = draft_recipe(order, start.spec, start.weights, validation, venue=venue)
         return replace(task, warnings=(*start.warnings, *declared.notes))
     samples = read_samples(order, folder, progress, input_version)
     return draft_with_samples(
-        order, folder, samples, has_manifests=has_manifests, input_version=input_version, venue=venue
+        order, folder, samples, has_manifests=rules.has_manifests, input_version=input_version, venue=venue
     )
 
 
@@ -159,7 +153,7 @@ def draft_with_samples(
     input_version: int = ANY_VERSION,
     venue: Venue = PUBLISHED,
 ) -> Draft:
-    """Like `draft`, for the checked settings of a classifier whose samples have been read."""
+    """Like `build_draft`, for the checked settings of a classifier whose samples have been read."""
     preprocessing, manifest = preprocessing_of(order, folder), b""
     try:
         names = _class_names(order, samples, has_manifests)
@@ -182,7 +176,7 @@ def draft_with_samples(
 def draft_recipe(
     order: TaskSettings, recipe: RecipeSpec, initial: bytes, validation: bytes = b"", *, venue: Venue = PUBLISHED
 ) -> Draft:
-    """Like `draft`, for the checked settings of a recipe that has been described."""
+    """Like `build_draft`, for the checked settings of a recipe that has been described."""
     return _draft(order, RecipeModel(recipe, recipe.table), (initial, b"", validation), venue)
 
 
@@ -194,7 +188,8 @@ def _draft(settings: TaskSettings, model: TaskModel, files: tuple[bytes, bytes, 
     assert terms is not None, "the venues of drafts keep default terms"
     contents = tuple(content for _, content in inputs.files)
     plan, schema = (dict(inputs.files).get(blob, b"") for blob in (inputs.plan, inputs.schema))
-    return Draft(TaskPublish(specification, terms), contents, key, manifest_bytes(model), plan=plan, schema=schema)
+    body = TaskPublish(specification, terms)
+    return Draft(body, contents, key, manifest_bytes(model), plan=plan, schema=schema, settings=settings)
 
 
 def waiting_text(body: TaskPublish, rules: Rules) -> str:

@@ -13,6 +13,7 @@ from typing import Any
 import tomli_w
 from pydantic import ValidationError
 
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
 from bflnode.fl.tables.schemas.schema_text import schema_beside
@@ -39,7 +40,7 @@ from bflnode.node.founding.sites import (
 )
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.privacy.owner.setup import give_named_consents
-from bflnode.node.tasks.assembly import resolve
+from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import OrderError, with_default_participants
 from bflnode.node.tasks.declared import explaining
 from bflnode.node.tasks.inputs import drafted_intensity, preprocessing_of
@@ -150,7 +151,8 @@ def _check_method(settings: TaskSettings, sites: Sequence[Site]) -> None:
 
 def _check_founding(agreed: Mapping[str, Any], sites: Sequence[Site]) -> None:
     """Refuse all that founding would, in terms of flags: the user has not written the file that founding reads."""
-    resolve(with_default_participants(model_settings(agreed), len(sites)), FOUNDING, True, flag_spelling)
+    settings = with_default_participants(model_settings(agreed), len(sites))
+    resolve_settings(settings, FOUNDING, rules_of(LATEST_EDITION), flag_spelling)
     try:
         NetworkFile.model_validate(agreed)
     except ValidationError as error:

@@ -7,7 +7,7 @@ from typing import Any
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS
-from bflnode.node.tasks.assembly import resolve
+from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import OrderError, aggregation_fields
 from bflnode.node.tasks.conflicts import check_edition
 from bflnode.node.tasks.evaluation import with_model_description
@@ -101,7 +101,7 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
 def checked_settings(settings: TaskSettings, edition: int) -> TaskSettings:
     """The resolved settings; raises `OrderError` if a testnet of this edition cannot run them."""
     rules = rules_of(edition)
-    settings = resolve(settings, TESTNET, rules.has_sums, flag_spelling, has_class_means=rules.has_class_means)
+    settings = resolve_settings(settings, TESTNET, rules, flag_spelling)
     check_edition(settings, edition)
     return settings
 

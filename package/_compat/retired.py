@@ -13,6 +13,14 @@ from types import ModuleType
 from .moved import PREFIX
 
 RETIRED = {
+    "_compat.names.commands.training_task_plan": {
+        "NEW_SCHEMA": "node.operations.drafting",
+        "draft_for_chain": "node.commands.training.tasks",
+        "duplicate_warning": "node.operations.review",
+        "equal_open_task": "node.operations.review",
+        "has_settings_of": "node.operations.review",
+        "plan_for": "node.operations.review",
+    },
     "consensus.chain.block": {
         "Commit": "consensus.chain.block:BlockCommit",
     },
@@ -161,12 +169,27 @@ RETIRED = {
         "MAX_EARLY_PROPOSALS": "node.bft.message_filter",
         "MAX_EARLY_VOTES": "node.bft.message_filter",
     },
+    "node.commands.console.analysis_text": {
+        "FETCH_WAIT_S": "node.operations.results:RESULT_WAIT_S",
+        "POLL_S": "node.operations.waiting",
+    },
+    "node.commands.console.measures": {
+        "SHOWN_CLASSES": "node.formatting",
+    },
     "node.commands.console.output": {
         "SHORT_ID": "node.formatting",
         "duration": "node.formatting",
         "moment": "node.formatting",
         "percent": "node.formatting",
         "short": "node.formatting",
+    },
+    "node.commands.console.sending": {
+        "POLL_S": "node.operations.sending",
+        "VALID_FOR_MS": "node.operations.sending",
+    },
+    "node.commands.console.task_report": {
+        "SHOWN_CANDIDATES": "node.operations.quote",
+        "unprotected_text": "node.operations.quote",
     },
     "node.commands.ledger.accounts": {
         "task": "node.commands.training.tasks",
@@ -184,9 +207,18 @@ RETIRED = {
         "SHOWN_PREDICTIONS": "node.commands.training.predictions",
         "model_predict": "node.commands.training.predictions",
     },
+    "node.commands.training.task_result": {
+        "RESULT_WAIT_S": "node.operations.results",
+    },
     "node.commands.training.tasks": {
-        "RESULT_WAIT_S": "node.commands.training.task_result",
+        "ACCEPTANCE_WAIT_S": "node.operations.publishing",
+        "POLL_S": "node.operations.waiting",
+        "RESULT_WAIT_S": "node.operations.results",
         "WHOLE": "_compat.names.commands.training_tasks",
+        "cancel_task": "_compat.names.commands.training_tasks",
+        "publish_draft": "_compat.names.commands.training_tasks",
+        "require_publishable": "_compat.names.commands.training_tasks",
+        "review_draft": "node.operations.review",
     },
     "node.data.datasets": {
         "has_exact_values": "_compat.names.node.data_datasets",
@@ -240,6 +272,9 @@ RETIRED = {
     "node.founding.initialisation": {
         "NO_BLOB": "consensus.chain.terms",
     },
+    "node.founding.network_file": {
+        "first_task": "_compat.names.node.rule_flags",
+    },
     "node.keys.sealing": {
         "OVERHEAD_BYTES": "_compat.names.node.keys_sealing",
     },
@@ -268,6 +303,10 @@ RETIRED = {
     },
     "node.p2p.transport.tunnel": {
         "STATUS_LINE": "_compat.names.node.transport_tunnel",
+    },
+    "node.pages.steward_actions": {
+        "POLL_S": "node.operations.sending",
+        "VALID_FOR_MS": "node.operations.sending",
     },
     "node.reports.analysis_export": {
         "Item": "node.reports.naming",
@@ -322,6 +361,9 @@ RETIRED = {
         "TELL_PAUSE_S": "node.sync.announcements",
         "check_commit": "node.sync.announcements",
     },
+    "node.tasks.assembly": {
+        "resolve": "_compat.names.node.rule_flags",
+    },
     "node.tasks.builder": {
         "COMPRESSED_SHARE": "node.tasks.task_file",
         "check_model_settings": "node.tasks.conflicts",
@@ -334,6 +376,7 @@ RETIRED = {
         "LARGEST_START": "node.tasks.initial_model",
         "MOST_PARTICIPANTS": "node.tasks.builder",
         "check_publishable": "_compat.names.node.tasks_publish",
+        "draft": "_compat.names.node.rule_flags",
         "read_start": "_compat.names.node.tasks_publish",
     },
     "node.tasks.sums": {

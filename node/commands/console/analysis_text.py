@@ -1,45 +1,26 @@
 """Gets an analysis' result from a node, and prints it."""
 
-import time
 from typing import TYPE_CHECKING
 
 import click
 
 from bflnode.node.api.analysis_types import AnalysisInfo
+from bflnode.node.operations.results import fetch_analysis
 from bflnode.node.reports.sections import Section, report_sections
 
-from .options import NOT_READY, CommandError
-from .output import facts, printable, table
+from .options import CommandError, command_errors
+from .output import facts, notify, printable, table
 
 if TYPE_CHECKING:
     from bflnode.node.queries.reader import Reader
 
-FETCH_WAIT_S = 300.0
-"""How long a running node looks for the result among its peers."""
-
-POLL_S = 0.5
-
 _UNPRINTED = {"histograms": "histograms", "survival": "survival curves by group"}
 
 
+@command_errors()
 def wait_for_analysis(reader: "Reader", task: str = "") -> AnalysisInfo:
-    """The result of an analysis that has finished or failed, once the node has its files.
-
-    Raises:
-        CommandError: it is still running, or the files do not arrive.
-    """
-    deadline = time.monotonic() + FETCH_WAIT_S
-    while (found := reader.analysis(task))["status"] == "unavailable":
-        result = f"the result of {printable(found['task_name'])}"
-        if not reader.is_running:
-            raise CommandError(f"{result} is not on this disk: start the node, which will fetch it")
-        if time.monotonic() > deadline:
-            raise CommandError(f"no peer has {result} ({found['state']}): try again later", NOT_READY)
-        click.echo(f"looking for {result}", err=True)
-        time.sleep(POLL_S)
-    if found["status"] == "running":
-        raise CommandError(f"analysis {printable(found['task_name'])} has not finished: use `task result --wait`")
-    return found
+    """The result of an analysis that has finished or failed; raises `CommandError`."""
+    return fetch_analysis(reader, task, notify)
 
 
 def require_success(found: AnalysisInfo) -> None:

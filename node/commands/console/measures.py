@@ -4,15 +4,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from bflnode.node.api.named_metrics import Entry, format_metric, metric_names, stage_metrics, stage_values
+from bflnode.node.formatting import class_list as class_list
 from bflnode.node.formatting import percent
 
 from .output import printable
 
 MEASURES = ("accuracy", "±", "AUC", "log loss")
 """Headings of the cells that `measures` gives."""
-
-SHOWN_CLASSES = 20
-"""Classes in one line of text; a task may have 1,000."""
 
 BLIND = "0.500"
 """AUC of who names the same class for all."""
@@ -42,12 +40,6 @@ def recalls(accuracies: Sequence[float | None], names: Sequence[str]) -> str:
     """Accuracy of each class, the worst first."""
     known = [(found, name) for found, name in zip(accuracies, names, strict=True) if found is not None]
     return class_list([f"{name} {percent(found)}" for found, name in sorted(known)])
-
-
-def class_list(names: Sequence[str]) -> str:
-    """The first classes, and the number of the others."""
-    more = f" and {len(names) - SHOWN_CLASSES} more (--json lists all)" if len(names) > SHOWN_CLASSES else ""
-    return ", ".join(names[:SHOWN_CLASSES]) + more
 
 
 def metric_cell(entry: Entry | None, stage: str) -> str:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
+from bflnode.node.config.default_home import DEFAULT_HOME
 from bflnode.node.formatting import without_password
 
 from .advice import HomeAdvice, remember_home
@@ -32,8 +33,6 @@ _log = logging.getLogger(__name__)
 
 FAILURE, UNREACHABLE, VERIFICATION_FAILED, NOT_READY, INTERRUPTED = 1, 3, 4, 5, 130
 """Exit codes; 0 is success, 2 a wrong use of the command line, 130 what shells give an interrupted program."""
-
-DEFAULT_HOME = "~/.bflnode"
 
 DEBUG_VARIABLE = "BFLNODE_DEBUG"
 """Set to anything, an unexpected error shows its traceback."""
@@ -57,6 +56,23 @@ class CommandError(click.ClickException):
     def __init__(self, message: str, exit_code: int = FAILURE) -> None:
         super().__init__(message)
         self.code = exit_code
+
+
+@contextmanager
+def command_errors() -> Iterator[None]:
+    """Give an operation's refusal its exit code. Also works as a decorator."""
+    from bflnode.node.operations.errors import ArgumentError, NodeStoppedError, NotReadyError, OperationError
+
+    try:
+        yield
+    except ArgumentError as error:
+        raise click.UsageError(str(error)) from error
+    except NodeStoppedError as error:
+        raise CommandError(str(error), UNREACHABLE) from error
+    except NotReadyError as error:
+        raise CommandError(str(error), NOT_READY) from error
+    except OperationError as error:
+        raise CommandError(str(error)) from error
 
 
 def require_free(target: Path, is_forced: bool) -> None:
@@ -220,7 +236,7 @@ def _note_token_file(context: click.Context, _parameter: click.Parameter, value:
 
 
 def rpc_url() -> str | None:
-    """The value of `--rpc`; None also outside a command, where the Python API uses the commands' functions."""
+    """The value of `--rpc`; None also outside a command."""
     context = click.get_current_context(silent=True)
     url: str | None = None if context is None else context.meta.get(RPC_URL)
     return url

@@ -5,12 +5,15 @@ import re
 import shutil
 import sys
 import time
-import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any, TextIO, TypeVar
 
 import click
+
+from bflnode.node.formatting import fact_lines
+from bflnode.node.formatting import printable as printable
+from bflnode.node.formatting import size_text as size_text
 
 from .terminal import unfiltered
 
@@ -123,31 +126,10 @@ def terminal_width(stream: TextIO) -> int | None:
 
 def facts(pairs: Iterable[tuple[str, object]]) -> None:
     """Print names and values below each other."""
-    known = [(printable(name), printable(value)) for name, value in pairs]
-    width = max((len(name) for name, _ in known), default=0)
-    for name, value in known:
-        click.echo(f"{name:<{width}}  {value}")
+    for line in fact_lines(pairs):
+        click.echo(line)
 
 
-def printable(value: object) -> str:
-    """A value as text that can't control the terminal: names come from other people."""
-    if value is None:
-        return "-"
-    if isinstance(value, bool):
-        return "yes" if value else "no"
-    return "".join(character if character.isprintable() or _is_spacing(character) else "?" for character in str(value))
-
-
-def _is_spacing(character: str) -> bool:
-    """Whether it is a space such as the no-break space, or a joiner that Persian and Indic spelling need."""
-    return unicodedata.category(character) == "Zs" or character in "\u200c\u200d"
-
-
-def size_text(size_bytes: int) -> str:
-    """A size on disk."""
-    size = float(size_bytes)
-    for unit in ("bytes", "KiB", "MiB"):
-        if size < 1024:
-            return f"{size:.0f} {unit}" if unit == "bytes" else f"{size:.1f} {unit}"
-        size /= 1024
-    return f"{size:.1f} GiB"
+def notify(line: str) -> None:
+    """Print an operation's progress on standard error."""
+    click.echo(line, err=True)

@@ -1,31 +1,22 @@
 """What a task is, and what a new one would cost, as lines for people."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NotRequired
+from typing import Any
 
 import click
 
-from bflnode.node.api import chain_types, learning_types
+from bflnode.node.api import learning_types
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_names import named_account
-from bflnode.node.formatting import duration, moment, plain_tokens, short, tokens_text
+from bflnode.node.formatting import duration, moment, plain_tokens, short
+from bflnode.node.operations.quote import BY_CLUSTERS, PARTS, Plan, plan_text
 
 from .measures import class_list
-from .output import facts, printable, size_text, table
+from .output import facts, size_text, table
 from .selection_text import print_pooled_rounds
-
-PARTS = {
-    "value": "participants, by contribution (approximate Shapley value); paid at the end",
-    "reputation": "participants, by reputation with this requester; paid each learning round",
-    "aggregator": "aggregators, each learning round",
-    "centre": "the computing centre, which evaluates contributions",
-}
-"""Who gets which part of a reward, by the names that a task's terms have for them."""
 
 NO_FILE = "0" * 64
 """In the place of a sample file's id where a task has none."""
-
-BY_CLUSTERS = "participants, by cluster size; each pays a fee to the aggregator"
 
 ELECTIONS = {
     "cacc": "cluster centroids aggregate (CACC)",
@@ -39,8 +30,6 @@ STATUSES = {
 }
 """What a status means, where the word alone doesn't say it."""
 
-SHOWN_CANDIDATES = 10
-
 SUM_SETTINGS = ("name", "rounds", "reward", "clients_min", "clients_start", "clients_max")
 """The fields of a specification that apply to Newton's method and to analyses."""
 
@@ -52,109 +41,9 @@ CAUTIONS = (
 """What no rule prevents. The last holds where models are valued."""
 
 
-class Plan(learning_types.Publishing):
-    """What publishing an order comes to, as of now."""
-
-    name: str
-    architecture: str
-    class_names: list[str]
-    rounds: int
-    reward: int
-    pay: str
-    parts: dict[str, int]
-    """Of the escrow, by the names in `PARTS`."""
-    escrow: int
-    cost: int
-    balance: int
-    participants: list[int]
-    """Fewest, expected, most."""
-    files_bytes: int
-    edition: int
-    privacy: str
-    method: NotRequired[str]
-    visibility: NotRequired[str]
-    """What members see of a participant's updates."""
-    waiting: NotRequired[str]
-    download_bytes: NotRequired[int]
-    """A validator's download volume per learning round, with the expected participants."""
-    disk_bytes: NotRequired[int]
-    """The most that the task's models take on a validator's disk, which then has those of `kept_rounds`."""
-    kept_rounds: NotRequired[int]
-    model_label: NotRequired[str]
-    defines_inputs: NotRequired[bool]
-    notes: NotRequired[list[str]]
-    """Warnings about the task's kind of model."""
-    spent: NotRequired[dict[str, chain_types.PrivacyTold]]
-    """The candidates' privacy loss by the chain. Their limits and policies are not public."""
-    unprotected_files: NotRequired[list[str]]
-    """Files that are published as they are, outside the privacy guarantee."""
-    obstacle: str
-    """Why the chain would refuse it, and what to do; empty if nothing is known against it."""
-
-
 def render_plan(plan: Plan) -> None:
-    """What an order comes to."""
-    fewest, expected, most = plan["participants"]
-    model = plan.get("model_label", plan["architecture"])
-    classes = class_list(plan["class_names"]) or "unnamed: participants cannot tell whether their data fits"
-    facts(
-        [
-            ("task", f"{plan['name']}: {model}, {plan['rounds']} learning rounds"),
-            *([("classes", classes)] if plan.get("defines_inputs", True) else []),
-            ("cost", tokens_text(plan["cost"])),
-            ("  escrow", f"{plain_tokens(plan['escrow'])}, {plain_tokens(plan['reward'])} per learning round"),
-            *((f"    {_part(plan, amount)}", PARTS[name]) for name, amount in plan["parts"].items() if amount),
-            *([] if any(plan["parts"].values()) else [("    all of it", BY_CLUSTERS)]),
-            ("  publishing", f"{plain_tokens(plan['price'])}, not refundable"),
-            ("balance", tokens_text(plan["balance"])),
-            ("participants", f"{expected} expected, minimum {fewest}, maximum {most}"),
-            *([("", plan["waiting"])] if "waiting" in plan else []),
-            ("files", f"{size_text(plan['files_bytes'])}, for {plan['validators']} validators to fetch"),
-            *_footprint_facts(plan),
-            ("candidates", _candidates(plan["candidates"])),
-            *(
-                (f"  {short(account)}", f"has committed epsilon {spent['agreed_epsilon']:.3g} to other tasks")
-                for account, spent in list(plan.get("spent", {}).items())[:SHOWN_CANDIDATES]
-            ),
-            *((name, plan.get(name)) for name in ("method", "visibility") if plan.get(name)),
-            ("privacy", plan["privacy"] or "none: datasets that require differential privacy will not take part"),
-        ]
-    )
-    click.echo("Each site decides by its own policy and privacy budget (epsilon 4 by default), which are not public.")
-    if plan.get("unprotected_files"):
-        click.echo(unprotected_text(plan))
-    for note in plan.get("notes", ()):
-        click.echo(printable(note))
-    click.echo("Unspent escrow is refunded when the task ends, or when you cancel it.")
-    if plan["obstacle"]:
-        click.echo(f"The task cannot be published now: {plan['obstacle']}.")
-
-
-def unprotected_text(plan: Plan) -> str:
-    """The warning that a task's files are outside the privacy guarantee."""
-    files = " and ".join(plan["unprotected_files"])
-    return f"Members get the task's {files} without noise, outside any privacy guarantee."
-
-
-def _footprint_facts(plan: Plan) -> list[tuple[str, object]]:
-    if "disk_bytes" not in plan:
-        return []
-    kept = f"the models of {plan['kept_rounds']} rounds (storage.keep_rounds)"
-    return [
-        ("traffic", f"a validator downloads up to {size_text(plan['download_bytes'])} per learning round"),
-        ("disk", f"up to {size_text(plan['disk_bytes'])} at a validator, for {kept}"),
-    ]
-
-
-def _part(plan: Plan, amount: int) -> str:
-    return f"{100 * amount // max(1, plan['escrow'])} %"
-
-
-def _candidates(candidates: list[learning_types.Candidate]) -> str:
-    if not candidates:
-        return "no account has registered matching data on this chain yet; members may still have some"
-    shown = (f"{short(entry['account'])} ({entry['samples']} samples)" for entry in candidates[:SHOWN_CANDIDATES])
-    return f"{len(candidates)} accounts have registered matching data: {', '.join(shown)}"
+    """Print the cost and conditions of a new task."""
+    click.echo(plan_text(plan))
 
 
 def render_task(

@@ -10,7 +10,6 @@ from click.core import ParameterSource
 
 from bflnode.node.commands.console.members import find_member, member_names
 from bflnode.node.commands.console.options import (
-    DEFAULT_HOME,
     CommandError,
     Function,
     OwnPath,
@@ -19,6 +18,7 @@ from bflnode.node.commands.console.options import (
     require_terminal,
 )
 from bflnode.node.commands.console.output import emit, printable
+from bflnode.node.config.default_home import DEFAULT_HOME
 from bflnode.node.formatting import moment, short
 
 if TYPE_CHECKING:

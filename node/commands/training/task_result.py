@@ -14,13 +14,14 @@ from bflnode.node.commands.console.options import (
     VERIFICATION_FAILED,
     CommandError,
     OwnPath,
+    command_errors,
     examples,
     home_option,
     json_option,
     reading,
     require_free,
 )
-from bflnode.node.commands.console.output import emit, facts, printable
+from bflnode.node.commands.console.output import emit, facts, notify, printable
 from bflnode.node.commands.proofs.proof import ANCHOR_KEYS, show_check_command, start_option, write_proof
 
 if TYPE_CHECKING:
@@ -29,9 +30,6 @@ if TYPE_CHECKING:
     from bflnode.node.queries.reader import Reader
 
     from .analysis_output import FileRequest
-
-RESULT_WAIT_S = 300.0
-"""How long a result is looked for among the peers."""
 
 POLL_S = 0.5
 
@@ -234,18 +232,12 @@ def _wait_for_end(reader: "Reader", reference: str) -> None:
         time.sleep(POLL_S)
 
 
+@command_errors()
 def wait_for_result(reader: "Reader", reference: str, number: str = "") -> "learning_types.Result":
-    """The result with its file, once the node has found it among its peers."""
-    deadline = time.monotonic() + RESULT_WAIT_S
-    while True:
-        found = reader.result(task=reference, number=number)
-        if found["is_stored"]:
-            return found
-        if not reader.is_running:
-            raise CommandError(f"the {found['origin']} is not on this disk: start the node, which will fetch it")
-        if time.monotonic() > deadline:
-            raise CommandError(f"no peer has the {found['origin']} ({found['id']}): try again later", NOT_READY)
-        click.echo(f"looking for the {found['origin']}", err=True)
+    """The result with its file, once the node has found it among its peers; raises `CommandError`."""
+    from bflnode.node.operations.results import fetch_result
+
+    return fetch_result(reader, reference, number, notify)
 
 
 def _render_result(answer: dict[str, Any]) -> None:

@@ -1,6 +1,5 @@
 """The verbs about tasks: see them, order a model, take part in one, and get the result."""
 
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -11,30 +10,28 @@ from bflnode.node.commands.console.node_config import node_config_option
 from bflnode.node.commands.console.options import (
     CommandError,
     OwnPath,
+    command_errors,
     examples,
     reading,
     reading_options,
     require_options_after_verb,
     require_terminal,
 )
-from bflnode.node.commands.console.output import emit, table
+from bflnode.node.commands.console.output import emit, notify, reading_bar, table
 from bflnode.node.commands.console.recipe_settings import recipe_settings_option
-from bflnode.node.commands.console.sending import emit_sent, require_running, send, sending_options
+from bflnode.node.commands.console.sending import emit_sent, require_running, send, sending_options, wait_seconds
 from bflnode.node.formatting import moment, short
 
-from .task_result import POLL_S, task_result
+from .task_result import task_result
 
 if TYPE_CHECKING:
     from bflnode.consensus.chain.transaction import TaskRegister
     from bflnode.consensus.codec.types import Hash
     from bflnode.node.api import chain_types, learning_types
-    from bflnode.node.commands.console.task_report import Plan
     from bflnode.node.config.home import Home
     from bflnode.node.queries.reader import Reader
     from bflnode.node.tasks.publish import Draft
-
-ACCEPTANCE_WAIT_S = 60.0
-"""How long publishing waits for validators: they fetch the task's files, which takes seconds where these are small."""
+    from bflnode.node.tasks.task_file import TaskSettings
 
 
 @click.group(
@@ -162,6 +159,7 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
 @node_config_option
 @recipe_settings_option
 @sending_options
+@command_errors()
 def task_publish(
     file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home", as_json: bool, **for_recipe: Any
 ) -> None:
@@ -172,10 +170,11 @@ def task_publish(
 
     If the file names a recipe's folder, this command runs that code to build the initial model, also with --dry-run.
     """
-    from bflnode.node.commands.console.task_report import render_plan, unprotected_text
+    from bflnode.node.commands.console.task_report import render_plan
+    from bflnode.node.operations.publishing import publish_draft, require_publishable, wait_for_acceptance
+    from bflnode.node.operations.quote import unprotected_text
+    from bflnode.node.operations.review import review_draft
     from bflnode.node.tasks.task_file import Order, read_order, value_faults
-
-    from .task_plan import draft_for_chain
 
     if as_json and not (yes or dry_run):
         raise click.UsageError("--json cannot prompt for confirmation: give --yes, or --dry-run.")
@@ -190,7 +189,7 @@ def task_publish(
     with reading(home) as reader:
         plan = review_draft(reader, home, order)
         if dry_run:
-            from .task_outlook import outlook_notes
+            from bflnode.node.operations.outlook import outlook_notes
 
             plan["notes"] += outlook_notes(home, order)
             emit(plan, as_json, render_plan)
@@ -203,71 +202,23 @@ def task_publish(
         elif not as_json:
             for line in ([unprotected_text(plan)] if plan["unprotected_files"] else []) + plan["notes"]:
                 click.echo(line, err=True)
-        sent = publish_draft(reader, home, order, wait=wait)
-        answer = {**sent, "task": _wait_for_acceptance(reader, sent["id"])} if wait else {**sent}
+        sent = publish_draft(reader, home, order, wait_s=wait_seconds(wait), notify=notify)
+        answer = {**sent, "task": wait_for_acceptance(reader, sent["id"], notify)} if wait else {**sent}
     emit(answer | ({"notes": plan["notes"]} if plan["notes"] else {}), as_json, _render_published)
 
 
-def review_draft(reader: "Reader", home: "Home", order: "Draft") -> "Plan":
-    """The cost, conditions and warnings of publishing a task from this home now."""
-    from bflnode.node.config.settings import load_configuration
+@command_errors()
+def draft_for_chain(
+    settings: "TaskSettings", folder: Path, home: "Home", dry_run: bool, for_recipe: dict[str, Any]
+) -> "Draft":
+    """Draft a task with a progress bar. `for_recipe` has the options --python, --recipe-data and --node-config."""
+    from bflnode.node.operations.drafting import draft_task
+    from bflnode.node.tasks.recipe_task import RecipeSite
 
-    from .task_plan import duplicate_warning, equal_open_task, plan_for
-
-    plan = plan_for(reader, order, load_configuration(home).storage.keep_rounds)
-    if not _is_resumed(reader, home, order) and (equal := equal_open_task(reader, order.body)):
-        plan["notes"].append(duplicate_warning(equal))
-    return plan
-
-
-def require_publishable(reader: "Reader", home: "Home", order: "Draft", plan: "Plan") -> None:
-    """Raise `CommandError` if the node is stopped, or if the chain would refuse the reviewed task."""
-    require_running(reader, home)
-    if plan["obstacle"] and not _is_resumed(reader, home, order):
-        raise CommandError(plan["obstacle"])
-
-
-def publish_draft(reader: "Reader", home: "Home", order: "Draft", *, wait: bool) -> "chain_types.Sent":
-    """Serve a task's files and pay for the task. The transaction's id is the task's. Raises as `send`."""
-    _keep_files(home, order)
-    return send(reader, home, order.body, reader.account(), wait=wait)
-
-
-def _is_resumed(reader: "Reader", home: "Home", order: "Draft") -> bool:
-    from bflnode.node.commands.console.unconfirmed import is_unconfirmed
-
-    return is_unconfirmed(home, reader.status()["chain_id"], order.body)
-
-
-def _keep_files(home: "Home", order: "Draft") -> None:
-    """Put a task's files where the running node serves them, and the key of its validation set where it finds it."""
-    from bflnode.node.duties.requester import SealKeys
-    from bflnode.storage.blob_store import BlobStore
-
-    blobs = BlobStore(home.blobs, is_shared=True)
-    for content in order.files:
-        blobs.put(content)
-    if order.key is not None:
-        try:
-            SealKeys(home.seals).keep(order.key)
-        except OSError as error:
-            raise CommandError(f"cannot store the validation set's key in {home.seals}: {error.strerror}") from error
-
-
-def _wait_for_acceptance(reader: "Reader", identifier: str) -> "learning_types.Task":
-    """Follow a published task until validators have accepted it, for a while."""
-    said, deadline = "", time.monotonic() + ACCEPTANCE_WAIT_S
-    while True:
-        found = reader.task(reference=identifier)
-        acceptance = found["acceptance"]
-        assert acceptance is not None, "it was published"
-        text = f"accepted by {len(acceptance['accepted'])} validators, {len(acceptance['awaited'])} have not responded"
-        if found["status"] != "proposed" or time.monotonic() > deadline:
-            return found
-        if text != said:
-            said = text
-            click.echo(text, err=True)
-        time.sleep(POLL_S)
+    options = (for_recipe.get("python", ""), for_recipe.get("recipe_data"), for_recipe.get("node_config") or {})
+    site = RecipeSite(*options) if any(options) else None
+    with reading_bar() as progress:
+        return draft_task(home, settings, folder, site=site, is_dry_run=dry_run, progress=progress, notify=notify)
 
 
 def _render_published(answer: dict[str, Any]) -> None:
@@ -293,28 +244,17 @@ def _render_published(answer: dict[str, Any]) -> None:
 @task.command("cancel", epilog=examples("bflnode task cancel digits", "bflnode task cancel 3 --json"))
 @click.argument("reference", metavar="TASK")
 @sending_options
+@command_errors()
 def task_cancel(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
     """Cancel a task that you published.
 
     Unspent escrow is refunded. The current learning round is still paid.
     """
+    from bflnode.node.operations.publishing import cancel_task
+
     with reading(home) as reader:
-        answer = cancel_task(reader, home, reference, wait=wait)
+        answer = cancel_task(reader, home, reference, wait_s=wait_seconds(wait))
     emit_sent(answer, as_json)
-
-
-def cancel_task(reader: "Reader", home: "Home", reference: str, *, wait: bool) -> "chain_types.Sent":
-    """Cancel an open task of the home's account. Raises as `send`."""
-    from bflnode.consensus.chain.transaction import TaskCancel
-
-    require_running(reader, home)
-    found, own = reader.task(reference=reference), reader.account()
-    _require_open(found)
-    if found["terms"] is None:
-        raise CommandError(f"task {found['name']} is in the genesis, and cannot be cancelled")
-    if found["requester"] != own["account"]:
-        raise CommandError(f"only its requester can cancel task {found['name']}: {found['requester']}")
-    return send(reader, home, TaskCancel(_id(found)), own, wait=wait)
 
 
 @task.command("register", epilog=examples("bflnode task register", "bflnode task register digits --data photos --json"))
@@ -327,16 +267,19 @@ def cancel_task(reader: "Reader", home: "Home", reference: str, *, wait: bool) -
     help="Dataset to train on; default: the dataset already bound to the task, or else the first usable one.",
 )
 @sending_options
+@command_errors()
 def task_register(reference: str, name: str, wait: bool, home: "Home", as_json: bool) -> None:
     """Take part in a task from its next learning round on.
 
     Nodes register automatically unless the setting tasks.automatic is off.
     """
+    from bflnode.node.operations.publishing import require_open
+
     with reading(home) as reader:
         require_running(reader, home)
         own = reader.account()
         found = reader.task(reference=reference or _only_task(reader, own, is_joined=False))
-        _require_open(found)
+        require_open(found)
         if _takes_part(found, own["account"]):
             raise CommandError(f"this node already takes part in task {found['name']}")
         answer = send(reader, home, _registration(home, reader, found, name), own, wait=wait)
@@ -372,18 +315,20 @@ def _registration(home: "Home", reader: "Reader", found: "learning_types.Task", 
 @task.command("leave", epilog=examples("bflnode task leave", "bflnode task leave digits --json"))
 @click.argument("reference", metavar="[TASK]", default="")
 @sending_options
+@command_errors()
 def task_leave(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
     """Leave a task after the current learning round.
 
     `task register` rejoins the task.
     """
     from bflnode.consensus.chain.transaction import TaskLeave
+    from bflnode.node.operations.publishing import require_open
 
     with reading(home) as reader:
         require_running(reader, home)
         own = reader.account()
         found = reader.task(reference=reference or _only_task(reader, own, is_joined=True))
-        _require_open(found)
+        require_open(found)
         if not _takes_part(found, own["account"]):
             raise CommandError(f"this node does not take part in task {found['name']}")
         answer = send(reader, home, TaskLeave(_id(found)), own, wait=wait)
@@ -400,11 +345,6 @@ def _only_task(reader: "Reader", own: "chain_types.Account", *, is_joined: bool)
     if len(found) > 1 and any(one["pay"] is not None for one in found):
         raise CommandError(f"several tasks are open: name one of {', '.join(short(one['id']) for one in found)}")
     return found[0]["id"] if len(found) == 1 else ""
-
-
-def _require_open(found: "learning_types.Task") -> None:
-    if found["status"] in ENDED:
-        raise CommandError(f"task {found['name']} is over: {found['status']}")
 
 
 def _takes_part(found: "learning_types.Task", account: str) -> bool:

@@ -11,20 +11,22 @@ from bflnode.fl.sums.analyses.results import Findings
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.sums.plans.building import analysis_names
 from bflnode.node.api.errors import InspectionError, RpcError
-from bflnode.node.commands.console.analysis_text import wait_for_analysis
-from bflnode.node.commands.console.options import CommandError
-from bflnode.node.commands.console.output import printable
+from bflnode.node.formatting import printable
 from bflnode.node.queries.reader import Reader
 from bflnode.node.tasks.task_file import TaskSettings
+
+from .errors import OperationError
+from .results import fetch_analysis
+from .waiting import Notify, ignore
 
 _BINARY = [name for name, kind in ANALYSIS_KINDS.items() if kind.target == "classes"]
 
 
-def with_propensity_models(reader: Reader, settings: TaskSettings) -> TaskSettings:
+def with_propensity_models(reader: Reader, settings: TaskSettings, notify: Notify = ignore) -> TaskSettings:
     """The settings with the model of each task that `propensity` names as "TASK" or "TASK/ANALYSIS".
 
     Raises:
-        CommandError: the name is neither an analysis of the plan nor a finished logistic regression.
+        OperationError: the name is neither an analysis of the plan nor a finished logistic regression.
     """
     tables = [{"analysis": settings.analysis, **table} for table in settings.analyses]
     names = analysis_names(tables)
@@ -33,7 +35,7 @@ def with_propensity_models(reader: Reader, settings: TaskSettings) -> TaskSettin
         reference = weights.get("propensity") if isinstance(weights, Mapping) and len(weights) == 1 else None
         if not isinstance(reference, str) or reference in names:
             return weights
-        return {"propensity": _settings_of(_model(reader, reference))}
+        return {"propensity": _settings_of(_model(reader, reference, notify))}
 
     if isinstance(settings.weights, Mapping):
         return settings.model_copy(update={"weights": resolved(settings.weights)})
@@ -43,12 +45,12 @@ def with_propensity_models(reader: Reader, settings: TaskSettings) -> TaskSettin
     return settings.model_copy(update={"analyses": tuple(analyses)})
 
 
-def _model(reader: Reader, reference: str) -> Findings:
+def _model(reader: Reader, reference: str, notify: Notify) -> Findings:
     task, _, name = reference.partition("/")
     try:
-        found = wait_for_analysis(reader, task)
+        found = fetch_analysis(reader, task, notify)
     except (InspectionError, RpcError) as error:
-        raise CommandError(
+        raise OperationError(
             f"weights: {printable(reference)} is neither an analysis of this plan nor a finished analysis: {error}"
         ) from error
     models = {
@@ -61,12 +63,12 @@ def _model(reader: Reader, reference: str) -> Findings:
     choices = " or ".join(f'"{task}/{other}"' for other in models)
     advice = f"write {choices}" if len(models) > 1 else "name another, or add the model to `analyses`"
     problem = "several logistic regressions" if len(models) > 1 else "no such finished logistic regression"
-    raise CommandError(printable(f"weights: the task {task} has {problem}: {advice}"))
+    raise OperationError(printable(f"weights: the task {task} has {problem}: {advice}"))
 
 
 def _settings_of(model: Findings) -> dict[str, Any]:
     options: Mapping[str, Any] = model["options"] or {}
     if options["weights"] or options["propensity"]:
-        raise CommandError(printable(f"weights: the propensity model {model['name']} has weights: name another"))
+        raise OperationError(printable(f"weights: the propensity model {model['name']} has weights: name another"))
     keys = ("formula", "subset", "offset", "site_effects", "errors")
     return {"analysis": model["analysis"], "by": model["by"], **{key: options[key] for key in keys}}

@@ -1,0 +1,3 @@
+"""The home that front ends use if none is named. Unlike `home`, this module is quick to import."""
+
+DEFAULT_HOME = "~/.bflnode"

@@ -1,0 +1,155 @@
+"""Drafts a task for the chain that a node follows. Nothing is stored or sent."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.data.manifest import FIRST_VERSION, LATEST_VERSION
+from bflnode.fl.models.model_file import ModelDescription, ModelFileError, read_model
+from bflnode.fl.support.progress import Progress, silent
+from bflnode.fl.tensors.weights import MAX_FILE_SIZE
+from bflnode.node.api.errors import InspectionError, RpcError
+from bflnode.node.api.learning_types import ENDED, Model
+from bflnode.node.config.home import Home, expanded
+from bflnode.node.data.model_files import complete_description, content_id, with_description
+from bflnode.node.queries.reader import Reader, open_reader
+from bflnode.node.tasks.analysis_version import with_analysis_version
+from bflnode.node.tasks.builder import with_default_participants
+from bflnode.node.tasks.conflicts import missing_rule
+from bflnode.node.tasks.publish import Draft, build_draft
+from bflnode.node.tasks.recipe_task import RecipeSite
+from bflnode.node.tasks.task_file import TaskSettings
+from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.errors import disk_errors
+
+from .errors import ArgumentError, OperationError
+from .propensity import with_propensity_models
+from .results import fetch_result
+from .waiting import Notify, ignore
+
+NEW_SCHEMA = (
+    "Warning: this chain is before edition 4, so some nodes may be too old to read this schema. Upgrade them, "
+    "or remove these keys from it: {keys}."
+)
+
+
+def draft_task(
+    home: Home,
+    settings: TaskSettings,
+    folder: Path,
+    *,
+    site: RecipeSite | None = None,
+    is_dry_run: bool = False,
+    progress: Progress = silent,
+    notify: Notify = ignore,
+) -> Draft:
+    """The task, with the defaults that depend on the chain's edition and members. This runs the task's recipe.
+
+    Args:
+        home: the requester's. Its node may be stopped, and can start while the samples are read.
+        settings: the task's.
+        folder: the base of their relative paths.
+        site: the interpreter, data and settings with which a recipe builds its model.
+        is_dry_run: run a recipe or an encoder even if the chain cannot accept it; the review names that obstacle.
+        progress: of reading samples.
+        notify: is told while the node fetches an earlier task's result.
+
+    Raises:
+        OrderError: the settings conflict, or their files cannot be used.
+        OperationError: the chain lacks a task, a result or a rule that they need.
+    """
+    if site is not None and not settings.needs_code_approval:
+        raise ArgumentError("--node-config, --python and --recipe-data are for a task file that names a recipe.")
+    with open_reader(home) as reader:
+        chain = reader.edition()
+        rules = rules_of(chain["edition"])
+        validators = reader.publishing(architecture=settings.architecture)["validators"]
+        # Until sites have registered for a task, as after a continuation, all members are expected.
+        sites = max(validators, max(_client_counts(reader), default=0) or len(chain.get("members") or ()))
+        settings = with_propensity_models(reader, settings, notify)
+    settings = with_default_participants(settings, sites)
+    if not is_dry_run and (missing := missing_rule(settings, rules, ["has_manifests"])):
+        raise OperationError(missing.obstacle)
+    if settings.evaluate and settings.initial != settings.evaluate:
+        raise OperationError("evaluate and initial name different models: leave out initial")
+    with TemporaryDirectory() as scratch:
+        if settings.initial:
+            model = _initial_file(home, settings, folder, Path(scratch), notify)
+            settings = settings.model_copy(update={"initial": str(model)})
+        version = LATEST_VERSION if rules.has_input_versions else FIRST_VERSION
+        draft = build_draft(settings, folder, rules, progress, site=site, input_version=version, validators=validators)
+    if not rules.has_manifests and settings.columns is not None and (keys := settings.columns.format_4_keys):
+        draft = replace(draft, warnings=(*draft.warnings, NEW_SCHEMA.format(keys=", ".join(keys))))
+    return with_analysis_version(draft, rules)
+
+
+def _client_counts(reader: Reader) -> Iterator[int]:
+    """Each task's number of clients without removed members, whom a task that had already ended still counts."""
+    removed = _removed_members(reader)
+    for task in reader.tasks():
+        participants = reader.task(reference=task["id"])["participants"] if removed else []
+        yield task["clients"] - sum(one["account"] in removed and not one["is_leaving"] for one in participants)
+
+
+def _removed_members(reader: Reader) -> set[str]:
+    """All keys of removed members. A member whose key was replaced is still a member."""
+    try:
+        chain = reader.decisions()
+    except RpcError:  # a node of version 0.2.0, which has no decisions
+        return set()
+    return set(chain["removed"]).difference(*(member["earlier_keys"] for member in chain["members"]))
+
+
+def _initial_file(home: Home, settings: TaskSettings, folder: Path, scratch: Path, notify: Notify) -> Path:
+    """The model that `initial` names, as a file with all the metadata that this node has for it."""
+    path = folder.absolute() / expanded(settings.initial)
+    if not path.is_file():
+        return _export_result(home, settings.initial, scratch, "evaluate" if settings.evaluate else "initial", notify)
+    with suppress(OSError, ModelFileError), path.open("rb") as file:  # drafting reports these
+        weights, description = read_model(file.read(min(path.stat().st_size, MAX_FILE_SIZE)))
+        if description is None and (known := _known_description(home, content_id(weights))):
+            (scratch / path.name).write_bytes(with_description(weights, known))
+            return scratch / path.name
+    return path
+
+
+def _known_description(home: Home, identifier: str) -> ModelDescription | None:
+    """The description of a model that a task of this chain has trained.
+
+    A task that only started from the model says nothing about it: version 0.3.0 did not check its classes.
+    """
+    with open_reader(home) as reader:
+        for task in reader.tasks():
+            with suppress(InspectionError, RpcError):
+                found: Model = reader.model(identifier=identifier, task=task["id"])
+                if not found["is_initial"]:
+                    return complete_description(found, ())
+    return None
+
+
+def _export_result(home: Home, reference: str, folder: Path, key: str, notify: Notify) -> Path:
+    """Write a finished task's global model with its description, and return the file."""
+    with open_reader(home) as reader:
+        try:
+            task = reader.task(reference=reference)
+        except (InspectionError, RpcError) as error:
+            raise OperationError(f"{key} names neither a model file nor a task: {error}") from error
+        if task["status"] not in (*ENDED, "valuing"):
+            raise OperationError(f"task {task['name']} has not finished: wait with `bflnode task result --wait`")
+        if not task["has_model"]:
+            raise OperationError(f"task {task['name']} is an analysis, which has no model: name a training task")
+        if task["terms"] is None:
+            raise OperationError(
+                f"task {task['name']} has only cluster models: write one with `bflnode model get --described --task "
+                f"{task['number']} -o FILE`, and name that file in {key}"
+            )
+        found = fetch_result(reader, task["id"], notify=notify)
+    path = folder / f"task {task['number']}"
+    weights = BlobStore(home.blobs, is_shared=True).get(BlobId(bytes.fromhex(found["id"])))
+    with disk_errors(path, "copying the model"):
+        path.write_bytes(with_description(weights, complete_description(found, ())))
+    return path

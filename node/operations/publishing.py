@@ -1,0 +1,86 @@
+"""Publishes and cancels tasks. A front end shows the review, and may ask for confirmation, between these steps.
+
+draft_task -> review_draft -> require_publishable -> publish_draft -> wait_for_acceptance
+"""
+
+import time
+
+from bflnode.consensus.chain.transaction import TaskCancel
+from bflnode.consensus.codec.types import Hash
+from bflnode.node.api.chain_types import Sent
+from bflnode.node.api.learning_types import ENDED, Task
+from bflnode.node.config.home import Home
+from bflnode.node.duties.requester import SealKeys
+from bflnode.node.queries.reader import Reader
+from bflnode.node.tasks.publish import Draft
+from bflnode.storage.blob_store import BlobStore
+
+from .errors import OperationError
+from .quote import Plan
+from .review import is_resumed
+from .sending import require_running, send
+from .waiting import POLL_S, WAIT_S, Notify, ignore
+
+ACCEPTANCE_WAIT_S = 60.0
+"""How long publishing waits for validators: they fetch the task's files, which takes seconds where these are small."""
+
+
+def require_publishable(reader: Reader, home: Home, order: Draft, plan: Plan) -> None:
+    """Raise `OperationError` if the node is stopped, or if the chain would refuse the reviewed task."""
+    require_running(reader, home)
+    if plan["obstacle"] and not is_resumed(reader, home, order):
+        raise OperationError(plan["obstacle"])
+
+
+def publish_draft(
+    reader: Reader, home: Home, order: Draft, *, wait_s: float | None = WAIT_S, notify: Notify = ignore
+) -> Sent:
+    """Serve a task's files and pay for the task. The transaction's id is the task's. Raises as `send`."""
+    _keep_files(home, order)
+    return send(reader, home, order.body, wait_s=wait_s, notify=notify)
+
+
+def _keep_files(home: Home, order: Draft) -> None:
+    """Put a task's files where the running node serves them, and the key of its validation set where it finds it."""
+    blobs = BlobStore(home.blobs, is_shared=True)
+    for content in order.files:
+        blobs.put(content)
+    if order.key is not None:
+        try:
+            SealKeys(home.seals).keep(order.key)
+        except OSError as error:
+            raise OperationError(f"cannot store the validation set's key in {home.seals}: {error.strerror}") from error
+
+
+def wait_for_acceptance(reader: Reader, identifier: str, notify: Notify = ignore) -> Task:
+    """Follow a published task until validators have accepted it, for a while."""
+    said, deadline = "", time.monotonic() + ACCEPTANCE_WAIT_S
+    while True:
+        found = reader.task(reference=identifier)
+        acceptance = found["acceptance"]
+        assert acceptance is not None, "it was published"
+        text = f"accepted by {len(acceptance['accepted'])} validators, {len(acceptance['awaited'])} have not responded"
+        if found["status"] != "proposed" or time.monotonic() > deadline:
+            return found
+        if text != said:
+            said = text
+            notify(text)
+        time.sleep(POLL_S)
+
+
+def cancel_task(reader: Reader, home: Home, reference: str, *, wait_s: float | None = WAIT_S) -> Sent:
+    """Cancel an open task of the home's account. Raises as `send`."""
+    require_running(reader, home)
+    found, own = reader.task(reference=reference), reader.account()
+    require_open(found)
+    if found["terms"] is None:
+        raise OperationError(f"task {found['name']} is in the genesis, and cannot be cancelled")
+    if found["requester"] != own["account"]:
+        raise OperationError(f"only its requester can cancel task {found['name']}: {found['requester']}")
+    return send(reader, home, TaskCancel(Hash(bytes.fromhex(found["id"]))), account=own, wait_s=wait_s)
+
+
+def require_open(found: Task) -> None:
+    """Raise `OperationError` if the task has ended."""
+    if found["status"] in ENDED:
+        raise OperationError(f"task {found['name']} is over: {found['status']}")

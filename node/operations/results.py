@@ -1,0 +1,48 @@
+"""Waits until the node has fetched a finished task's result from its peers."""
+
+import time
+
+from bflnode.node.api.analysis_types import AnalysisInfo
+from bflnode.node.api.learning_types import Result
+from bflnode.node.formatting import printable
+from bflnode.node.queries.reader import Reader
+
+from .errors import NotReadyError, OperationError
+from .waiting import POLL_S, Notify, ignore
+
+RESULT_WAIT_S = 300.0
+"""How long a result is looked for among the peers."""
+
+
+def fetch_result(reader: Reader, reference: str, number: str = "", notify: Notify = ignore) -> Result:
+    """The result with its file, once the node has found it among its peers."""
+    deadline = time.monotonic() + RESULT_WAIT_S
+    while True:
+        found = reader.result(task=reference, number=number)
+        if found["is_stored"]:
+            return found
+        if not reader.is_running:
+            raise OperationError(f"the {found['origin']} is not on this disk: start the node, which will fetch it")
+        if time.monotonic() > deadline:
+            raise NotReadyError(f"no peer has the {found['origin']} ({found['id']}): try again later")
+        notify(f"looking for the {found['origin']}")
+
+
+def fetch_analysis(reader: Reader, task: str = "", notify: Notify = ignore) -> AnalysisInfo:
+    """The result of an analysis that has finished or failed, once the node has its files.
+
+    Raises:
+        OperationError: it is still running, or the files do not arrive.
+    """
+    deadline = time.monotonic() + RESULT_WAIT_S
+    while (found := reader.analysis(task))["status"] == "unavailable":
+        result = f"the result of {printable(found['task_name'])}"
+        if not reader.is_running:
+            raise OperationError(f"{result} is not on this disk: start the node, which will fetch it")
+        if time.monotonic() > deadline:
+            raise NotReadyError(f"no peer has {result} ({found['state']}): try again later")
+        notify(f"looking for {result}")
+        time.sleep(POLL_S)
+    if found["status"] == "running":
+        raise OperationError(f"analysis {printable(found['task_name'])} has not finished: use `task result --wait`")
+    return found

@@ -1,0 +1,172 @@
+"""Works out the cost, the warnings and the obstacles of publishing a drafted task."""
+
+from collections.abc import Iterator
+from typing import Any
+
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.specification import unsupported_choice
+from bflnode.consensus.chain.terms import INITIAL_MODEL, WHOLE, task_files, terms_in_force
+from bflnode.consensus.chain.transaction import TaskPublish
+from bflnode.consensus.codec.record_json import record_to_json
+from bflnode.consensus.rounds.publication import price_factor
+from bflnode.fl.formulas.plan import Plan as AnalysisPlan
+from bflnode.fl.formulas.text import plan_lines
+from bflnode.node.api.errors import RpcError
+from bflnode.node.api.learning_types import OPEN, Task
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import Storage, load_configuration
+from bflnode.node.formatting import short, tokens_text
+from bflnode.node.privacy.guarantee import privacy_text
+from bflnode.node.queries.reader import Reader
+from bflnode.node.task_profile import profile_of
+from bflnode.node.tasks.builder import unsupported_setting
+from bflnode.node.tasks.conflicts import missing_rule
+from bflnode.node.tasks.notes import participation_notes, publishing_notes, task_notes, visibility_text
+from bflnode.node.tasks.publish import Draft, waiting_text
+from bflnode.node.tasks.sizing import footprint
+
+from .quote import Plan
+from .unconfirmed import is_unconfirmed
+
+
+def review_draft(reader: Reader, home: Home, order: Draft) -> Plan:
+    """The cost, conditions and warnings of publishing a task from this home now."""
+    plan = plan_for(reader, order, load_configuration(home).storage.keep_rounds)
+    if not is_resumed(reader, home, order) and (equal := equal_open_task(reader, order.body)):
+        plan["notes"].append(duplicate_warning(equal))
+    return plan
+
+
+def is_resumed(reader: Reader, home: Home, order: Draft) -> bool:
+    """Whether publishing would resume an unconfirmed payment for this task."""
+    return is_unconfirmed(home, reader.status()["chain_id"], order.body)
+
+
+def equal_open_task(reader: Reader, body: TaskPublish) -> str:
+    """The id of this account's open task with the same settings; empty if there is none."""
+    own = reader.account()["account"]
+    for line in reader.tasks():
+        is_open = line["requester"] == own and line["status"] in OPEN
+        if is_open and has_settings_of(reader.task(reference=line["id"]), body):
+            return line["id"]
+    return ""
+
+
+def has_settings_of(task: Task, body: TaskPublish) -> bool:
+    """Whether a task on the chain has a draft's settings, apart from those that each draft or the chain sets anew."""
+
+    def settings(specification: dict[str, Any], terms: dict[str, Any] | None) -> dict[str, Any]:
+        return {
+            **specification,
+            **(terms or {}),
+            **dict.fromkeys(("validation_set", "seal", "has_fixed_delta", "input_version")),
+        }
+
+    wanted = settings(record_to_json(body.specification), record_to_json(body.terms))
+    return settings(task["specification"], task["terms"]) == wanted
+
+
+def duplicate_warning(task: str) -> str:
+    """The warning that `equal_open_task` has found a task."""
+    return (
+        f"Warning: your task {short(task)} has the same settings and is still open. A second one costs the tokens and "
+        "the sites' privacy budget again; `bflnode task cancel` ends either."
+    )
+
+
+def _notes(reader: Reader, order: Draft) -> Iterator[str]:
+    specification, terms, manifest = order.body.specification, order.body.terms, order.model.manifest
+    yield from order.warnings
+    if order.plan:
+        yield from (f"Analysis {line}" for line in plan_lines(AnalysisPlan.from_bytes(order.plan)))
+    yield from task_notes(specification, terms, manifest)
+    yield from participation_notes(manifest)
+    yield from publishing_notes(specification, terms)
+    profile = profile_of(order.body)
+    if profile.offers_shared_noise:
+        yield "A site adds its full noise unless `bflnode data policy NAME --peers` lists all other participants."
+    if not profile.has_model:
+        sites = specification.clients_start
+        step = "consented with `bflnode task approve TASK --exact`" if profile.needs_exact_consent else "registered"
+        yield f"The analysis starts once {sites} sites have {step}."
+        if (members := _member_count(reader)) > sites:
+            yield f"Warning: the network has {members} members. If more than {sites} have data, raise participants."
+
+
+def _member_count(reader: Reader) -> int:
+    """The accounts include the founding task's treasury, which is no member."""
+    try:
+        return len(reader.decisions()["members"])
+    except RpcError:  # a node of version 0.2.0, which runs no analyses
+        return 0
+
+
+def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rounds) -> Plan:
+    """The cost, conditions and warnings of publishing a task now; disk use is predicted for `keep_rounds`."""
+    specification, terms = order.body.specification, order.body.terms
+    found = reader.publishing(architecture=specification.architecture, class_names=",".join(terms.class_names))
+    escrow = specification.rounds * specification.reward
+    points = {name: getattr(terms, name) for name in ("value", "reputation", "aggregator", "centre")}
+    edition = reader.edition()["edition"]
+    found["price"] *= price_factor(rules_of(edition), specification.rounds)
+    accounts = [one["account"] for one in found["candidates"]] if terms.epsilon_milli else []
+    manifest, profile = order.model.manifest, profile_of(order.body)
+    files = task_files(specification, terms)
+    needs = footprint(specification, terms, specification.clients_start, keep_rounds)
+    plan: Plan = {
+        "name": specification.name,
+        "architecture": specification.architecture,
+        "class_names": list(manifest.class_names or terms.class_names),
+        "model_label": order.model.label,
+        "notes": list(_notes(reader, order)),
+        "method": profile.label,
+        "defines_inputs": profile.defines_inputs,
+        "visibility": visibility_text(terms),
+        "rounds": specification.rounds,
+        "reward": specification.reward,
+        "pay": terms.pay.name.lower(),
+        "parts": {name: escrow * part // WHOLE for name, part in points.items()},
+        "escrow": escrow,
+        "cost": escrow + found["price"],
+        "balance": reader.account()["balance"],
+        "participants": [specification.clients_min, specification.clients_start, specification.clients_max],
+        "files_bytes": sum(map(len, order.files)),
+        "download_bytes": needs.download_bytes,
+        "disk_bytes": needs.disk_bytes + sum(map(len, order.files[1:])),
+        "kept_rounds": needs.kept_rounds,
+        "edition": edition,
+        "privacy": privacy_text(terms_in_force(terms, rules_of(edition)), specification.clients_max),
+        "waiting": waiting_text(order.body, rules_of(edition)),
+        "spent": {one: spent for one in accounts if (spent := reader.account(reference=one).get("privacy"))},
+        "unprotected_files": [name for name in files if name not in (INITIAL_MODEL, "manifest", "plan")],
+        "obstacle": "",
+        **found,
+    }
+    plan["obstacle"] = _edition_obstacle(order, edition) or _account_obstacle(plan)
+    return plan
+
+
+def _edition_obstacle(order: Draft, edition: int) -> str:
+    """Why the chain's consensus rules do not allow the task; empty if they do."""
+    rules = rules_of(edition)
+    if not rules.has_contracts:
+        return (
+            f"this chain has edition {edition}, in which all tasks are in the genesis: its validators can "
+            "upgrade it, see `bflnode chain upgrade status`"
+        )
+    if missing := missing_rule(order.settings, rules):
+        return missing.obstacle
+    # The ledger's own checks also cover the entries of registries, which need no row in `NEEDED_RULES`.
+    if setting := unsupported_setting(order.body.terms, rules) or unsupported_choice(order.body.specification, rules):
+        return f"{setting} needs a later edition: leave it out, or see `bflnode chain upgrade status`"
+    return ""
+
+
+def _account_obstacle(plan: Plan) -> str:
+    """Why the requester cannot publish now; empty if it can."""
+    if plan["balance"] < plan["cost"]:
+        free, wanted = tokens_text(plan["balance"]), tokens_text(plan["cost"])
+        return f"insufficient-funds: {free} are available, the task costs {wanted}: lower rounds or reward"
+    if not plan["places"]:
+        return "too many published tasks are open, on the chain or from your account: wait until one has ended"
+    return ""

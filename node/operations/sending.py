@@ -1,0 +1,127 @@
+"""Signs a transaction, sends it to the running node, and waits for its block."""
+
+import time
+from collections.abc import Sequence
+
+from bflnode.consensus.chain.transaction import Body, Transaction, sign_transaction
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import ChainId
+from bflnode.node.api.chain_types import Account, Sent
+from bflnode.node.api.errors import NOT_FOUND, InspectionError, RpcError
+from bflnode.node.api.methods import Questions
+from bflnode.node.api.nonces import with_unused_nonce
+from bflnode.node.config.home import Home
+from bflnode.node.queries.reader import Reader
+
+from .errors import NodeStoppedError, NotReadyError, OperationError
+from .unconfirmed import attempts_at
+from .waiting import WAIT_S, Notify, ignore
+
+VALID_FOR_MS = 3_600_000
+"""What no block has taken for an hour is void: its sender can be sure that it won't come later."""
+
+POLL_S = 0.2
+
+
+def require_running(reader: Reader, home: Home) -> None:
+    """Only a running node can send; raises `NodeStoppedError`."""
+    if not reader.is_running:
+        raise NodeStoppedError(f"no node runs on {home.root}: {home.how_to_start}")
+
+
+def send(
+    reader: Questions,
+    home: Home,
+    body: Body,
+    *,
+    account: Account | None = None,
+    wait_s: float | None = WAIT_S,
+    notify: Notify = ignore,
+) -> Sent:
+    """Sign a body as the home's account, send it, and wait for its block.
+
+    If an earlier call sent the same payment and then timed out or was interrupted, that payment is resumed. If
+    another transaction of the account uses the nonce first, the body is signed again with the next one.
+
+    Args:
+        reader: the running node, over RPC or in this process.
+        home: with the key.
+        body: what to send.
+        account: the home's account, for its nonce, if the caller has read it already.
+        wait_s: the time-out for the block; None returns without waiting.
+        notify: is told that an earlier payment is resumed.
+
+    Raises:
+        NotReadyError: no block has the transaction in time.
+        OperationError: it was dropped.
+        RpcError: the node refused it. A node in this process raises `Rejection` instead.
+    """
+    own, chain = account or reader.account(), reader.status()
+    now_ms = max(chain["head_time_ms"], time.time_ns() // 1_000_000)
+    with attempts_at(home, chain["chain_id"], body) as attempts:
+
+        def attempt(nonce: int) -> Sent:
+            key, chain_id = home.load_account_key(), ChainId(bytes.fromhex(chain["chain_id"]))
+            transaction = sign_transaction(key, chain_id, body, nonce=nonce, valid_until_ms=now_ms + VALID_FOR_MS)
+            attempts.add(transaction)
+            return submit(reader, transaction, wait_s)
+
+        answer = _resume(reader, attempts.earlier, own["nonce"], now_ms)
+        if answer is None:
+            try:
+                answer = with_unused_nonce(reader, own["next_nonce"], attempt, (RpcError, Rejection, OperationError))
+            except (RpcError, Rejection):  # refused, and so in no mempool
+                if not attempts.earlier:
+                    attempts.clear()
+                raise
+        else:
+            notify(
+                f"an earlier command sent this as transaction {answer['id']} and got no confirmation: resuming it. "
+                "To pay a second time, repeat the command once it is confirmed."
+            )
+            if wait_s is not None:
+                answer = wait_for_block(reader, answer["id"], wait_s)
+        if answer["status"] == "included" or not attempts.earlier:
+            attempts.clear()
+        return answer
+
+
+def _resume(reader: Questions, earlier: Sequence[Transaction], nonce: int, now_ms: int) -> Sent | None:
+    """An earlier transaction that is or may still get in a block. `nonce` is the account's, read before this call."""
+    for transaction in earlier:
+        try:
+            found = reader.tx(reference=transaction.id.hex())
+        except (RpcError, InspectionError) as error:
+            if isinstance(error, RpcError) and error.code != NOT_FOUND:
+                raise
+            if transaction.nonce >= nonce and transaction.valid_until_ms >= now_ms:  # peers may still have it
+                return submit(reader, transaction, wait_s=None)
+        else:
+            return {"id": found["id"], "status": found["status"], "height": found["height"]}
+    return None
+
+
+def submit(reader: Questions, transaction: Transaction, wait_s: float | None = WAIT_S) -> Sent:
+    """Hand a signed transaction to the running node, and wait for its block; raises as `send`."""
+    answer = reader.broadcast_tx(transaction=transaction.encoded.hex())
+    return answer if wait_s is None else wait_for_block(reader, answer["id"], wait_s)
+
+
+def wait_for_block(reader: Questions, identifier: str, wait_s: float = WAIT_S) -> Sent:
+    """Wait until a block includes a transaction; raises as `send`."""
+    deadline, obstacle = time.monotonic() + wait_s, None
+    while time.monotonic() < deadline:
+        try:
+            found = reader.tx(reference=identifier)
+        except (RpcError, InspectionError) as error:
+            dropped = f"transaction {identifier} was dropped: "  # the node starts so too if it knows the reason
+            raise OperationError(dropped + str(error).removeprefix(dropped)) from error
+        if found["status"] == "included":
+            return {"id": identifier, "status": "included", "height": found["height"]}
+        obstacle = found["obstacle"]
+        time.sleep(POLL_S)
+    why = f", {obstacle}" if obstacle else ""
+    raise NotReadyError(
+        f"transaction {identifier} is still pending after {wait_s:g} s{why}: check later with `bflnode tx`, or repeat "
+        "the command, which does not pay twice"
+    )

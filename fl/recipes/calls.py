@@ -17,6 +17,7 @@ from .installation import Installation, RecipeConfig, RecipeError
 from .process import RecipeProcess
 from .runner.channel import Arrays, Failure, Fault
 from .settings import resolve_settings
+from .state import is_current, renew_state
 
 MAX_PROCESSES = 3
 """Kept at once, each with a model in memory: two tasks and a contribution evaluation."""
@@ -69,6 +70,9 @@ def call(installation: Installation, request: Request, parse: Callable[[dict[str
     try:
         for folder in (Path(installation.state), Path(installation.log).parent):
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if not is_current(installation):
+            stop_processes(installation.log)
+            renew_state(installation)
         with open(installation.log, "a+b", 0, opener=lambda name, flags: os.open(name, flags, 0o600)) as log:
             start = _begin_entry(log, request)
             try:
@@ -112,7 +116,7 @@ def _exchange(
     }
     inode = os.fstat(log.fileno()).st_ino  # a process whose log was deleted would lose its tracebacks
     code = (installation.digest, installation.python, installation.settings)  # a process keeps the model that it built
-    key = (installation.log, inode, *code, config.device, config.threads)
+    key = (installation.log, inode, *code, installation.data_version, config.device, config.threads)
     process = _take(key) or RecipeProcess(installation, config, log)
     try:
         response, arrays = process.request(header, request.tensors, config.timeout_s)

@@ -32,6 +32,8 @@ class Installation:
         log: the file that receives the recipe's output and tracebacks.
         node_config: a JSON object with the site's own settings, such as Flower's `partition-id`.
         settings: a JSON object with the task's values for the recipe's declared settings, which every call checks.
+        data_version: identifies the dataset's content. Another version gets a new process and an empty state, because
+            both can hold records, and a sandbox keeps a replaced file mounted. Empty for data that never changes.
     """
 
     folder: str
@@ -41,6 +43,7 @@ class Installation:
     log: str
     node_config: str = "{}"
     settings: str = "{}"
+    data_version: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,7 @@
 
 HOME/data/recipes/ID/code/            the approved files
 HOME/data/recipes/ID/approval.json    for which datasets and requesters
-HOME/data/recipes/ID/state/RUN/       files that the recipe keeps between rounds, per task and dataset
+HOME/data/recipes/ID/state/RUN/       files that the recipe keeps between rounds, per task and dataset version
 HOME/data/recipes/ID/logs/RUN.log     its output, which may contain records
 """
 

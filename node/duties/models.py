@@ -16,7 +16,7 @@ from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes, task_model
-from bflnode.fl.recipes.installation import SECRET_SEEDS
+from bflnode.fl.recipes.installation import SECRET_SEEDS, Installation
 from bflnode.fl.sums import methods
 from bflnode.fl.sums.task import SumTask
 from bflnode.node.config.home import HomeError
@@ -149,8 +149,13 @@ async def approved_recipe(tools: Tools, task: Hash, model: TaskModel, dataset: s
         return None
     view = tools.context().task(task.hex())
     assert view is not None, "a duty's task is on the chain"
-    store, requester = RecipeStore(tools.open_gate().store.home), None if view.is_founding else view.requester
-    find = partial(store.installation, model.id, task, requester, dataset, model.manifest.recipe.settings)
+    store, requester = tools.open_gate().store, None if view.is_founding else view.requester
+    settings = model.manifest.recipe.settings
+
+    def find() -> Installation:
+        found = RecipeStore(store.home).installation(model.id, task, requester, dataset, settings)
+        return found if dataset is None else replace(found, data_version=store.recipe_version(dataset))
+
     try:
         return RecipeRun(await trio.to_thread.run_sync(find))
     except (DatasetError, HomeError) as error:

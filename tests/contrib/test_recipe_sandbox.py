@@ -23,17 +23,25 @@ return dict(user=os.getuid(), network=os.stat("/proc/self/ns/net").st_ino, sees_
 """
 
 
-@pytest.mark.skipif(shutil.which("bwrap") is None, reason="bubblewrap is not installed")
-def test_recipe_trains_as_nobody_without_network_or_keys(tmp_path):
+def sandbox_for(data, folder):
+    """A copy of the script that may read this dataset. Skips the test where it cannot run."""
+    if shutil.which("bwrap") is None:
+        pytest.skip("bubblewrap is not installed")
     probe = ["bwrap", "--unshare-all", "--unshare-user", "--ro-bind", "/", "/", "--proc", "/proc", "true"]
     if refusal := subprocess.run(probe, capture_output=True, text=True, check=False).stderr:
         pytest.skip(f"this system forbids the sandbox: {refusal}")
-    data, key, script = tmp_path / "digits.npz", tmp_path / "account.key", Path(shutil.copy(SCRIPT, tmp_path))
-    save_shard(data, load_digits())
-    key.touch()
-    readable = shlex.join([sys.prefix, sys.base_prefix, str(Path(np.__file__).parents[1]), str(data)])
+    script = Path(shutil.copy(SCRIPT, folder))
+    readable = shlex.join([sys.prefix, sys.base_prefix, str(Path(np.__file__).resolve().parents[1]), str(data)])
     text = re.sub("(?m)^python=.*", f"python={shlex.quote(sys.executable)}", script.read_text())
     script.write_text(re.sub("(?m)^readable=.*", f"readable=({readable})", text))
+    return script
+
+
+def test_recipe_trains_as_nobody_without_network_or_keys(tmp_path):
+    data, key = tmp_path / "digits.npz", tmp_path / "account.key"
+    script = sandbox_for(data, tmp_path)
+    save_shard(data, load_digits())
+    key.touch()
     with trial(tiny_recipe(tmp_path / "tiny", in_train=REPORT.format(key=key)), script) as installation:
         report = check_recipe(installation, data, RecipeConfig(), print)
         assert (Path(installation.state) / "saved").exists()

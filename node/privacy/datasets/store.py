@@ -245,6 +245,13 @@ class DatasetStore:
         """The `version_of` a dataset's file."""
         return version_of(self.path(name))
 
+    def recipe_version(self, name: str) -> str:
+        """`version` for a recipe. The node never opens a folder dataset, so each `data add` of one is a new version."""
+        if summary(self.path(name)).folder is None:
+            return self.version(name)
+        added_ms = (one.time_ms for one in self.ledger.entries("") if (one.event, one.dataset) == (Event.ADDED, name))
+        return f"{self.version(name)}-{[0, *added_ms][-1]}"
+
     def owns(self, name: str) -> bool:
         """Whether a dataset's file is the home's own, and not a link or a file that `training.shard` names."""
         path = self.path(name)

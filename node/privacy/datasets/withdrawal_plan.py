@@ -205,7 +205,9 @@ def _load(store: DatasetStore, listed: WithdrawalList) -> tuple[list[_Dataset], 
     for name in store.names():
         try:
             if folder := summary(store.path(name)).folder:
-                unreached.append(Unreached(name, f"only recipes read the folder {folder}: delete the files there"))
+                command = shlex.join(("bflnode", "data", "add", name, f"folder:{folder}", "--force"))
+                advice = f"delete the files there, then restart its recipes with `{command}`"
+                unreached.append(Unreached(name, f"only recipes read the folder {folder}: {advice}"))
                 continue
             shard = store.load(name)
             people, keys = People(shard), identified_keys(store, shard)
@@ -305,7 +307,7 @@ def _task_effects(
         elif is_running:
             text = "goes on without these people"
             if task.profile.needs_code_approval:
-                text += "; the recipe's own state and logs in data/recipes/ are not changed"
+                text += "; the recipe restarts with an empty state, but its old state and logs stay in data/recipes/"
             yield TaskEffect(task.key, name, "continues", text)
         elif task.profile.pins_data:
             text = "has sums without noise that include these people, so later exact sums can expose them"

@@ -34,6 +34,7 @@ from .datasets.withdrawal_checks import check_withdrawals
 from .disclosure.cohorts import check_masked, check_unmasked_sums
 from .disclosure.consent import check_consent, check_metrics_consent, check_training_filters
 from .disclosure.exact import check_analysis
+from .disclosure.thresholds import check_raised_thresholds
 from .guarantee import is_of_table, update_share
 from .policy import PolicyError
 from .preparation import manifest_model
@@ -276,6 +277,8 @@ class Gate:
         if policy.unit and entry.version and not entry.unit and task.is_private:
             raise PolicyError(f"dataset {name} has lost its privacy unit: add it again with --unit {policy.unit}")
         has_noise = entry.cost is not None and (entry.cost > 0 or task.is_private)
+        if task.has_exact_sums and task.profile.has_model:
+            check_raised_thresholds(policy, task, name)
         if task.is_analysis and entry.event is not Event.PROBE:
             check_analysis(self.store, context, task, entry)
         elif not has_noise and self.requires_privacy(context, name):

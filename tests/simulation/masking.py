@@ -11,6 +11,7 @@ import random
 import sys
 from collections import Counter, defaultdict
 from contextlib import ExitStack
+from dataclasses import replace
 from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -26,6 +27,7 @@ from bflnode.node.duties.client import ClientWork
 from bflnode.node.privacy.accounting import budget
 from bflnode.node.privacy.disclosure import cohorts, exact
 from bflnode.node.privacy.outputs import masking
+from bflnode.node.state.privacy_ledger import Approval, Event
 from tests.consensus.economy.contract_harness import cancel
 
 from .masking_world import Site, World
@@ -34,7 +36,7 @@ MAX_STEPS = 40
 """Phases after which the requester cancels a task."""
 
 SCENARIOS = {
-    "no noise": ({"privacy": "optional", "exact": True}, [{}]),
+    "no noise": ({"privacy": "optional"}, [{}]),
     "local noise": ({}, [{"epsilon": 2}]),
     "shared noise": ({"trusts_all": True}, [{"epsilon": 2, "shares_noise": True}]),
     "two analyses": ({"exact": True}, [{"method": Method.DESCRIBE}] * 2),
@@ -108,6 +110,7 @@ async def _play(world, draw, rate, counts):
                 accident = draw.choice(ACCIDENTS)
                 counts[accident.__name__] += 1
                 accident(site)
+            _keep_consent(site)
             for duty in site.duties() if away_until[site.actor] <= step else ():
                 [fate] = draw.choices(("drop-out", "late", "lagging", "on time"), (rate, rate, rate, 1 - 3 * rate))
                 counts[fate] += 1
@@ -123,6 +126,15 @@ async def _play(world, draw, rate, counts):
     if world.is_open:
         cancel(world.chain, 0)
         await world.play()
+
+
+def _keep_consent(site):
+    """Owners consent to Newton's exact sums, again after a lost ledger, so that only the pins protect them."""
+    task, ledger = site.task, site.gate.ledger
+    if task.has_exact_sums and not task.is_analysis and not any(one.is_exact for one in ledger.entries(task.key)):
+        entry = site.gate.store.describe(Event.APPROVED, "shard")
+        with ledger.locked():
+            ledger.append(replace(entry, task=task.key, approval=Approval.MANUAL, is_exact=True))
 
 
 def _check(world):

@@ -236,6 +236,11 @@ def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
     gaps = Relatives(gate, context).gaps(name) if is_changing else ()
     answer = policy_json(gate, context, name)
     answer["warnings"] = [f"{gap.text}. Unless you intend that, {gap.advice}" for gap in gaps]
+    if given["privacy"] == "required" and given["exact"] is None and answer["exact"]:
+        answer["warnings"].append(
+            f"your blanket consent still lets plain exact analyses use dataset {name} without differential privacy: "
+            f"end it with `bflnode data policy {name} --no-exact`"
+        )
     print_warnings(answer["warnings"])
     answer["privacy"] = budget_json(gate, context, answer["budget"])
     lines = [(key, with_home(str(text))) for key, text in policy_facts(home, answer)]

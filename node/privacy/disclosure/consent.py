@@ -1,7 +1,7 @@
 """The owner's consent to exact sums: blanket consent in a dataset's policy, and consent per task in the ledger.
 
-Blanket consent covers only what its first givers could know: the five original analyses of plain columns, and Newton's
-method without noise. Everything else needs consent per task, and some options also a named consent.
+Blanket consent covers only what its first givers could know: the five original analyses of plain columns. Everything
+else, including any model, needs consent per task, and some options also a named consent.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -132,11 +132,15 @@ def needed_consents(store: DatasetStore, task: TaskView) -> list[str]:
 def beyond_blanket_consent(store: DatasetStore, task: TaskView, name: str) -> list[str]:
     """The parts of a task that only consent per task covers, as noun phrases."""
     found = [f"the filter {text}" for text in filter_texts(store, task, name)]
+    if task.profile.reveals_rows:
+        return found  # its named consent is given per task, and states the greater risk
+    if task.profile.has_model:
+        return [*found, "exact sums without disclosure checks"]
     policy, default = store.policy(name), Policy()
     is_stricter = (policy.min_cell, policy.max_leverage) != (default.min_cell, default.max_leverage)
     if task.is_unstaged and (is_stricter or name in store.table_names()):  # earlier consent was given to version 1
         found.append(UNSTAGED)
-    request = Request() if task.profile.has_model else request_of(store, task)
+    request = request_of(store, task)
     found += [f"a {one.task.analysis.label}" for one in request.analyses if one.task.method not in BLANKET_KINDS]
     return list(dict.fromkeys((*found, *(part for analysis in request.planned for part in _new_parts(analysis)))))
 

@@ -101,11 +101,12 @@ class Reporter:
         entry, selection = planned.plan.entry, selection_of(task.terms)
         assert selection is not None, "a report has been planned"
         planned.plan.require_unchanged()
+        needed = max(MIN_TEST_SAMPLES, self._gate.store.policy(entry.dataset).min_cell)
         if task.is_private:
             bound = metric_bound(selection.metric, task.specification.classes)
             report = noisy_report(samples, value, bound, planned.cost, secrets.token_bytes(32))
-        elif samples < MIN_TEST_SAMPLES:
-            raise NoReportError(f"it has {samples} test samples, and a report needs {MIN_TEST_SAMPLES}")
+        elif samples < needed:
+            raise NoReportError(f"it has {samples} test samples, and a report needs {needed}")
         elif not abs(value) * MILLIONTHS < MAX_INTEGER:
             raise NoReportError(f"its {selection.metric} is {value:g}, which is too large for the chain")
         else:

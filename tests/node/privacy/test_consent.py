@@ -197,3 +197,46 @@ async def test_a_requester_cannot_escape_raised_thresholds_with_version_1(tmp_pa
     assert f"it has {rules.UNSTAGED}" in query(site)["warnings"]
     consent(site)
     assert await registers(site)
+
+
+@pytest.mark.parametrize("is_masked", [True, False])
+async def test_blanket_consent_does_not_cover_newtons_method(tmp_path, is_masked):
+    world = World(tmp_path, 1, exact=True, privacy="optional")
+    [site] = world.sites
+    world.publish(is_masked=is_masked)
+    assert not await registers(site)
+    [pending] = pending_tasks(site.gate, site.context())
+    assert "without disclosure checks, which needs your consent" in pending["obstacle"]
+    consent(site)
+    assert await registers(site)
+
+
+async def test_only_masks_meet_a_raised_collusion_threshold(tmp_path):
+    world = World(tmp_path, 1, privacy="optional", min_colluders=2)
+    [site] = world.sites
+    world.publish(colluders=2, shape={"clients_min": 4, "clients_start": 4})
+    for weaker in ({"is_masked": False}, {"colluders": 1}):
+        task = replace(site.task, terms=replace(site.task.terms, sums=replace(site.task.sums, **weaker)))
+        with pytest.raises(PolicyError, match="secure aggregation and colluders = 2"):
+            approve(site.gate, site.context(), task, "shard", Consent.DIFFERENCING)
+    consent(site)
+    assert await registers(site)
+
+
+def test_a_raised_threshold_stops_a_founding_newton_task_until_the_advice_is_followed(tmp_path):
+    site = Site(tmp_path, settings='rounds = 3\nepsilon = 0\nsolver = "newton"')
+    site.register(0)
+    for number, raised in enumerate(("--min-cell 6", "--max-leverage 0.5", "--min-cell 20 --min-colluders 3"), 1):
+        site.command("data", "policy", "shard", *raised.split())
+        with pytest.raises(PolicyError, match=f"has {raised}, which") as refusal:
+            site.train(0, number)
+        site.command(*str(refusal.value).split("`")[1].split()[1:])
+        site.train(0, number)
+
+
+def test_requiring_privacy_warns_of_earlier_blanket_consent(tmp_path):
+    site, requiring = Site(tmp_path), ("data", "policy", "shard", "--privacy", "required")
+    assert site.command(*requiring, "--exact")["warnings"] == []
+    [warning] = site.command(*requiring)["warnings"]
+    site.command(*warning.split("`")[1].split()[1:])
+    assert site.command(*requiring)["warnings"] == []

@@ -48,6 +48,14 @@ def test_a_report_without_noise_needs_consent_and_twenty_samples(tmp_path):
     assert Report.from_bytes(submit(site, reporter, 2, samples=20)[1]) == Report(20, 10 * MILLIONTHS)
 
 
+def test_a_report_without_noise_honours_a_raised_min_cell(tmp_path):
+    site, reporter = consenting(tmp_path, 'epsilon = 0\nsolver = "gradient"')
+    site.command("data", "policy", "shard", "--min-cell", 30)
+    with pytest.raises(NoReportError, match="29 test samples, and a report needs 30"):
+        submit(site, reporter, 2, samples=29)
+    assert Report.from_bytes(submit(site, reporter, 2, samples=30)[1]).samples == 30
+
+
 def test_updates_and_reports_together_spend_the_tasks_epsilon_once(tmp_path):
     site, reporter = consenting(tmp_path, "epsilon = 2")
     with pytest.raises(NoReportError, match="did not train"):

@@ -110,6 +110,7 @@ async def test_a_masked_task_learns_neither_class_counts_nor_local_metrics(tmp_p
     world = World(tmp_path, 1, privacy="optional", exact=True)
     [site] = world.sites
     world.publish()
+    consent(site)
     await world.step()
     count = site.task.participant.samples
     assert site.task.participant.histogram == (count // 2, (count + 1) // 2)
@@ -251,8 +252,9 @@ async def test_a_round_with_a_commit_is_charged_after_a_restore_though_its_revea
 async def test_exact_sums_without_masks_stop_at_a_withdrawal(tmp_path, is_restored):
     world = World(tmp_path, 1, privacy="optional", exact=True)
     [site] = world.sites
-    site.back_up()
     world.publish(is_masked=False, shape={"clients_min": 1, "clients_start": 1})
+    consent(site)
+    site.back_up()
     await world.play(rounds=1)
     if is_restored:
         site.restore()

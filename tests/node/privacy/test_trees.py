@@ -157,3 +157,10 @@ def test_a_site_that_joins_or_leaves_later_trees_is_protected(tmp_path):
     grow(trial, sites=trial.sites[:3])
     with pytest.raises(PolicyError, match="without this site"):
         grow(trial)
+
+
+def test_no_consent_lets_trees_ignore_a_raised_min_cell(trial):
+    site, task = trial.sites[0], publish(trial)
+    set_policy(site, min_cell=100)
+    with pytest.raises(PolicyError, match="--min-cell 100, which this task's exact sums cannot honour"):
+        consent(site, task, Consent.DIFFERENCING)

@@ -9,7 +9,7 @@ import pytest
 
 from benchmarks.private_analyses import description_figures, evaluation_figures, exact_metrics, private_task, simulate
 from bflnode.fl.data.samples import DatasetError, Shard, concatenated
-from bflnode.fl.data.splitting import all_records
+from bflnode.fl.data.splitting import all_records, split_mark
 from bflnode.fl.dp.accounting import DELTA, cost_at
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums.analyses.report import findings
@@ -17,6 +17,7 @@ from bflnode.fl.sums.engine import RoundStart, UnsupportedTaskError
 from bflnode.fl.sums.newton_design import linear_model
 from bflnode.fl.sums.plans.building import build_plan
 from bflnode.fl.sums.private.engine import PrivateEngine, State
+from bflnode.fl.sums.private.predictions import held_out_predictions
 from bflnode.fl.sums.ring import Total
 from bflnode.fl.tables.schemas.columns import NumberColumn
 from bflnode.fl.tables.schemas.schema import Schema
@@ -92,12 +93,13 @@ def test_a_person_moves_the_vector_by_at_most_its_sensitivity_whatever_the_model
 
 def test_a_network_scores_a_row_the_same_among_any_number_of_rows():
     study, _ = sample("binary", 600)
-    task = replace(private_task("evaluate", study.schema), architecture_id="mlp/1x1x2/2")
-    network, test = task_model(task.architecture_id), study.shards[0].test
-    model, [analysis] = parse(network.network.initial_weights(0), network.table), PrivateEngine(task).analyses
-    whole = analysis._outputs(model, test)
+    network, shard = task_model("mlp/1x1x2/2").network, study.shards[0]
+    model = parse(network.initial_weights(0), network.table)
+    whole, test = held_out_predictions(network, model, shard)
     for rows in (0, 1, 7):
-        assert np.array_equal(analysis._outputs(model, test.take(np.arange(rows))), whole[:rows])
+        split = split_mark(shard.split, has_test_rows=rows > 0)
+        fewer = replace(shard, test=test.take(np.arange(max(rows, 1))), split=split)
+        assert np.array_equal(held_out_predictions(network, model, fewer)[0], whole[:rows])
 
 
 def test_without_noise_a_description_has_the_pooled_values():

@@ -20,9 +20,13 @@ async function follow() {
   if (!shown.hasAttribute("data-follows")) return;
   if (document.hidden || shown.contains(document.activeElement) || !getSelection().isCollapsed) return;
   try {
-    const answer = await fetch(location.href);
+    // A redirect means that the session has ended. It may lead to a single sign-on, which a script cannot follow.
+    const answer = await fetch(location.href, { redirect: "manual" });
+    if (answer.type === "opaqueredirect") {
+      shown.removeAttribute("data-follows"); // another reload would interrupt a slow sign-on
+      return location.reload();
+    }
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-    if (answer.redirected) return location.reload(); // the session has ended
     if (!page.querySelector("main")) throw new Error("a proxy answered in the node's place");
     replaceKeepingView(shown, page.querySelector("main"));
     document.querySelector("footer").replaceWith(page.querySelector("footer"));

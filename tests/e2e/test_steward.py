@@ -1,89 +1,46 @@
 """Three stewards go from a notification to an approved analysis and its result, in a real browser.
 
-East reaches its node directly, and south through nginx with a path prefix; both use login links. North signs on at its
-site's service, behind nginx too. The nginx configurations are the documented ones.
+East reaches its node directly, and south through nginx with a path prefix; both use login links. North signs on with
+oauth2-proxy, behind nginx too. The configurations are the documented ones.
 """
 
 import json
-import subprocess
 import zipfile
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from threading import Thread
 
 import pytest
 
-from bflnode.node.config.settings import change_settings, load_configuration
+from bflnode.node.config.settings import change_settings
 from bflnode.node.state.actors import system_user
-from tests.contrib.test_nginx import CHECKOUT, NGINX
+from tests.contrib.test_nginx import NGINX
 from tests.e2e.network import DEADLINE_S, eventually, make_network, run_cli
+from tests.e2e.sign_on import STEWARD, configure_node, needs_oauth2_proxy, nginx, oauth2_proxy, proxied, serving
 from tests.e2e.test_pages import CHROMIUM
 from tests.e2e.test_pages import chromium as chromium
 from tests.node.privacy.sites import free_ports, patients
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None or NGINX is None, reason="Chromium or nginx is not installed")
 
-SECRET = "0123456789abcdef" * 2
 NAME = "<b>pulse</b>"
 
 
 @contextmanager
 def site_services():
-    """A webhook receiver, and a single sign-on that knows everybody as ada; yields their port and the notifications."""
+    """A webhook receiver; yields its port and the notifications."""
     received = []
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self):
             received.append(json.loads(self.rfile.read(int(self.headers["content-length"]))))
-            self.answer(204)
-
-        def do_GET(self):
-            if self.path.startswith("/oauth2/start?rd="):
-                self.answer(302, {"location": self.path.partition("=")[2], "set-cookie": "sso=ada; Path=/"})
-            else:
-                self.answer(202 if "sso=ada" in self.headers.get("cookie", "") else 401, {"x-auth-request-user": "ada"})
-
-        def answer(self, status, headers=()):
-            self.send_response(status)
-            for name, value in {**dict(headers), "content-length": "0"}.items():
-                self.send_header(name, value)
+            self.send_response(204)
             self.end_headers()
 
         def log_message(self, *_):
             """Say nothing."""
 
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        Thread(target=server.serve_forever, kwargs={"poll_interval": 0.05}, daemon=True).start()
-        try:
-            yield server.server_port, received
-        finally:
-            server.shutdown()
-
-
-def proxied(home, file, port, services):
-    """Set a node's public URL, and return the nginx server that leads to it."""
-    change_settings(home, {"dashboard": {"public_url": f"https://localhost:{port}/bflnode"}})
-    text = (CHECKOUT / "contrib/nginx" / file).read_text().replace("listen 443", f"listen 127.0.0.1:{port}")
-    text = text.replace(":26657", f":{load_configuration(home).rpc.port}").replace(":4180", f":{services}")
-    return text.replace("/etc/bflnode/", "").replace("REPLACE-ME", SECRET)
-
-
-@contextmanager
-def nginx(folder, servers):
-    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost"
-    subprocess.run(
-        f"{request} -keyout key.pem -out certificate.pem".split(), cwd=folder, check=True, capture_output=True
-    )
-    paths = "".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-    (folder / "nginx.conf").write_text(
-        f"daemon off; master_process off; pid nginx.pid; events {{}}\nhttp {{ access_log off; {paths}\n{servers} }}"
-    )
-    with subprocess.Popen([str(NGINX), "-e", "stderr", "-p", folder, "-c", "nginx.conf"]) as process:
-        try:
-            eventually("nginx listens", lambda: (folder / "nginx.pid").exists() or process.poll() is not None)
-            yield
-        finally:
-            process.kill()
+    with serving(ThreadingHTTPServer(("127.0.0.1", 0), Handler)) as server:
+        yield server.server_port, received
 
 
 @pytest.fixture
@@ -95,16 +52,12 @@ def clinics(tmp_path):
     run_cli("data", "schema", str(exports[0]), "-o", str(dictionary))
     options = ("--set", f"schema={dictionary}", "--target", "ill", "--unit", "patient", "--rounds", "1")
     network = make_network(tmp_path / "net", "--sites", str(sites), *options)
-    north, south, ports = network.testnet.home("north"), network.testnet.home("south"), free_ports(0, 2)
+    north, south, ports = network.testnet.home("north"), network.testnet.home("south"), free_ports(0, 3)
     with site_services() as (services, received):
         for home in network.testnet.homes:
             change_settings(home, {"notifications": {"webhook_url": f"http://127.0.0.1:{services}/hook"}})
-        servers = proxied(north, "bflnode-sso.conf", ports[0], services) + proxied(
-            south, "bflnode.conf", ports[1], services
-        )
-        (north.root / "config/proxy.secret").write_text(SECRET)
-        change_settings(north, {"dashboard": {"stewards": ["ada"], "proxy_secret_file": "config/proxy.secret"}})
-        with nginx(tmp_path, servers):
+        servers = configure_node(north, ports[0], ports[2]) + proxied(south, "bflnode.conf", ports[1])
+        with oauth2_proxy(tmp_path, ports[0], ports[2]), nginx(tmp_path, servers):
             network.up()
             try:
                 yield network, received
@@ -112,6 +65,7 @@ def clinics(tmp_path):
                 network.down()
 
 
+@needs_oauth2_proxy
 def test_stewards_go_from_a_notification_to_an_approved_task_and_its_result(clinics, chromium, tmp_path):
     network, received = clinics
 
@@ -157,13 +111,19 @@ def test_stewards_go_from_a_notification_to_an_approved_task_and_its_result(clin
     with page.expect_download() as download:
         page.get_by_role("link", name="Download proof").click()
     run_cli("proof", "check", str(download.value.path()), "--genesis", str(network.testnet.home("east").genesis_file))
-    for node, actor in (("north", "ada (single sign-on)"), ("south", f"{system_user()} (dashboard)")):
+    for node, actor in (("north", f"{STEWARD} (single sign-on)"), ("south", f"{system_user()} (dashboard)")):
         last = cli(node, "data", "report")["report"]["actions"][-1]
         assert (last["task"], last["actor"], last["consents"]) == (task, actor, ["exact"])
 
     page.goto(url := link("south", "task-waiting"))
-    assert {one["path"] for one in page.context.cookies(url) if one["name"] != "sso"} == {"/bflnode"}
+    assert {one["path"] for one in page.context.cookies(url) if "oauth2" not in one["name"]} == {"/bflnode"}
     page.get_by_role("button", name="Log out").click()
     page.wait_for_url("**/bflnode/login")
     page.goto(url)
     assert (page.locator("h1").inner_text(), complaints) == ("Log in to south", [])
+
+    # An open inbox signs on again when its session ends.
+    page.goto(inbox := link("north", "task-waiting").partition("/tasks/")[0])
+    with page.expect_event("load"):
+        page.context.clear_cookies()
+    assert (page.url, STEWARD in page.content()) == (inbox, True)

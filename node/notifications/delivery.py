@@ -8,7 +8,7 @@ import re
 import smtplib
 import socket
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -33,6 +33,9 @@ from .messages import Notification, mail_message, webhook_body
 ATTEMPT_TIMEOUT_S = 60.0
 """For a whole attempt. Mail servers delay their greeting and scan a message; giving up too early duplicates it."""
 
+_STRICT_X509_CODES = range(78, 95)
+"""OpenSSL's errors for certificates that violate RFC 5280, which Python refuses from 3.13 on."""
+
 Answer = TypeVar("Answer")
 
 
@@ -45,7 +48,15 @@ class DeliveryError(Exception):
 
 
 class RecipientsRefusedError(DeliveryError):
-    """A mail went to some of its recipients only. Sending it again would repeat it for those."""
+    """A mail went to some of its recipients only. Sending it again would repeat it for those.
+
+    Attributes:
+        pending: the recipients to try again; empty if all refusals are permanent.
+    """
+
+    def __init__(self, text: str, advice: str, pending: tuple[str, ...] = ()) -> None:
+        super().__init__(text, advice)
+        self.pending = pending
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +96,8 @@ class Sender:
             raise DeliveryError(error.text, advice) from None
         except ssl.SSLCertVerificationError as error:
             advice = "use the host name in its certificate, and set notifications.ca_file for a private CA"
+            if error.verify_code in _STRICT_X509_CODES:
+                advice = "have it or its CA's certificate reissued with the extensions that RFC 5280 requires"
             raise DeliveryError(f"the certificate of {who} is not valid ({error.verify_message})", advice) from None
         except ssl.SSLError as error:
             setting = "mail_security" if receiver == "mail" else setting
@@ -141,6 +154,9 @@ class Sender:
 
     def _mail(self, notification: Notification, connection: socket.socket) -> None:
         settings, password = self._settings, self._secret("mail_password_file")
+        recipients = [one for one in settings.mail_to if one in (notification.recipients or settings.mail_to)]
+        if not recipients:  # those who lack the mail were removed from the settings
+            return
         message = mail_message(notification, self.configuration.name, self._link(notification), settings)
         if settings.mail_security == "tls":
             connection = self._tls_context().wrap_socket(connection, server_hostname=settings.mail_host)
@@ -149,12 +165,16 @@ class Sender:
                 client.starttls(context=self._tls_context())
             if settings.mail_user:
                 client.login(settings.mail_user, password)
-            refused = client.send_message(message)
+            try:
+                refused = client.send_message(message, to_addrs=recipients)
+            except smtplib.SMTPRecipientsRefused as error:
+                if not notification.recipients or error.recipients.keys() != set(recipients):
+                    raise
+                refused = error.recipients
             with suppress(OSError):  # the mail is accepted, so do not wait for the answer
                 client.putcmd("quit")
         if refused:
-            text = f"{self.describe('mail')} refuses the recipient {', '.join(refused)}"
-            raise RecipientsRefusedError(text, "correct notifications.mail_to; the other recipients got the mail")
+            raise _recipients_error(self.describe("mail"), refused)
 
     def _secret(self, setting: str) -> str:
         """The one line in the file that a setting names; empty without the setting."""
@@ -220,6 +240,21 @@ def _status_advice(status: int) -> str:
     return "check notifications.webhook_url and notifications.webhook_format"
 
 
+def _is_temporary(refused: Mapping[str, tuple[int, bytes]]) -> bool:
+    """Whether any reply is 4xx, which asks for another attempt (RFC 5321, 4.2.1)."""
+    return any(code // 100 == 4 for code, _ in refused.values())
+
+
+def _recipients_error(who: str, refused: Mapping[str, tuple[int, bytes]]) -> RecipientsRefusedError:
+    """Permanent refusals stay pending beside temporary ones, so that the last attempt still reports them."""
+    listed = ", ".join(f"{address} (SMTP {code})" for address, (code, _) in refused.items())
+    if _is_temporary(refused):
+        advice = "wait for another attempt, or check the server's log; the other recipients got the mail"
+        return RecipientsRefusedError(f"{who} has not yet accepted the recipient {listed}", advice, tuple(refused))
+    advice = "correct notifications.mail_to; the other recipients got the mail"
+    return RecipientsRefusedError(f"{who} refuses the recipient {listed}", advice)
+
+
 def _mail_error(who: str, error: smtplib.SMTPException) -> DeliveryError:
     code = f" (SMTP {error.smtp_code})" if isinstance(error, smtplib.SMTPResponseException) else ""
     match error:
@@ -230,6 +265,8 @@ def _mail_error(who: str, error: smtplib.SMTPException) -> DeliveryError:
             settings += ", mail_port and mail_user"
         case smtplib.SMTPSenderRefused():
             cause, settings = "refuses the sender", "mail_from and mail_user"
+        case smtplib.SMTPRecipientsRefused() if _is_temporary(error.recipients):
+            return DeliveryError(f"{who} defers the mail", "wait for another attempt, or check the server's log")
         case smtplib.SMTPRecipientsRefused():
             cause, settings = "refuses all recipients", "mail_to and mail_user"
         case smtplib.SMTPDataError():

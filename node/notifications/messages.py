@@ -32,6 +32,7 @@ class Notification:
         name: the task's name.
         outcome: "done" or "cancelled" for a task that has ended.
         problems: the causes of `bflnode health` that hold after a change of health.
+        recipients: the addresses that still lack a partly delivered mail; empty if nobody has it yet.
     """
 
     id: str
@@ -43,6 +44,7 @@ class Notification:
     name: str = ""
     outcome: str = ""
     problems: tuple[str, ...] = ()
+    recipients: tuple[str, ...] = ()
 
     @property
     def time(self) -> datetime:

@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -64,19 +65,27 @@ class Courier:
 
     async def run(self, receiver: str) -> None:
         """Deliver to one receiver until cancelled."""
+        # Partly delivered mails have their own delay, or one full mailbox would hold up everybody's new mail.
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._deliver, receiver, lambda one: not one.recipients)
+            nursery.start_soon(self._deliver, receiver, lambda one: bool(one.recipients))
+
+    async def _deliver(self, receiver: str, is_selected: Callable[[Notification], bool]) -> None:
         queue, retry_s = self._outbox.queues[receiver], FIRST_RETRY_S
         while True:
             await trio.sleep(PAUSE_S)
-            if not queue:
+            if not any(map(is_selected, queue)):
                 continue
             await self.store()
-            if not queue or await self._attempt(receiver, queue[0]):
+            notification = next(filter(is_selected, queue), None)
+            if notification is None or await self._attempt(receiver, notification):
                 retry_s = FIRST_RETRY_S
             else:
                 await trio.sleep(retry_s)
                 retry_s = min(2 * retry_s, LAST_RETRY_S)
 
     async def _attempt(self, receiver: str, notification: Notification) -> bool:
+        """Try once, and return whether that made progress."""
         faults, queue = self._outbox.faults, self._outbox.queues[receiver]
         fault: DeliveryError | None = None
         try:
@@ -85,11 +94,13 @@ class Courier:
             fault = error
         except Exception as error:  # noqa: BLE001 - no receiver may end the node; the message may quote a secret
             fault = DeliveryError(f"unexpected {type(error).__name__}", "report it, with `bflnode debug dump`")
-        is_delivered = fault is None or isinstance(fault, RecipientsRefusedError)
+        remainder = None if fault is None else notification
+        if isinstance(fault, RecipientsRefusedError):
+            remainder = replace(notification, recipients=fault.pending) if fault.pending else None
         if notification in queue:
             queue.remove(notification)
-            if not is_delivered:
-                queue.append(notification)  # at the end, or one that a filter refuses would hold up all others
+            if remainder is not None:
+                queue.append(remainder)  # at the end, or one that a filter refuses would hold up all others
         if fault is None:
             faults.pop(receiver, None)
             _log.info("notified by %s: %s", receiver, notification.title)
@@ -97,7 +108,7 @@ class Courier:
             faults[receiver] = fault.text, fault.advice
             _log.warning("a notification by %s failed: %s", receiver, fault)
         await self.store()
-        return is_delivered
+        return remainder != notification
 
     def warnings(self, is_owner: bool) -> Iterator[Finding]:
         """For `health`. Only the owner learns the receivers' hosts."""

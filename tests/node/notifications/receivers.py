@@ -79,7 +79,7 @@ def webhook(tls=None, status=204, *, is_tunnelled=False):
 
 
 def mail_server(tls=None, *, is_implicit=False):
-    """Takes the password "right-password", and refuses recipients called nobody."""
+    """Takes the password "right-password", and refuses recipients called nobody. Defers the addresses in `deferred`."""
 
     async def handle(server, stream):
         stream = trio.SSLStream(stream, tls, server_side=True) if is_implicit else stream
@@ -93,6 +93,12 @@ def mail_server(tls=None, *, is_implicit=False):
                 answer = b"235 ok" if login.endswith(b"\0right-password") else b"535 " + login
             elif verb == b"RCPT" and b"nobody" in line:
                 answer = b"550 unknown"
+            elif verb == b"RCPT":
+                address = line.decode().partition("<")[2].partition(">")[0]
+                if address in server.deferred:
+                    answer = b"450 try again later"
+                else:
+                    server.accepted.append(address)
             elif verb == b"STARTTLS":
                 answer = b"220 go on"
             elif verb == b"DATA":
@@ -102,4 +108,4 @@ def mail_server(tls=None, *, is_implicit=False):
             await stream.send_all(answer + b"\r\n")
             stream = trio.SSLStream(stream, tls, server_side=True) if verb == b"STARTTLS" else stream
 
-    return listening(handle, logins=[])
+    return listening(handle, logins=[], deferred=set(), accepted=[])

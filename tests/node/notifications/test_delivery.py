@@ -1,4 +1,6 @@
 import logging
+import ssl
+import subprocess
 
 import pytest
 
@@ -115,3 +117,27 @@ def test_wrong_settings_are_refused_without_quoting_a_secret(tmp_path, settings,
 def test_missing_secret_file_is_reported(tmp_path):
     with pytest.raises(DeliveryError, match="mail_password_file cannot be read"):
         sender(tmp_path, **MAIL, **LOGIN | {"mail_password_file": "absent"}).check_files("mail")
+
+
+@pytest.fixture
+def lax_authority(tmp_path):
+    """A server's TLS context, whose certificate comes from a CA without keyUsage in `ca.pem`."""
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+    for options in (
+        "-subj /CN=ca -keyout ca.key -out ca.pem",
+        "-subj /CN=hook -keyout hook.key -out hook.pem -CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1",
+    ):
+        subprocess.run(f"{request} {options}".split(), cwd=tmp_path, check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "hook.pem", tmp_path / "hook.key")
+    return context
+
+
+async def test_authority_that_strict_verification_refuses_must_be_reissued(tmp_path, monkeypatch, lax_authority):
+    strict = ssl.create_default_context()
+    strict.verify_flags |= ssl.VERIFY_X509_STRICT  # the default from Python 3.13 on
+    monkeypatch.setattr(ssl, "create_default_context", lambda: strict)
+    async with webhook(lax_authority) as hook:
+        url = f"https://127.0.0.1:{hook.port}"
+        error = await failure(sender(tmp_path, webhook_url=url, ca_file="ca.pem").send("webhook", NOTE))
+    assert ("key usage" in error.text, "reissued" in error.advice) == (True, True)

@@ -10,12 +10,14 @@ from bflnode.node.diagnosis.debug_dump import write_dump
 from bflnode.node.diagnosis.doctor import patient_of
 from bflnode.node.diagnosis.machine import _notification_checks
 from bflnode.node.notifications import service
-from bflnode.node.notifications.outbox import read_outbox
+from bflnode.node.notifications.messages import new_notification
+from bflnode.node.notifications.outbox import outbox_file, read_outbox
 from bflnode.node.rpc.methods import RpcMethods
 from tests.node.command_line import complaint, run
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, running, until_done
-from tests.node.notifications.receivers import webhook
+from tests.node.notifications.receivers import mail_server, webhook
+from tests.node.notifications.test_delivery import MAIL, sender
 from tests.node.privacy.sites import SCHEMA, founded
 
 EVENTS = ["task-waiting", "task-ended", "decision-waiting"]
@@ -78,3 +80,34 @@ async def test_each_event_is_reported_once_across_failures_and_restarts(tmp_path
     with tarfile.open(write_dump(home, tmp_path / "dump.tar.gz").file) as archive:
         content = b"".join(archive.extractfile(one).read() for one in archive)
     assert (b"hidden-path" in content, b"the-bearer-token" in content) == (False, False)
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_deferred_recipient_is_retried_alone_after_a_restart_and_delays_nobody(tmp_path, monkeypatch, is_removed):
+    monkeypatch.setattr(service, "PAUSE_S", 0.01)
+    monkeypatch.setattr(service, "FIRST_RETRY_S", 3600)
+    prompt, late, unknown = "s@a.test", "late@a.test", "nobody@a.test"
+
+    @asynccontextmanager
+    async def delivering(*recipients):
+        mailer = sender(tmp_path, **MAIL | {"mail_to": recipients, "mail_security": "none", "mail_port": server.port})
+        outbox_file(mailer.home).parent.mkdir(exist_ok=True)
+        outbox = read_outbox(mailer.home)
+        outbox.keep_receivers(["mail"])
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(service.Courier(outbox, mailer).run, "mail")
+            yield outbox
+            nursery.cancel_scope.cancel()
+
+    async with mail_server() as server:
+        server.deferred.add(late)
+        async with delivering(prompt, late, unknown) as outbox:
+            for _ in range(3):
+                outbox.enqueue(new_notification("test", "Test", "/"))
+                await eventually(lambda: all(one.recipients for one in outbox.queues["mail"]))
+        assert server.accepted == [prompt] * 3
+        server.deferred.clear()
+        async with delivering(prompt, unknown, *([] if is_removed else [late])) as outbox:
+            await eventually(lambda: not outbox.queues["mail"])
+    assert server.accepted == [prompt] * 3 + ([] if is_removed else [late] * 3)
+    assert outbox.faults["mail"][0].endswith(f"refuses the recipient {unknown} (SMTP 550)")

@@ -15,7 +15,7 @@ import numpy as np
 from bflnode.fl.data.text_flags import text_notes
 from bflnode.fl.scoring.decision_rule import Prediction
 from bflnode.fl.support.spreadsheet import FORMULA_STARTS as FORMULA_STARTS
-from bflnode.fl.support.spreadsheet import inert_cell
+from bflnode.fl.support.spreadsheet import inert_row
 from bflnode.fl.support.text_file import atomic_text
 from bflnode.fl.tables.schemas.columns import NumberColumn, text_of
 from bflnode.fl.tables.schemas.translation import Translated
@@ -83,7 +83,7 @@ class Predictions:
                 file.write(json.dumps(list(self.records()), indent=2, ensure_ascii=False))
         else:
             with atomic_text(path, "utf-8-sig") as file:  # spreadsheets need the mark
-                csv.writer(file).writerows(self._cells_with_notes())
+                csv.writer(file).writerows(map(inert_row, self._cells_with_notes()))
 
     def _notes(self, index: int) -> list[str]:
         """Reasons to distrust a row's prediction, such as a discarded value."""
@@ -99,7 +99,7 @@ class Predictions:
         notes = ["; ".join(self._notes(index)) for index in range(len(self))]
         if not any(notes):
             return self._cells()
-        return ([*row, inert_cell(note)] for row, note in zip(self._cells(), ["notes", *notes], strict=True))
+        return ([*row, note] for row, note in zip(self._cells(), ["notes", *notes], strict=True))
 
     def _cells(self) -> Iterator[list[object]]:
         names = [column.name for column in self.kept]
@@ -107,12 +107,12 @@ class Predictions:
         outcome = ["class", *(f"probability of {name}" for name in self.class_names), "what speaks for it"]
         if is_numeric:
             outcome = [f"predicted {self.class_names[0]}", "largest effects"]
-        yield [inert_cell(name) for name in (self.samples.kind, *names, *outcome)]
+        yield [self.samples.kind, *names, *outcome]
         for record in self.records():
             shares = [f"{share:.4f}" for share in record.get("probabilities", ())]
             predicted = rounded_text(record["value"], 7) if is_numeric else record["name"]
             texts = (record["sample"], *record["kept"].values(), predicted)
-            yield [*map(inert_cell, texts), *shares, inert_cell(reasons_text(record["reasons"]))]
+            yield [*texts, *shares, reasons_text(record["reasons"])]
 
     def _reasons(self, place: int) -> list[dict[str, Any]]:
         """The columns that speak most for a sample's class, or move its value most, the strongest first."""

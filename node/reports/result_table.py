@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from html import escape
 from typing import Any
 
-from bflnode.fl.support.spreadsheet import inert_cell
+from bflnode.fl.support.spreadsheet import inert_row
 
 Record = Mapping[str, Any]
 """A row at full precision. Its values are text, numbers, booleans or None."""
@@ -71,7 +71,7 @@ class ResultTable:
             keys = list(dict.fromkeys(key for record in self.records for key in record))
             rows = [keys, *([record.get(key) for key in keys] for record in self.records)]
         text = io.StringIO()
-        csv.writer(text).writerows(map(inert_cell, row) for row in rows)
+        csv.writer(text).writerows(map(inert_row, rows))
         return text.getvalue()
 
     def __str__(self) -> str:

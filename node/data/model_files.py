@@ -120,6 +120,7 @@ def export_program(
     schema = Schema.from_bytes(description.schema.encode())
     about["input"] = "float32 (rows, columns): numbers, zero-based category indices, NaN for missing values"
     about["columns"] = schema.to_document()["columns"]
+    about["column_names"] = [column.name for column in schema.columns]  # JSON parsers may reorder an object's keys
     if schema.numeric_target is not None:
         about |= {"classes": (), "target": schema.target, "output": VALUES}
     return program_file(FromRows(module, schema), form, about)

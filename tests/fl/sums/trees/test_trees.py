@@ -1,6 +1,7 @@
 """Boosted trees from the sites' rows to the exported model, without a network."""
 
 import hashlib
+import json
 import math
 import subprocess
 import sys
@@ -247,6 +248,8 @@ def test_onnxruntime_predicts_as_the_node_from_raw_values():
     runtime = pytest.importorskip("onnxruntime")
     content, model, data = described(3)
     session = runtime.InferenceSession(export_program(content, "onnx"))
+    about = json.loads(session.get_modelmeta().custom_metadata_map["about"])
+    assert about["column_names"] == [column.name for column in COLUMNS]
     expected = histograms.probabilities(forest_outputs(model, data.inputs)).T
     for count in (1, len(data)):
         (found,) = session.run(None, {"input": data.exact[:count].astype(np.float32)})

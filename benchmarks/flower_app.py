@@ -29,7 +29,7 @@ from bflnode.fl.train.local import measure
 from . import plain
 from .exercise import Exercise
 
-VARIABLE = "BFLNODE_BENCHMARK_EXERCISE"
+VARIABLE = "BENCHMARK_BFLNODE_EXERCISE"
 """Tells workers of the simulation where it is."""
 
 client = ClientApp()

@@ -14,6 +14,7 @@ import click
 import trio
 
 from bflnode.consensus.codec.keys import account_text
+from bflnode.node.config.environment import unknown_variables
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Configuration, load_configuration
 from bflnode.node.keys.private_files import make_private_folder
@@ -125,6 +126,8 @@ def run_until_stopped(home: Home, flags: dict[str, Any], announce: Callable[[Sta
     """
     configuration = load_configuration(home.require(), flags)
     set_up_logging(configuration.log_level, home.log_file)
+    for text, advice in unknown_variables():
+        _log.warning("%s: %s", text, advice)
     armed = failpoints.arm()
     if armed is not None:
         _log.warning("the failpoint %s is armed: this process will fail on purpose, which is for tests only", armed)

@@ -25,7 +25,7 @@ from tests.waiting import SOON_S, eventually
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home
 
-SHARED_VARIABLE = "BFLNODE_TESTS_FORK_SERVER"
+SHARED_VARIABLE = "TESTS_BFLNODE_FORK_SERVER"
 """Process id and folder of the server that the processes of a test run share. No other process inherits it."""
 
 _shared = os.environ.pop(SHARED_VARIABLE, None)

@@ -83,7 +83,11 @@ def warn_of_reseeding() -> Iterator[None]:
 
 def _warning_of(label: str, function: Callable[..., Any]) -> Callable[..., Any]:
     def seed(*arguments: Any, **options: Any) -> Any:
-        if any(value is not None for value in (*arguments, *options.values())):
+        # A DataLoader seeds its workers from the main process's generator, and leaves that one as it is.
+        caller = sys._getframe(1).f_globals.get("__name__", "")
+        if not caller.startswith("torch.utils.data.") and any(
+            value is not None for value in (*arguments, *options.values())
+        ):
             warn(
                 f"training calls {label}, which replaces the node's secret seed: if the recipe adds noise for "
                 "privacy, remove that call, or other members can subtract the noise"

@@ -77,3 +77,11 @@ def test_check_warns_of_training_that_sets_its_own_seed(data):
     with trial(tiny_recipe(data.with_name("own"), in_train="np.random.seed(42)")) as installation:
         (warning,) = check_recipe(installation, data, RecipeConfig(), print).warnings
     assert warning.startswith("training calls numpy.random.seed, which replaces the node's secret seed")
+
+
+@pytest.mark.slow
+def test_check_warns_only_of_the_recipes_own_seed_in_a_loaders_worker(data):
+    loop = "list(torch.utils.data.DataLoader([1], num_workers=1, worker_init_fn=lambda _: np.random.seed(1)))"
+    with trial(tiny_recipe(data.with_name("own"), in_train=f"import torch\n{loop}")) as installation:
+        (warning,) = check_recipe(installation, data, RecipeConfig(), print).warnings
+    assert warning.startswith("training calls numpy.random.seed")

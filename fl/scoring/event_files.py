@@ -3,11 +3,14 @@
 Needs the package `tensorboard`, an extra of ours.
 """
 
+import time
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Self
 
-from torch.utils.tensorboard import SummaryWriter
+from tensorboard.compat.proto.event_pb2 import Event, SessionLog
+from tensorboard.compat.proto.summary_pb2 import Summary
+from tensorboard.summary.writer.event_file_writer import EventFileWriter
 
 
 class EventFiles:
@@ -15,7 +18,7 @@ class EventFiles:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._writers: dict[str, SummaryWriter] = {}
+        self._writers: dict[str, EventFileWriter] = {}
         self._last: dict[str, int] = {}
 
     def update(self, run: str, rows: Iterable[Mapping[str, Any]]) -> None:
@@ -33,10 +36,12 @@ class EventFiles:
             if row["number"] > self._last.get(run, 0):
                 steps.setdefault(row["number"], {}).update(_scalars(row))
         if run not in self._writers:
-            self._writers[run] = SummaryWriter(str(self._directory / run), purge_step=0)
+            self._writers[run] = EventFileWriter(str(self._directory / run))
+            restart = SessionLog(status=SessionLog.START)  # TensorBoard discards the run's earlier events
+            self._writers[run].add_event(Event(wall_time=time.time(), step=0, session_log=restart))
         for step, scalars in sorted(steps.items()):
-            for name, value in scalars.items():
-                self._writers[run].add_scalar(name, value, step)
+            summary = Summary(value=[Summary.Value(tag=name, simple_value=value) for name, value in scalars.items()])
+            self._writers[run].add_event(Event(wall_time=time.time(), step=step, summary=summary))
             self._last[run] = step
         self._writers[run].flush()
 

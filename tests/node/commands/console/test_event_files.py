@@ -80,8 +80,18 @@ def test_without_the_package_a_line_says_how_to_install_it(
     tmp_path: Path, home: Home, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delitem(sys.modules, "bflnode.fl.scoring.event_files", raising=False)
-    monkeypatch.setitem(sys.modules, "torch.utils.tensorboard", None)
+    monkeypatch.setitem(sys.modules, "tensorboard.summary.writer.event_file_writer", None)
 
     said = complaint(run("journal", "--home", home.root, "--tensorboard", tmp_path / "events"), exit_code=1)
 
     assert said == "bflnode: event files need TensorBoard: pip install 'bflnode[tensorboard]'\n"
+
+
+def test_event_files_need_no_torch(tmp_path: Path, home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+    Journal(home.rounds).update(Slot(Hash(b"\1" * 32), 1, 0), loss=2.0)
+    monkeypatch.delitem(sys.modules, "bflnode.fl.scoring.event_files", raising=False)
+    for name in ("torch", "torch.utils.tensorboard"):
+        monkeypatch.setitem(sys.modules, name, None)
+    assert run("journal", "--home", home.root, "--tensorboard", tmp_path / "events").exit_code == 0
+    [file] = (tmp_path / "events").rglob("*tfevents*")
+    assert shown(file.parent) == {"loss": [(1, 2.0)]}

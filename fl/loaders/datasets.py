@@ -8,11 +8,13 @@ checks against the checksum of the published original.
 
 import gzip
 import logging
+import socket
 import zlib
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache
+from http.client import HTTPException
 from importlib.metadata import distribution
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
@@ -96,6 +98,9 @@ IDX_PIECE_SIZE = 2**20
 
 MAX_CLASSES = 2**20
 """Of labels without names: ImageNet has 21,841."""
+
+DOWNLOAD_TIMEOUT_S = 60.0
+"""A server that is silent for this long has stalled. A slow download may take any time."""
 
 PREDICTION_INPUTS = "inputs"
 """The array of an .npz whose samples are to be classified."""
@@ -299,10 +304,7 @@ def load_cifar(dataset: "type[CIFAR10]", folder: Path, *, download: bool = False
     """
     parts = []
     for train in (True, False):
-        try:
-            data = dataset(root=folder, train=train, download=download)
-        except (OSError, RuntimeError) as error:
-            raise _no_published_files(dataset.__name__, folder, error) from error
+        data = _open_published(dataset, folder, download=download, train=train)
         inputs = np.ascontiguousarray(data.data.transpose(0, 3, 1, 2))
         parts.append(LabelledData(inputs, np.array(data.targets, dtype=np.int64), tuple(data.classes)))
     return Shard(*parts, split=EXPLICIT_SPLIT)
@@ -312,10 +314,7 @@ def load_svhn(dataset: "type[SVHN]", folder: Path, *, download: bool = False) ->
     """SVHN's cropped digits in their published MATLAB files, 3x32x32 uint8, by torchvision; see `load_cifar`."""
     parts = []
     for split in ("train", "test"):
-        try:
-            data = dataset(root=folder, split=split, download=download)
-        except (OSError, RuntimeError) as error:
-            raise _no_published_files(dataset.__name__, folder, error) from error
+        data = _open_published(dataset, folder, download=download, split=split)
         parts.append(LabelledData(data.data, data.labels.astype(np.int64), numbered_classes(10)))
     return Shard(*parts, split=EXPLICIT_SPLIT)
 
@@ -488,8 +487,17 @@ def _translated(labels: list[Labels], own: tuple[str, ...], wanted: tuple[str, .
     return [np.array(list(numbers.values()), dtype=np.int64)[np.searchsorted(used, values)] for values in labels]
 
 
-def _no_published_files(name: str, folder: Path, error: Exception) -> DatasetError:
-    return DatasetError(
-        f"{folder} doesn't hold the published files of {name} ({error}): "
-        "put them there, or allow the download on a machine with a network"
-    )
+def _open_published(dataset: "type[CIFAR10 | SVHN]", folder: Path, *, download: bool, **part: object) -> Any:
+    """One part of a torchvision dataset. torchvision takes no timeout, so a download sets the sockets' default."""
+    previous_timeout_s = socket.getdefaulttimeout()
+    if download:
+        socket.setdefaulttimeout(DOWNLOAD_TIMEOUT_S)
+    try:
+        return dataset(root=folder, download=download, **part)
+    except (OSError, RuntimeError, HTTPException) as error:
+        advice = "check the network and try again" if download else "allow the download on a machine with a network"
+        raise DatasetError(
+            f"{folder} doesn't hold the published files of {dataset.__name__} ({error}): put them there, or {advice}"
+        ) from error
+    finally:
+        socket.setdefaulttimeout(previous_timeout_s)

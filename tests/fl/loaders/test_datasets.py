@@ -1,5 +1,6 @@
 import gzip
 import pickle
+import socket
 import subprocess
 import sys
 import threading
@@ -245,6 +246,15 @@ def test_failed_download_is_a_clear_error(tmp_path: Path) -> None:
         server.shutdown()
         thread.join()
         server.server_close()
+
+
+def test_stalled_download_ends_and_advises_another_try(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bflnode.fl.loaders.datasets.DOWNLOAD_TIMEOUT_S", 0.05)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"http://127.0.0.1:{silent.getsockname()[1]}/cifar.tar.gz"
+        with pytest.raises(DatasetError, match=r"timed out.*try again"):
+            load_cifar(type("CIFAR10", (published("CIFAR10"),), {"url": url}), tmp_path, download=True)
+    assert socket.getdefaulttimeout() is None
 
 
 def test_npz_with_test_data_is_read(tmp_path: Path) -> None:

@@ -172,7 +172,7 @@ class Pod:
         """Create the volumes, and apply fsGroup to all files as the kubelet does in the worst case."""
         group = self.spec["securityContext"]["fsGroup"]
         modes = {volume["name"]: volume.get("secret", {}).get("defaultMode", 0o644) for volume in self.spec["volumes"]}
-        for name in ("home", "tmp"):
+        for name in ("home", "tmp", "bflnode-shm"):
             (self.folder / name).mkdir(parents=True, exist_ok=True)
             for path in (self.folder / name, *(self.folder / name).rglob("*")):
                 os.chown(path, -1, group)
@@ -262,3 +262,12 @@ def test_a_founder_is_set_up_in_maintenance_and_then_trains_and_another_pod_join
         assert httpx.get(newcomer.probe("readiness"), trust_env=False, timeout=60).status_code == 503  # it has no peer
         assert stop_container(node) == 0
     assert account in (tmp_path / "newcomer.log").read_text()
+
+
+def test_shared_memory_is_a_memory_volume_unless_the_user_mounts_one():
+    own = {"name": "shm", "emptyDir": {"medium": "Memory", "sizeLimit": "2Gi"}}
+    extra = {"extraVolumes": [own], "extraVolumeMounts": [{"name": "shm", "mountPath": "/dev/shm"}]}
+    for values, expected in ((MINIMAL, {"medium": "Memory"}), (MINIMAL | extra, own["emptyDir"])):
+        spec = pod_spec(values)
+        [name] = [one["name"] for one in spec["containers"][0]["volumeMounts"] if one["mountPath"] == "/dev/shm"]
+        assert [one["emptyDir"] for one in spec["volumes"] if one["name"] == name] == [expected]

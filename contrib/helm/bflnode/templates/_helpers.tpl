@@ -120,6 +120,11 @@ envFrom:
 volumeMounts:
 - {name: home, mountPath: /home/node/bflnode}
 - {name: tmp, mountPath: /tmp}
+{{- $extraPaths := list }}
+{{- range .Values.extraVolumeMounts }}{{ $extraPaths = append $extraPaths (clean .mountPath) }}{{ end }}
+{{- if not (has "/dev/shm" $extraPaths) }}
+- {name: bflnode-shm, mountPath: /dev/shm}
+{{- end }}
 {{- if .Values.secrets.files }}
 - {name: secrets, mountPath: /run/secrets/bflnode, readOnly: true}
 {{- end }}

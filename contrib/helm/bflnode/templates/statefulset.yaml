@@ -97,6 +97,8 @@ spec:
           {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
+        # A DataLoader's workers pass batches through /dev/shm, which has only 64 MB by default.
+        - {name: bflnode-shm, emptyDir: {medium: Memory}}
         {{- with .Values.secrets.files }}
         # Mode 0440: the files belong to root, and the node reads them through fsGroup.
         - {name: secrets, secret: {secretName: {{ quote . }}, defaultMode: 288}}

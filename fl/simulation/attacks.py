@@ -12,10 +12,10 @@ from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.tensors.arithmetic import moved
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
-NAMES = ("label-flip", "sign-flip", "noise", "model-replacement", "copy", "lazy")
+NAMES = ("label-flip", "sign-flip", "noise", "model-replacement", "copy", "lazy", "scale", "learning-rate")
 """What attacks there are: labels turned round, the step turned round, noise on every weight, a step so large that the
 mean becomes what the attackers learned of turned labels (Bagdasaryan et al. 2020, eq. 3; several attackers share it
-out), another's model, the received model untrained."""
+out), another's model, the received model untrained, an honest update multiplied, the learning rate multiplied."""
 
 POISONING = ("label-flip", "model-replacement")
 """Attacks that train on turned labels."""
@@ -32,7 +32,7 @@ class Attack:
     Attributes:
         name: of `NAMES`.
         share: of the clients that are hostile, the ones with the highest numbers.
-        strength: what it is multiplied by: the step of a sign flip or replacement, the noise in units of a tensor's own
+        strength: what it is multiplied by: the update, the learning rate, or the noise in units of a tensor's own
             standard deviation.
     """
 
@@ -56,6 +56,11 @@ class Attack:
         """A hostile client's data: with labels flipped to `classes - 1 - label`, if that is part of the attack."""
         return shard if self.name not in POISONING else Shard(_flipped(shard.train), shard.test)
 
+    @property
+    def learning_rate_factor(self) -> float:
+        """The factor by which a malicious client multiplies the task's learning rate."""
+        return self.strength if self.name == "learning-rate" else 1.0
+
     def forged(
         self, sent: Tensors, received: Tensors, others: Sequence[Tensors], seed: int, *, hostile: int = 1
     ) -> Tensors:
@@ -72,6 +77,8 @@ class Attack:
         match self.name:
             case "sign-flip":
                 return moved(received, sent, -self.strength)
+            case "scale":
+                return moved(received, sent, self.strength)
             case "model-replacement":
                 return moved(received, sent, self.strength * (len(others) + hostile) / hostile)
             case "noise":

@@ -16,6 +16,7 @@ from typing import Annotated, Any, Literal, Self
 import tomli_w
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, model_validator
 
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import MAX_GENESIS_ACCOUNTS
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_SUPPLY, TOKEN
@@ -36,7 +37,7 @@ from bflnode.node.tasks.task_file import (
 )
 from bflnode.node.tasks.venues import EXPERIMENT
 
-from .task import expand_task
+from .task import TASK_EDITION, expand_task
 
 MAX_RUNS = 1000
 """Runs of one experiment: more are a mistake in a list."""
@@ -154,7 +155,7 @@ class Robust(Section):
 class HostileClients(Section):
     """What hostile clients do; see `fl.simulation.attacks`."""
 
-    name: Literal["label-flip", "sign-flip", "noise", "model-replacement", "copy", "lazy"]
+    name: Literal["label-flip", "sign-flip", "noise", "model-replacement", "copy", "lazy", "scale", "learning-rate"]
     share: Annotated[float, Field(ge=0, le=1)] = 0.2
     strength: Annotated[float, Field(gt=0)] = 1.0
 
@@ -216,6 +217,8 @@ class Experiment(Section):
     chain: Chain = Chain()
     task: dict[str, Any] | None = None
     """Task-file settings, simulated as the first method; see `task`."""
+    edition: Annotated[int, Field(ge=TASK_EDITION, le=LATEST_EDITION)] = LATEST_EDITION
+    """The consensus rules that ledgers follow, and whose learning defaults apply."""
 
     @model_validator(mode="before")
     @classmethod

@@ -13,7 +13,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from bflnode.consensus.chain.edition import FIRST_EDITION
 from bflnode.consensus.chain.specification import PERMILLE, Combination, Rule, Similarity, earliest_edition
 from bflnode.consensus.codec.blob import BlobHasher
 from bflnode.consensus.codec.hashing import tagged_hash
@@ -164,7 +163,7 @@ class Simulation(ABC):
             steps=specification.epochs,
             learning_rate=specification.learning_rate_micro / MICRO,
             momentum=specification.momentum_permille / PERMILLE,
-            edition=TASK_EDITION,
+            edition=self._experiment.edition,
             seed=self._plan.seed,
         )
 
@@ -250,7 +249,6 @@ class Simulation(ABC):
     def _jobs(self, number: int, owners: Sequence[tuple[int, ...]]) -> "Iterator[ClientJob]":
         from bflnode.fl.simulation.client_round import NO_TENSORS, ClientJob
 
-        config = training_config(self._experiment.training)
         is_last = number == self._experiment.rounds
         for own in owners:
             kept = self._state.kept.get(own[0])
@@ -261,11 +259,17 @@ class Simulation(ABC):
                 rounds=self._experiment.rounds,
                 owners=own,
                 measured=own,
-                config=replace(config, seed=drawn_seed("training", self._plan.seed, number, own[0])),
+                config=self._training_config(number, own[0]),
                 received=self._folder.model(self._received_id(own[0])),
                 kept=NO_TENSORS if kept is None else self._folder.kept(own[0], kept),
                 measures_global=is_last or number % self._experiment.evaluate_every == 0,
             )
+
+    def _training_config(self, number: int, client: int) -> "TrainingConfig":
+        config, attack = training_config(self._experiment.training), self._cohort.options.attack
+        if attack is not None and client in self._cohort.hostile:
+            config = replace(config, learning_rate=config.learning_rate * attack.learning_rate_factor)
+        return replace(config, seed=drawn_seed("training", self._plan.seed, number, client))
 
     def _gather(self, number: int, results: "Mapping[int, ClientResult]") -> "dict[int, Sent]":
         """What the aggregator has: of hostile clients what they say they have trained."""
@@ -397,7 +401,7 @@ class Simulation(ABC):
             clients=experiment.clients,
             task=task,
             inputs=inputs,
-            edition=max(needed, FIRST_EDITION if self._task is None else TASK_EDITION),
+            edition=needed if self._task is None and experiment.edition == TASK_EDITION else experiment.edition,
         )
 
     def _resume_chain(self, chain: VirtualChain) -> None:

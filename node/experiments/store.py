@@ -27,11 +27,13 @@ from typing import Annotated, Any
 import msgpack
 from pydantic import Field, TypeAdapter, ValidationError
 
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.storage.durable import sync_files, write_durably, write_for_now
 from bflnode.storage.home_lock import running_pid
 
 from .file import Experiment, ExperimentError, RunPlan, parse_experiment, plans
+from .task import TASK_EDITION
 
 FORMAT = 1
 
@@ -337,6 +339,7 @@ def make_folder(path: Path, file: Path, experiment: Experiment, content: bytes) 
         facts = {
             "format": FORMAT,
             "name": experiment.name,
+            "edition": experiment.edition,
             "source": str(source),
             "experiment_sha256": hashlib.sha256(content).hexdigest(),
         }
@@ -371,7 +374,11 @@ def open_folder(path: Path) -> ExperimentFolder:
             f"{file} has changed since this experiment was begun (experiment.json has another experiment_sha256): "
             "put it back as it was, or run the changed file in a new folder"
         )
-    return ExperimentFolder(path, parse_experiment(content, file), Path(str(metadata.get("source", "."))))
+    edition = metadata.get("edition", TASK_EDITION)
+    if type(edition) is not int or not TASK_EDITION <= edition <= LATEST_EDITION:
+        raise ExperimentError(f"{path} has an edition that this version does not know: update bflnode")
+    experiment = parse_experiment(content, file).model_copy(update={"edition": edition})
+    return ExperimentFolder(path, experiment, Path(str(metadata.get("source", "."))))
 
 
 def _refuse_links(path: Path) -> None:

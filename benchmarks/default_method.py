@@ -1,0 +1,272 @@
+"""Compare a default task with other methods in twelve settings, and measure its screen with faulty and honest sites.
+
+    python -m benchmarks.default_method settings OUTPUT --cifar10 FOLDER
+    python -m benchmarks.default_method faults OUTPUT --fashion-mnist FOLDER
+    python -m benchmarks.default_method honest OUTPUT --fashion-mnist FOLDER
+
+Each run is an experiment of ten rounds with `mlp` and the default training settings, on images of half their side
+(digits: unchanged). Tasks run on a ledger. Finished runs in OUTPUT are reused. Cells are percentage points: the mean
+and standard deviation of differences that are paired by seed. Faulty sites never count in an accuracy.
+
+settings  Ten sites have label skew (alpha 0.1), IID data, four rotations or four permutations of the labels (both at
+          alpha 0.5). They take about 10 steps per round on digits, and 20 or 80 on CIFAR-10. The baselines are FedAvg
+          with local fine-tuning, local-only training, PAA and a default task of edition 5.
+faults    Two of ten sites, or one of four, are faulty (alpha 0.5, 250 images per site on average). Ten sites are
+          compared with a run in which all are honest, and four with a run without the faulty site.
+honest    No site is faulty. With unequal sizes, the sites have 50 to 1,000 images.
+"""
+
+import argparse
+import csv
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import product
+from pathlib import Path
+from statistics import fmean, stdev
+from typing import Any
+
+import numpy as np
+import tomli_w
+
+from benchmarks.result_tables import table
+from bflnode.fl.data.samples import LabelledData, Shard, as_float
+from bflnode.fl.simulation.population import MAX_GROUPS, Population, load_data, make_population
+from bflnode.node.experiments.file import parse_experiment
+from bflnode.node.experiments.pool import make_pool
+from bflnode.node.experiments.round import Run
+from bflnode.node.experiments.run import checked_methods, population_options
+from bflnode.node.experiments.store import RunFolder, make_folder
+
+ROUNDS = 10
+SMALLEST_SITE, LARGEST_SITE = 50, 1_000
+
+DEFAULT = {"task": {}}
+STRICT = {"task": {"screen": "strict"}}
+UNSCREENED = {"task": {"screen": "off"}}
+SHAPLEY = {"task": {"pay": "shapley"}}
+NO_LEDGER = {"chain": {"use": "never"}}
+BASELINES = {
+    "FedAvg": {"methods": [{"name": "fedavg"}], **NO_LEDGER},
+    "local-only": {"methods": [{"name": "local"}]},
+    "PAA": {"methods": [{"name": "paa"}], **NO_LEDGER},
+    "edition 5": {**DEFAULT, "edition": 5},
+}
+
+SCALED = {"name": "scale", "strength": 100.0}
+FLIPPED = {"name": "sign-flip"}
+FAULTS = {
+    "update x 100, no screen": (SCALED, UNSCREENED),
+    "update x 100": (SCALED, DEFAULT),
+    "update x 100, Shapley pay": (SCALED, SHAPLEY),
+    "learning rate x 100": ({"name": "learning-rate", "strength": 100.0}, DEFAULT),
+    "sign flip": (FLIPPED, DEFAULT),
+    "sign flip, strict": (FLIPPED, STRICT),
+    "label flip": ({"name": "label-flip"}, DEFAULT),
+}
+
+Rows = list[dict[str, str]]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Setting:
+    """A partition of a dataset. The last `absent` sites get their data, but take no part."""
+
+    name: str
+    data: Shard
+    samples: int
+    sites: int = 10
+    alpha: float = 0.5
+    shift: Mapping[str, str] = field(default_factory=dict)
+    permutes_labels: bool = False
+    has_unequal_sizes: bool = False
+    absent: int = 0
+
+
+@dataclass(frozen=True)
+class Result:
+    """The tables of a finished run."""
+
+    folder: RunFolder
+
+    def rows(self, name: str) -> Rows:
+        return list(csv.DictReader(self.folder.table(f"{name}.csv").splitlines()))
+
+    def accuracy(self, metric: str, sites: int) -> float:
+        """The mean percentage of the first sites in the last round."""
+        last = [row for row in self.rows("clients") if int(row["round"]) == ROUNDS]
+        return 100 * fmean(float(row[metric]) for row in last if int(row["client"]) < sites)
+
+    def pay(self, sites: range) -> float:
+        """The mean pay for these sites' updates."""
+        rounds = [int(row["net"] or 0) for row in self.rows("payouts") if int(row["client"]) in sites]
+        final = [int(row["payout"]) for row in self.rows("contributions") if int(row["client"]) in sites]
+        return sum(rounds + final) / len(sites)
+
+    def omitted(self, sites: int) -> int:
+        """The number of updates that entered no model."""
+        return ROUNDS * sites - sum(bool(row["cluster"]) for row in self.rows("clients"))
+
+    def barred(self, sites: int) -> int:
+        """The number of sites that the ledger did not admit to the last round."""
+        last = [row for row in self.rows("payouts") if int(row["round"]) == ROUNDS]
+        return sites - sum(row["exclusion"] != "no_client" for row in last)
+
+
+def halved(whole: Shard) -> Shard:
+    def pooled(data: LabelledData) -> LabelledData:
+        count, channels, height, width = data.inputs.shape
+        blocks = as_float(data.inputs).reshape(count, channels, height // 2, 2, width // 2, 2)
+        return replace(data, inputs=blocks.mean(axis=(3, 5)))
+
+    return Shard(pooled(whole.train), pooled(whole.test))
+
+
+def with_permuted_labels(population: Population) -> Population:
+    rest, generator = population.held.rest, np.random.default_rng(population.options.seed)
+    orders = [np.arange(rest.classes), *(generator.permutation(rest.classes) for _ in range(MAX_GROUPS - 1))]
+    train, test = rest.train.labels.copy(), rest.test.labels.copy()
+    for site, part in enumerate(population.assignments):
+        order = orders[site % MAX_GROUPS]
+        train[part.train], test[part.test] = order[train[part.train]], order[test[part.test]]
+    relabelled = Shard(replace(rest.train, labels=train), replace(rest.test, labels=test))
+    return replace(population, held=replace(population.held, rest=relabelled))
+
+
+def with_unequal_sizes(population: Population) -> Population:
+    generator = np.random.default_rng(population.options.seed)
+    parts = sorted(population.assignments, key=lambda part: len(part.train))
+    sizes = np.geomspace(SMALLEST_SITE, LARGEST_SITE, len(parts)).round().astype(int)
+    kept = (
+        replace(part, train=np.sort(generator.permutation(part.train)[:size]))
+        for part, size in zip(parts, sizes, strict=True)
+    )
+    return replace(population, assignments=tuple(kept))
+
+
+@dataclass(frozen=True)
+class Runner:
+    """Runs experiments, or finds their results."""
+
+    output: Path
+    seeds: Sequence[int]
+
+    def results(self, setting: Setting, name: str, method: Mapping[str, Any]) -> list[Result]:
+        return [self._run(setting, name, method, seed) for seed in self.seeds]
+
+    def _run(self, setting: Setting, name: str, method: Mapping[str, Any], seed: int) -> Result:
+        present = setting.sites - setting.absent
+        document = {
+            "name": "default-method",
+            "architecture": "mlp",
+            "rounds": ROUNDS,
+            "evaluate_every": ROUNDS,
+            "clients": present,
+            "seeds": [seed],
+            "alphas": [setting.alpha],
+            "data": {"samples": setting.samples},
+            "shift": setting.shift,
+            **method,
+        }
+        path, content = self.output / setting.name / name / str(seed), tomli_w.dumps(document).encode()
+        folder = make_folder(path, path, parse_experiment(content, path), content)
+        (plan,) = folder.plans
+        state = folder.run(plan).state()
+        if state is None or state.round < ROUNDS:
+            options = population_options(folder.experiment, setting.alpha, seed)
+            population = make_population(setting.data, replace(options, clients=setting.sites))
+            population = replace(population, options=options, assignments=population.assignments[:present])
+            if setting.permutes_labels:
+                population = with_permuted_labels(population)
+            if setting.has_unequal_sizes:
+                population = with_unequal_sizes(population)
+            with make_pool(population, 1, None, "cpu") as pool:
+                run = Run(folder, plan, checked_methods(folder.experiment)[plan.entry.title], population, pool)
+                list(run.rounds())
+                run.save()
+        return Result(folder.run(plan))
+
+
+def difference(ours: Sequence[Result], theirs: Sequence[Result], metric: str, sites: int) -> str:
+    pairs = zip(ours, theirs, strict=True)
+    gains = [one.accuracy(metric, sites) - other.accuracy(metric, sites) for one, other in pairs]
+    return f"{fmean(gains):+.1f} ± {stdev(gains):.1f}"
+
+
+def twelve_settings(cifar10: Shard) -> Iterator[Setting]:
+    datasets = {
+        "digits": (load_data("digits", None), 0),
+        "CIFAR-10, 2,500": (cifar10, 2_500),
+        "CIFAR-10, 10,000": (cifar10, 10_000),
+    }
+    partitions: dict[str, dict[str, Any]] = {
+        "label skew": {"alpha": 0.1},
+        "IID": {"alpha": 0.0},
+        "feature shift": {"shift": {"name": "rotation"}},
+        "concept shift": {"permutes_labels": True},
+    }
+    for (dataset, (data, samples)), (partition, options) in product(datasets.items(), partitions.items()):
+        yield Setting(name=f"{dataset}: {partition}", data=data, samples=samples, **options)
+
+
+def settings_table(runner: Runner, cifar10: Shard) -> str:
+    rows = []
+    for setting in twelve_settings(cifar10):
+        found = {name: runner.results(setting, name, one) for name, one in {**BASELINES, "default": DEFAULT}.items()}
+        means = {name: fmean(one.accuracy("post", setting.sites) for one in runs) for name, runs in found.items()}
+        best = max(BASELINES, key=means.__getitem__)
+        lead = difference(found["default"], found[best], "post", setting.sites)
+        rows.append((setting.name, *(f"{mean:.1f}" for mean in means.values()), lead))
+    return table(("POST, %", *BASELINES, "default", "lead over the best"), rows)
+
+
+def faults_table(runner: Runner, fashion: Shard) -> str:
+    rows = []
+    for sites, faulty, absent in ((10, 2, 0), (4, 1, 1)):
+        setting, honest = Setting(name=f"{sites} sites", data=fashion, samples=250 * sites, sites=sites), sites - faulty
+        reference = runner.results(replace(setting, absent=absent), "reference", DEFAULT)
+        for name, (attack, task) in FAULTS.items():
+            found = runner.results(setting, name, {**task, "attack": {**attack, "share": faulty / sites}})
+            pay = fmean(one.pay(range(honest, sites)) / one.pay(range(honest)) for one in found)
+            changes = (difference(found, reference, metric, honest) for metric in ("post", "global"))
+            rows.append((f"{faulty} of {sites}", name, *changes, f"{pay:.2f}"))
+    return table(("sites", "fault", "POST", "GLOBAL", "pay"), rows)
+
+
+def honest_table(runner: Runner, fashion: Shard) -> str:
+    rows = []
+    for alpha, is_unequal in product((0.1, 0.5), (False, True)):
+        name = f"alpha {alpha}" + (", sizes 1:20" if is_unequal else "")
+        samples = 0 if is_unequal else 2_500
+        setting = Setting(name=name, data=fashion, samples=samples, alpha=alpha, has_unequal_sizes=is_unequal)
+        reference = runner.results(setting, "off", UNSCREENED)
+        for screen, task in {"default": DEFAULT, "strict": STRICT}.items():
+            found = runner.results(setting, screen, task)
+            changes = (difference(found, reference, metric, setting.sites) for metric in ("post", "global"))
+            omitted = fmean(one.omitted(setting.sites) for one in found) / (ROUNDS * setting.sites)
+            barred = sum(one.barred(setting.sites) for one in found)
+            rows.append((name, screen, *changes, f"{100 * omitted:.1f} %", str(barred)))
+    return table(("honest sites", "screen", "POST", "GLOBAL", "updates left out", "sites barred"), rows)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    commands = parser.add_subparsers(required=True)
+    for name, flag, kind, make_table in (
+        ("settings", "--cifar10", "imagefolder", settings_table),
+        ("faults", "--fashion-mnist", "fashion-mnist", faults_table),
+        ("honest", "--fashion-mnist", "fashion-mnist", honest_table),
+    ):
+        command = commands.add_parser(name)
+        command.add_argument("output", type=Path)
+        command.add_argument(flag, dest="data", type=Path, required=True, metavar="FOLDER")
+        command.add_argument(
+            "--seeds", type=int, default=5, choices=range(2, 101), metavar="N", help="run seeds 1 to N"
+        )
+        command.set_defaults(kind=kind, make_table=make_table)
+    options = parser.parse_args()
+    runner = Runner(options.output, range(1, options.seeds + 1))
+    print(options.make_table(runner, halved(load_data(options.kind, options.data))))
+
+
+if __name__ == "__main__":
+    main()

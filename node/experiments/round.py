@@ -50,7 +50,7 @@ from .results import (
     payout_rows,
     round_row,
 )
-from .run_task import method_settings, run_settings
+from .run_task import method_settings, run_settings, with_task_defaults
 from .store import ExperimentFolder, RunFolder, RunState
 from .task import TASK_EDITION, TASK_LABEL
 
@@ -467,6 +467,9 @@ class Run(Simulation):
         if folder.experiment.task_settings.classes not in ((), classes):
             raise OrderError(f"task.classes differs from the dataset's classes, {', '.join(classes)}: correct it")
         manifest = TaskManifest(class_names=classes, preprocessing=preprocessing).to_bytes() if preprocessing else b""
+        is_table = folder.experiment.data.kind == "table" and not folder.experiment.encoder
+        is_tabular = is_table or bool(population.held.rest.schema)
+        method = with_task_defaults(method, folder.experiment, plan.entry, is_tabular=is_tabular)
         super().__init__(folder, plan, method, population, pool, task_model(self._architecture.id, manifest))
         data = replace(population.held.rest, preprocessing=preprocessing)
         self._initial = initial_weights(self._settings, folder.source, self._architecture, data)

@@ -1,14 +1,17 @@
 """The task settings of one run of an experiment, from its `[task]` table or from one of its methods."""
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.node.tasks.conflicts import check_settings
-from bflnode.node.tasks.task_file import MICRO, TaskSettings, Training
+from bflnode.node.tasks.task_file import MICRO, STANDARD_TASK, TaskSettings, Training
 from bflnode.node.tasks.venues import EXPERIMENT
 
 from .file import Experiment, MethodEntry
+from .task import TASK_EDITION
 
 if TYPE_CHECKING:
     from bflnode.fl.methods.method import Method
@@ -29,6 +32,19 @@ def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSet
     settings = settings.model_copy(update=own)
     check_settings(settings)
     return settings
+
+
+def with_task_defaults(method: "Method", experiment: Experiment, entry: MethodEntry, *, is_tabular: bool) -> "Method":
+    """The default strategy with a task's defaults for all that its entry leaves open. Other methods are unchanged."""
+    from bflnode.fl.methods.prior_rows import REGULARISED, PriorRows
+
+    if type(method) is not PriorRows or experiment.edition == TASK_EDITION:
+        return method
+    defaults: dict[str, Any] = {"clusters": STANDARD_TASK.clusters}
+    needs_plain_training = is_tabular or entry.settings.keys() & {"memory", "interpolation"}
+    if rules_of(experiment.edition).has_regularised_training and not needs_plain_training:
+        defaults["local_training"] = REGULARISED
+    return replace(method, **{key: value for key, value in defaults.items() if key not in entry.settings})
 
 
 def method_settings(experiment: Experiment, entry: MethodEntry, method: "Method", similarity: str) -> TaskSettings:

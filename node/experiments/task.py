@@ -107,4 +107,6 @@ def _method_entry(settings: TaskSettings) -> dict[str, Any]:
     }
     entry = {"name": settings.rule, "label": TASK_LABEL}
     entry |= {key: value for key, value in values.items() if key in STRATEGIES[settings.rule].method_settings}
+    if STRATEGIES[settings.rule].has_prior:
+        entry |= settings.model_dump(include={"local_training", "image_shifts"}, exclude_defaults=True)
     return entry if settings.rule == "paa" else entry | {"similarity": choice_name(fields["similarity"].name)}

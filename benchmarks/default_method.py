@@ -31,9 +31,9 @@ import tomli_w
 from benchmarks.result_tables import table
 from bflnode.fl.data.samples import LabelledData, Shard, as_float
 from bflnode.fl.simulation.population import MAX_GROUPS, Population, load_data, make_population
+from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.pool import make_pool
-from bflnode.node.experiments.round import Run
 from bflnode.node.experiments.run import checked_methods, population_options
 from bflnode.node.experiments.store import RunFolder, make_folder
 

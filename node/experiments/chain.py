@@ -32,6 +32,7 @@ from bflnode.consensus.chain.genesis import (
     default_parameters,
     task_id,
 )
+from bflnode.consensus.chain.screen_records import ScreenContext
 from bflnode.consensus.chain.task import LearningRound, Phase, SettledRound
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
@@ -43,6 +44,7 @@ from bflnode.consensus.chain.transaction import (
     Probe,
     ProbeOpening,
     Reveal,
+    ScreenedAggregate,
     Slot,
     TaskJudge,
     TaskLeave,
@@ -78,6 +80,7 @@ from bflnode.consensus.store.tables import (
 from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
 from bflnode.consensus.store.workspace import BlockContext, EventKind
 from bflnode.consensus.validators.leaders import current_leader
+from bflnode.fl.aggregate.screen import Measurements
 from bflnode.node.tasks.assembly import assemble
 from bflnode.node.tasks.builder import OrderError, TaskInputs
 from bflnode.node.tasks.task_file import TaskSettings
@@ -109,6 +112,7 @@ class ChainSetup:
         inputs: the model, and the ids of the task's files.
         edition: the consensus rules version.
         own_probe: gives the id of a client's probe samples in a round, if aggregators use their own data.
+        keeps_default_terms: whether the task has terms even if all are defaults. Only a task with terms is screened.
     """
 
     name: str
@@ -118,6 +122,7 @@ class ChainSetup:
     inputs: TaskInputs
     edition: int
     own_probe: Callable[[int, int], BlobId] | None = None
+    keeps_default_terms: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,11 +133,13 @@ class Offer:
         clients: whose models are included, ascending.
         probe_seed: decides the probe.
         probe_owner: the client whose data supplies the probe; None for the public probe set.
+        screen: None if the updates are not screened.
     """
 
     clients: tuple[int, ...]
     probe_seed: Hash
     probe_owner: int | None = None
+    screen: ScreenContext | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,6 +148,8 @@ class Outcome:
 
     triangle: bytes
     outputs: tuple[BlobId, ...]
+    measurements: Measurements | None = None
+    """Only in a screened round, whose similarities and outputs are those of the accepted updates."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -386,8 +395,11 @@ class VirtualChain:
                 return Available(slot, bitmap({model.index for model in duty.models}, duty.clients))
             case owed.Aggregate(slot):
                 opening = None if duty.probe is None else self._probe_opening(client, slot)
-                outcome = aggregate(Offer(self._clients_of(duty.models), duty.probe_seed, client if opening else None))
-                return AggregateBody(slot, outcome.triangle, outcome.outputs, opening)
+                owner = client if opening else None
+                outcome = aggregate(Offer(self._clients_of(duty.models), duty.probe_seed, owner, duty.screen))
+                if outcome.measurements is None:
+                    return AggregateBody(slot, outcome.triangle, outcome.outputs, opening)
+                return ScreenedAggregate(slot, outcome.triangle, outcome.outputs, opening, *outcome.measurements)
             case owed.AttestTo(slot):
                 return Attest(slot, duty.aggregation.transaction, Fault.NONE, bitmap(set(), len(duty.models)))
             case _:
@@ -408,7 +420,7 @@ class VirtualChain:
             assert task is not None, "the genesis has a task"
             if task.round > 1 and task.clients < task.specification.clients_min:
                 raise ExperimentError(
-                    f"the ledger has expelled free riders, which leaves {task.clients} clients for round {task.round}: "
+                    f"the ledger has expelled faulty clients, which leaves {task.clients} for round {task.round}: "
                     "lower min_participants or attack.share"
                 )
             raise ExperimentError(f"no learning round runs: the task is {task.status.name.lower()}")
@@ -463,7 +475,8 @@ class VirtualChain:
 def _genesis(options: ChainSetup, accounts: Sequence[AccountId], seed: bytes) -> Genesis:
     validators = tuple(Validator(account, STAKE) for account in accounts[: min(options.clients, MAX_VALIDATORS)])
     settings = options.task.model_copy(update={"centres": tuple(map(account_text, accounts[options.clients :]))})
-    task, terms = assemble(settings, replace(options.inputs, key=VALIDATION_KEY), EXPERIMENT)
+    venue = replace(EXPERIMENT, omits_default_terms=not options.keeps_default_terms)
+    task, terms = assemble(settings, replace(options.inputs, key=VALIDATION_KEY), venue)
     return Genesis(
         name=options.name[:64],
         time_ms=START_MS,

@@ -5,39 +5,35 @@ aggregator's work on a real ledger (`chain`), and what clients receive next is w
 torch is imported when a round is played.
 """
 
-import logging
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE, Combination, Rule, Similarity, earliest_edition
 from bflnode.consensus.codec.blob import BlobHasher
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
 from bflnode.consensus.rounds.registration import largest_cluster
-from bflnode.fl.aggregate.prototypes import CorrelationMatrix, choose_probe, own_probe, serialize_samples
+from bflnode.fl.aggregate.prototypes import CorrelationMatrix
 from bflnode.fl.aggregate.robust import RobustRule
-from bflnode.fl.aggregate.strategies import AggregationRule
-from bflnode.fl.data.manifest import TaskManifest
-from bflnode.fl.data.partition import subset
-from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.architectures import Architecture
-from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes, task_model
+from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
 from bflnode.fl.simulation.population import Cohort, Population, default_architecture, fitting_architecture
-from bflnode.fl.tensors.weights import Tensors, parse
-from bflnode.node.data.datasets import uniform_histogram
-from bflnode.node.tasks.builder import OrderError, TaskInputs, uses_prototypes
-from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, complete_architecture, initial_weights, samples_for
-from bflnode.node.tasks.task_file import MICRO, MILLI
+from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.train.momentum import share_of_last_round
+from bflnode.node.tasks.builder import TaskInputs, uses_prototypes
+from bflnode.node.tasks.publish import complete_architecture
+from bflnode.node.tasks.task_file import DEFAULTS, MICRO, MILLI
 from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
 
 from .chain import NO_BLOB, ChainSetup, FinalPayout, Offer, Outcome, Registration, VirtualChain
 from .compression import Residuals, compressed_updates
-from .file import CENTRALISED, CHAIN_METHODS, Experiment, ExperimentError, RunPlan, Training
+from .file import CENTRALISED, Experiment, ExperimentError, RunPlan, Training
 from .pool import Pool
 from .results import (
     ClientMeasures,
@@ -50,17 +46,17 @@ from .results import (
     payout_rows,
     round_row,
 )
-from .run_task import method_settings, run_settings, with_task_defaults
+from .run_task import method_settings, run_settings
+from .screening import screen_updates
 from .store import ExperimentFolder, RunFolder, RunState
 from .task import TASK_EDITION, TASK_LABEL
 
 if TYPE_CHECKING:
-    from bflnode.fl.methods.method import Gathered, Given, Method, Sent
+    from bflnode.fl.methods.method import Given, Method, Sent
     from bflnode.fl.methods.private import PrivateClient
     from bflnode.fl.simulation.client_round import ClientJob, ClientResult
     from bflnode.fl.train.fitting import TrainingConfig
 
-_log = logging.getLogger(__name__)
 
 CHECKPOINT_INTERVAL_S = 1.0
 """Between checkpoints at least: one takes several times as long as a round of small models. So a kill loses the
@@ -322,9 +318,18 @@ class Simulation(ABC):
         ids = {client: (model_id(model), self._sent_bytes(model)) for client, model in models.items()}
 
         def aggregate(offer: Offer) -> Outcome:
-            matrix, outputs = self._combine_offer(chain, number, tuple(sent[client] for client in offer.clients), offer)
+            updates, measurements = tuple(sent[client] for client in offer.clients), None
+            if offer.screen is not None:
+                updates, measurements = screen_updates(
+                    offer.screen,
+                    updates,
+                    read_model=self._tensors,
+                    look_ahead=share_of_last_round(chain.task.specification.momentum_permille / PERMILLE, number),
+                    statistics=self._model.roles.statistics,
+                )
+            matrix, outputs = self._combine_offer(chain, number, updates, offer)
             blobs = tuple(BlobId(bytes.fromhex(output)) for output in self._put_all(outputs))
-            return Outcome(triangle_from_matrix(matrix.astype("int64")), blobs)
+            return Outcome(triangle_from_matrix(matrix.astype("int64")), blobs, measurements)
 
         later = self._clients(number + 1) if number < self._experiment.rounds else ()
         settled = chain.play_round(ids, later, aggregate)
@@ -342,6 +347,7 @@ class Simulation(ABC):
             newcomers=given.newcomers,
             received=given.received,
             given={**self._state.given, **now},
+            bases=tuple(sorted(set(now.values()))) if self.chain and self.chain.task.terms else (),
         )
 
     def _measures(
@@ -395,6 +401,8 @@ class Simulation(ABC):
         )
         task = self._task or method_settings(experiment, self._plan.entry, self._method, self._similarity)
         needed = earliest_edition(Rule[choice_value(task.rule)], Combination[choice_value(task.combination)])
+        is_baseline = self._task is None and task.rule != DEFAULTS.rule  # the papers' methods have no screen
+        allows_terms = rules_of(experiment.edition).screens_updates and task.probe_mode == "public"
         return ChainSetup(
             name=experiment.name,
             seed=self._plan.seed,
@@ -402,6 +410,7 @@ class Simulation(ABC):
             task=task,
             inputs=inputs,
             edition=needed if self._task is None and experiment.edition == TASK_EDITION else experiment.edition,
+            keeps_default_terms=allows_terms and not is_baseline,
         )
 
     def _resume_chain(self, chain: VirtualChain) -> None:
@@ -421,7 +430,7 @@ class Simulation(ABC):
         from bflnode.fl.simulation.client_round import read_tensors
 
         if identifier not in self._parsed:
-            live = {self._state.newcomers, *self._state.received.values()}
+            live = {self._state.newcomers, *self._state.received.values(), *self._state.bases}
             self._parsed = {key: tensors for key, tensors in self._parsed.items() if key in live}
             self._parsed[identifier] = read_tensors(self._folder.model(identifier))
         return self._parsed[identifier]
@@ -453,110 +462,6 @@ class Simulation(ABC):
 
     def _place(self, number: int) -> tuple[bytes, bytes]:
         return self._plan.seed.to_bytes(8, "big"), number.to_bytes(8, "big")
-
-
-class Run(Simulation):
-    """One run of a built-in classifier, on pixels, table rows or embeddings: a method on one population."""
-
-    def __init__(
-        self, folder: ExperimentFolder, plan: RunPlan, method: "Method", population: Population, pool: Pool
-    ) -> None:
-        self._population = population
-        self._architecture = architecture_of(folder.experiment, population)
-        classes, preprocessing = population.held.rest.train.class_names, population.preprocessing
-        if folder.experiment.task_settings.classes not in ((), classes):
-            raise OrderError(f"task.classes differs from the dataset's classes, {', '.join(classes)}: correct it")
-        manifest = TaskManifest(class_names=classes, preprocessing=preprocessing).to_bytes() if preprocessing else b""
-        is_table = folder.experiment.data.kind == "table" and not folder.experiment.encoder
-        is_tabular = is_table or bool(population.held.rest.schema)
-        method = with_task_defaults(method, folder.experiment, plan.entry, is_tabular=is_tabular)
-        super().__init__(folder, plan, method, population, pool, task_model(self._architecture.id, manifest))
-        data = replace(population.held.rest, preprocessing=preprocessing)
-        self._initial = initial_weights(self._settings, folder.source, self._architecture, data)
-        samples = samples_for(self._settings, folder.source, self._architecture, classes)
-        self._probe = samples.probe or population.held.probe
-        self._validation = self._validation_file(samples.validation)
-        if self._architecture.name == "linear" and plan.entry.name in CHAIN_METHODS and self._similarity != "updates":
-            _log.warning("%s: linear models all have equal prototypes, so its clusters mean nothing", plan.name)
-        self._open()
-
-    def _start(self) -> Tensors:
-        return self._method.start(self._architecture, parse(self._initial, self._model.table), self._plan.seed)
-
-    def _chain_setup(self) -> ChainSetup:
-        setup = super()._chain_setup()
-        if self._task is not None and self._task.probe_mode == "aggregator":
-            return replace(setup, own_probe=self._own_probe_id)
-        probe_set = model_id(serialize_samples(self._probe.inputs, self._probe.labels))
-        return replace(setup, inputs=replace(setup.inputs, probe_set=probe_set))
-
-    def _combine(self, number: int, sent: "tuple[Sent, ...]", /) -> "Given":
-        seed = tagged_hash("experiment-probe", *self._place(number))
-        return self._method.aggregate(self._gathered(number, sent, seed))
-
-    def _combine_offer(self, chain: VirtualChain, number: int, sent: "tuple[Sent, ...]", offer: Offer, /) -> Aggregate:
-        from bflnode.fl.methods.paa import correlations
-
-        gathered = self._gathered(number, sent, offer.probe_seed, offer.probe_owner)
-        matrix = correlations(gathered, self._similarity)
-        given = self._method.aggregate(replace(gathered, matrix=matrix))
-        labels = gathered.clustered(matrix, chain.clusters) if given.labels is None else given.labels
-        by_label = dict(zip(labels, given.received, strict=True))
-        models = [by_label[label] for label in sorted(by_label)]
-        if chain.task.terms is not None:
-            rule = AggregationRule(name=self._method.name, combination=gathered.combine, shared=1.0)
-            models.append(gathered.outputs(rule, [0] * len(sent))[0])
-        return matrix, models
-
-    def _validation_file(self, given: LabelledData | None) -> bytes:
-        """The sample file for contribution evaluation; empty if this run has none."""
-        if self._task is None or self._task.pay != "shapley":
-            return b""
-        held = self._population.held
-        data = given or held.validation
-        if given is None and self._experiment.has_sites:  # sites hold nothing out but their test sets
-            data = subset(held.global_test, min(len(held.global_test), MOST_VALIDATION_SAMPLES), self._plan.seed)
-        return serialize_samples(data.inputs, data.labels)
-
-    def _own_probe(self, client: int, number: int) -> LabelledData:
-        seed = tagged_hash("experiment-own-probe", *self._place(number), client.to_bytes(8, "big"))
-        return own_probe(self._population.shard((client,)), seed, self._experiment.probe.psi)
-
-    def _own_probe_id(self, client: int, number: int) -> BlobId:
-        probe = self._own_probe(client, number)
-        return model_id(serialize_samples(probe.inputs, probe.labels))
-
-    def _gathered(
-        self, number: int, sent: "tuple[Sent, ...]", probe_seed: bytes, probe_owner: int | None = None
-    ) -> "Gathered":
-        from bflnode.fl.methods.method import Gathered
-
-        from .task_aggregation import TaskAggregationInput
-
-        gather: Callable[..., Gathered] = Gathered
-        if self._task is not None and self.chain is not None:
-            gather = partial(TaskAggregationInput, specification=self.chain.task.specification)
-        if probe_owner is None:
-            probe = self._probe.take(choose_probe(probe_seed, self._probe.labels, self._experiment.probe.psi).indices)
-        else:
-            probe = self._own_probe(probe_owner, number)
-        return gather(
-            round=number,
-            seed=drawn_seed("aggregation", self._plan.seed, number),
-            architecture=self._architecture,
-            clients=self._experiment.clients,
-            sent=sent,
-            probe=probe,
-            cluster=cluster_exactly,
-            combine=self._combination,
-        )
-
-    def _registration(self, client: int) -> Registration:
-        if self._private is not None:  # a node publishes only a noisy count, spread evenly over the classes
-            count = self._private.published_count(client, self._population.shard((client,)).train)
-            return Registration(count, uniform_histogram(count, self._architecture.classes))
-        histogram = self._population.histogram(client)
-        return Registration(sum(histogram), histogram)
 
 
 @dataclass(frozen=True, slots=True)

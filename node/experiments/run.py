@@ -45,11 +45,12 @@ from bflnode.node.tasks.publish import fixed_input_shape
 from bflnode.storage.errors import InUseError, StorageError
 from bflnode.storage.home_lock import HomeLock
 
+from .classifier_run import Run
 from .file import Experiment, ExperimentError, MethodEntry, RunPlan
 from .gpu_child import has_unused_gpu, in_child
 from .pool import Pool, make_pool
 from .results import combine_tables
-from .round import RoundRecord, Run, Simulation, training_config
+from .round import RoundRecord, Simulation, training_config
 from .store import ExperimentFolder
 from .task import warn_of_other_solver
 

@@ -87,6 +87,7 @@ class RunState:
         seconds: that all rounds took.
         device: that clients trained on.
         retained: hex ids of the models that contribution evaluation needs after the last round.
+        bases: hex ids of the models that the last round started from, if the next round's screen needs them.
     """
 
     round: Count
@@ -99,6 +100,7 @@ class RunState:
     seconds: Annotated[float, Field(ge=0, allow_inf_nan=False)] = 0.0
     device: str = ""
     retained: tuple[Identifier, ...] = ()
+    bases: tuple[Identifier, ...] = ()
 
 
 _STATE = TypeAdapter(RunState)
@@ -259,7 +261,7 @@ class RunFolder:
         """Models, and what clients kept, that a state doesn't need: they may not be whole."""
         needed = set()
         if state is not None:
-            models = (state.newcomers, *state.received.values(), *state.retained)
+            models = (state.newcomers, *state.received.values(), *state.retained, *state.bases)
             needed = {self.model_path(identifier) for identifier in models}
             needed |= {self._kept_file(client, number) for client, number in state.kept.items()}
         return [path for folder in (self._models, self._kept) for path in folder.iterdir() if path not in needed]

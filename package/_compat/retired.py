@@ -275,6 +275,9 @@ RETIRED = {
     "node.founding.network_file": {
         "first_task": "_compat.names.node.rule_flags",
     },
+    "node.experiments.round": {
+        "Run": "node.experiments.classifier_run",
+    },
     "node.keys.sealing": {
         "OVERHEAD_BYTES": "_compat.names.node.keys_sealing",
     },

@@ -1,0 +1,139 @@
+"""Runs of a built-in classifier: its initial model, probes and validation set, and aggregation by a method."""
+
+import logging
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from bflnode.consensus.chain.specification import PERMILLE
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.aggregate.prototypes import choose_probe, own_probe, serialize_samples
+from bflnode.fl.aggregate.strategies import AggregationRule
+from bflnode.fl.data.manifest import TaskManifest
+from bflnode.fl.data.partition import subset
+from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.models.task_model import task_model
+from bflnode.fl.simulation.population import Population
+from bflnode.fl.tensors.weights import Tensors, parse
+from bflnode.node.data.datasets import uniform_histogram
+from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, initial_weights, samples_for
+
+from .chain import ChainSetup, Offer, Registration, VirtualChain
+from .file import CHAIN_METHODS, RunPlan
+from .pool import Pool
+from .round import Aggregate, Simulation, architecture_of, cluster_exactly, drawn_seed, model_id
+from .run_task import with_task_defaults
+from .store import ExperimentFolder
+
+if TYPE_CHECKING:
+    from bflnode.fl.methods.method import Gathered, Given, Method, Sent
+
+_log = logging.getLogger(__name__)
+
+
+class Run(Simulation):
+    """One run of a built-in classifier, on pixels, table rows or embeddings: a method on one population."""
+
+    def __init__(
+        self, folder: ExperimentFolder, plan: RunPlan, method: "Method", population: Population, pool: Pool
+    ) -> None:
+        self._population = population
+        self._architecture = architecture_of(folder.experiment, population)
+        classes, preprocessing = population.held.rest.train.class_names, population.preprocessing
+        if folder.experiment.task_settings.classes not in ((), classes):
+            raise OrderError(f"task.classes differs from the dataset's classes, {', '.join(classes)}: correct it")
+        manifest = TaskManifest(class_names=classes, preprocessing=preprocessing).to_bytes() if preprocessing else b""
+        is_table = folder.experiment.data.kind == "table" and not folder.experiment.encoder
+        is_tabular = is_table or bool(population.held.rest.schema)
+        method = with_task_defaults(method, folder.experiment, plan.entry, is_tabular=is_tabular)
+        super().__init__(folder, plan, method, population, pool, task_model(self._architecture.id, manifest))
+        data = replace(population.held.rest, preprocessing=preprocessing)
+        self._initial = initial_weights(self._settings, folder.source, self._architecture, data)
+        samples = samples_for(self._settings, folder.source, self._architecture, classes)
+        self._probe = samples.probe or population.held.probe
+        self._validation = self._validation_file(samples.validation)
+        if self._architecture.name == "linear" and plan.entry.name in CHAIN_METHODS and self._similarity != "updates":
+            _log.warning("%s: linear models all have equal prototypes, so its clusters mean nothing", plan.name)
+        self._open()
+
+    def _start(self) -> Tensors:
+        return self._method.start(self._architecture, parse(self._initial, self._model.table), self._plan.seed)
+
+    def _chain_setup(self) -> ChainSetup:
+        setup = super()._chain_setup()
+        if self._task is not None and self._task.probe_mode == "aggregator":
+            return replace(setup, own_probe=self._own_probe_id)
+        probe_set = model_id(serialize_samples(self._probe.inputs, self._probe.labels))
+        return replace(setup, inputs=replace(setup.inputs, probe_set=probe_set))
+
+    def _combine(self, number: int, sent: "tuple[Sent, ...]", /) -> "Given":
+        seed = tagged_hash("experiment-probe", *self._place(number))
+        return self._method.aggregate(self._gathered(number, sent, seed))
+
+    def _combine_offer(self, chain: VirtualChain, number: int, sent: "tuple[Sent, ...]", offer: Offer, /) -> Aggregate:
+        from bflnode.fl.methods.paa import correlations
+
+        gathered = self._gathered(number, sent, offer.probe_seed, offer.probe_owner)
+        matrix = correlations(gathered, self._similarity)
+        given = self._method.aggregate(replace(gathered, matrix=matrix))
+        labels = gathered.clustered(matrix, chain.clusters) if given.labels is None else given.labels
+        by_label = dict(zip(labels, given.received, strict=True))
+        models = [by_label[label] for label in sorted(by_label)]
+        if chain.task.terms is not None:
+            step = chain.task.specification.step_permille / PERMILLE
+            rule = AggregationRule(name=self._method.name, combination=gathered.combine, server_step=step, shared=1.0)
+            models.append(gathered.outputs(rule, [0] * len(sent))[0])
+        return matrix, models
+
+    def _validation_file(self, given: LabelledData | None) -> bytes:
+        """The sample file for contribution evaluation; empty if this run has none."""
+        if self._task is None or self._task.pay != "shapley":
+            return b""
+        held = self._population.held
+        data = given or held.validation
+        if given is None and self._experiment.has_sites:  # sites hold nothing out but their test sets
+            data = subset(held.global_test, min(len(held.global_test), MOST_VALIDATION_SAMPLES), self._plan.seed)
+        return serialize_samples(data.inputs, data.labels)
+
+    def _own_probe(self, client: int, number: int) -> LabelledData:
+        seed = tagged_hash("experiment-own-probe", *self._place(number), client.to_bytes(8, "big"))
+        return own_probe(self._population.shard((client,)), seed, self._experiment.probe.psi)
+
+    def _own_probe_id(self, client: int, number: int) -> BlobId:
+        probe = self._own_probe(client, number)
+        return model_id(serialize_samples(probe.inputs, probe.labels))
+
+    def _gathered(
+        self, number: int, sent: "tuple[Sent, ...]", probe_seed: bytes, probe_owner: int | None = None
+    ) -> "Gathered":
+        from bflnode.fl.methods.method import Gathered
+
+        from .task_aggregation import TaskAggregationInput
+
+        gather: Callable[..., Gathered] = Gathered
+        if self._task is not None and self.chain is not None:
+            gather = partial(TaskAggregationInput, specification=self.chain.task.specification)
+        if probe_owner is None:
+            probe = self._probe.take(choose_probe(probe_seed, self._probe.labels, self._experiment.probe.psi).indices)
+        else:
+            probe = self._own_probe(probe_owner, number)
+        return gather(
+            round=number,
+            seed=drawn_seed("aggregation", self._plan.seed, number),
+            architecture=self._architecture,
+            clients=self._experiment.clients,
+            sent=sent,
+            probe=probe,
+            cluster=cluster_exactly,
+            combine=self._combination,
+        )
+
+    def _registration(self, client: int) -> Registration:
+        if self._private is not None:  # a node publishes only a noisy count, spread evenly over the classes
+            count = self._private.published_count(client, self._population.shard((client,)).train)
+            return Registration(count, uniform_histogram(count, self._architecture.classes))
+        histogram = self._population.histogram(client)
+        return Registration(sum(histogram), histogram)

@@ -50,10 +50,10 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.loaders.texts import read_texts
 from bflnode.fl.simulation.population import Population, load_embeddings
 from bflnode.fl.tables.loading import TableOptions
+from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.pool import SamePool
 from bflnode.node.experiments.results import last_rounds, read_rounds
-from bflnode.node.experiments.round import Run
 from bflnode.node.experiments.run import make_configured_method, population_options
 from bflnode.node.experiments.store import make_folder
 

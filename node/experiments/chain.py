@@ -223,6 +223,12 @@ class VirtualChain:
         """Height of the last block."""
         return 0 if self.header is None else self.header.height
 
+    @property
+    def is_screening(self) -> bool:
+        """Whether a round is running whose updates are screened."""
+        current = current_round(self.tree)
+        return current is not None and current.screen is not None
+
     def open(self, clients: Sequence[int]) -> None:
         """Register the clients of the first learning round, which opens it."""
         self._include(self._register(client) for client in clients)

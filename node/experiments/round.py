@@ -341,13 +341,14 @@ class Simulation(ABC):
 
     def _next_state(self, number: int, results: "Mapping[int, ClientResult]", given: "_Given") -> RunState:
         now = {client: self._received_id(client) for client in results}
+        is_screened = self.chain is not None and self.chain.is_screening
         return RunState(
             round=number,
             head=self._state.head,
             newcomers=given.newcomers,
             received=given.received,
             given={**self._state.given, **now},
-            bases=tuple(sorted(set(now.values()))) if self.chain and self.chain.task.terms else (),
+            bases=tuple(sorted(set(now.values()))) if is_screened else (),
         )
 
     def _measures(

@@ -24,9 +24,10 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.simulation import client_round
 from bflnode.fl.simulation.population import Population, load_data, make_population
 from bflnode.fl.train.interpolation import INTERPOLATION, MEMORY, share_of_training
+from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import ExperimentError, parse_experiment
 from bflnode.node.experiments.pool import SamePool
-from bflnode.node.experiments.round import Run, drawn_seed, model_id
+from bflnode.node.experiments.round import drawn_seed, model_id
 from bflnode.node.experiments.run import Progress, Workers, population_options, run_experiment
 from bflnode.node.experiments.store import ExperimentFolder, describe, make_folder, open_folder
 from bflnode.node.workers.worker_jobs import run_job

@@ -1,6 +1,8 @@
 """The settings in an experiment's `[task]` table have their effect on models and payouts."""
 
+import json
 from collections.abc import Callable
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -11,18 +13,19 @@ import tomli_w
 from safetensors.numpy import load_file
 
 from benchmarks.compression import same_noise
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.codec.keys import SecretKey, account_text
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.simulation.population import make_population
+from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import ExperimentError, parse_experiment
 from bflnode.node.experiments.pool import SamePool
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.results import read_table
-from bflnode.node.experiments.round import Run
 from bflnode.node.experiments.run import Workers, make_configured_method, population_options, read_data, run_experiment
-from bflnode.node.experiments.store import ExperimentFolder, make_folder
+from bflnode.node.experiments.store import ExperimentFolder, make_folder, open_folder
 from bflnode.node.experiments.task import warn_of_other_solver
 
 Make = Callable[..., ExperimentFolder]
@@ -90,11 +93,50 @@ def test_validation_and_valued_decide_the_contributions(make: Make) -> None:
 
 def test_expelled_free_riders_stay_out_and_count_against_the_minimum(make: Make) -> None:
     attack = {"name": "lazy", "share": 0.25}
+    make = partial(make, edition=4)  # later editions only leave them unpaid
     play(folder := make(SHAPLEY | {"valued": 1}, attack=attack, sample=3, rounds=9), until=9)
     copies = sum(read_table(folder, "payouts.csv", lambda row: row["exclusion"] == "copy"))
     assert copies == 3 < sum(column(folder, "clients", "hostile"))
-    with pytest.raises(ExperimentError, match="leaves 3 clients for round 4"):
+    with pytest.raises(ExperimentError, match="leaves 3 for round 4"):
         play(make(SHAPLEY | {"min_participants": 4}, attack=attack, rounds=4), until=4)
+
+
+def exclusions(folder, client):
+    rows = read_table(folder, "payouts.csv", dict)
+    return [row["exclusion"] for row in rows if int(row["client"]) == client and row["exclusion"] != "no_client"]
+
+
+@pytest.mark.parametrize("attack", ["scale", "learning-rate"])
+@pytest.mark.parametrize("task", [{}, SHAPLEY])
+def test_a_faulty_client_is_rejected_unpaid_and_then_barred(make, attack, task):
+    play(folder := make(task, attack={"name": attack, "share": 0.25, "strength": 100.0}, rounds=4), until=4)
+    assert exclusions(folder, 3) == ["oversized"] * 3
+    assert exclusions(folder, 0) == ["none"] * 4
+    for table, amount in (("payouts", "net"), ("contributions", "payout")):
+        paid = zip(column(folder, table, "client"), column(folder, table, amount), strict=True)
+        assert sum(amount for client, amount in paid if client == 3) == 0
+
+
+@pytest.mark.parametrize(("task", "outer"), [({"screen": "off"}, {}), ({}, {"edition": 5})])
+def test_without_the_screen_a_faulty_client_is_aggregated(make, task, outer):
+    play(folder := make(task, attack={"name": "scale", "share": 0.25, "strength": 100.0}, **outer))
+    assert exclusions(folder, 3) == ["none"] * 2
+
+
+def test_the_default_method_learns_exactly_as_a_task_without_settings(make):
+    attack = {"name": "scale", "share": 0.25, "strength": 5.0}
+    folder = make({}, methods=[{"name": "prior-rows"}], attack=attack, rounds=3)
+    run_experiment(folder, Workers(), lambda _: None)
+    task, method = (folder.run(plan).state() for plan in folder.plans)
+    assert task.received == method.received
+
+
+def test_a_folder_keeps_its_edition_and_one_without_a_record_has_edition_4(make):
+    folder = make({})
+    assert open_folder(folder.path).experiment.edition == LATEST_EDITION
+    facts = {key: value for key, value in folder.metadata().items() if key != "edition"}
+    (folder.path / "experiment.json").write_text(json.dumps(facts))
+    assert open_folder(folder.path).experiment.edition == 4
 
 
 def test_a_lost_model_is_reported(make: Make) -> None:

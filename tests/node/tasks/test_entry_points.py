@@ -24,10 +24,11 @@ from bflnode.fl.sums.plans.keys import PLAN_KEYS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.pool import SamePool
 from bflnode.node.experiments.results import read_table
-from bflnode.node.experiments.round import Run, model_id
+from bflnode.node.experiments.round import model_id
 from bflnode.node.experiments.run import (
     Workers,
     make_configured_method,

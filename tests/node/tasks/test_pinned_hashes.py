@@ -10,9 +10,9 @@ import pytest
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.simulation.population import make_population
+from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.pool import SamePool
-from bflnode.node.experiments.round import Run
 from bflnode.node.experiments.run import make_configured_method, population_options, read_data
 from bflnode.node.experiments.store import make_folder
 from bflnode.node.founding.genesis import found

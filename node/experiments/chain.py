@@ -340,8 +340,8 @@ class VirtualChain:
 
     def _is_expelled(self, client: int) -> bool:
         """Whether the ledger has removed a client from the task for good, as it does with persistent free riders."""
-        key = participant_key(self._task, self._accounts[client])
-        return self.task.terms is not None and has_broken_too_often(PARTICIPANTS.get(self.tree, key))
+        known = PARTICIPANTS.get(self.tree, participant_key(self._task, self._accounts[client]))
+        return self.task.terms is not None and known is not None and known.is_leaving and has_broken_too_often(known)
 
     def _register(self, client: int) -> Transaction:
         data = self._registration(client)

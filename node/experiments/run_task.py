@@ -41,6 +41,8 @@ def with_task_defaults(method: "Method", experiment: Experiment, entry: MethodEn
     if type(method) is not PriorRows or experiment.edition == TASK_EDITION:
         return method
     defaults: dict[str, Any] = {"clusters": STANDARD_TASK.clusters}
+    if experiment.robust.name != "mean":
+        defaults["shared"] = 1.0
     needs_plain_training = is_tabular or entry.settings.keys() & {"memory", "interpolation"}
     if rules_of(experiment.edition).has_regularised_training and not needs_plain_training:
         defaults["local_training"] = REGULARISED

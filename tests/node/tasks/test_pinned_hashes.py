@@ -77,12 +77,15 @@ def test_testnet_task_and_stored_options(tmp_path: Path, flags: str, pinned: str
 @pytest.mark.parametrize(
     ("text", "pinned"),
     [
-        ('methods = [{name = "paa"}]\narchitecture = "linear/1x8x8/10"', "250fd3988ffdfa5f"),
-        ('methods = [{name = "prior-rows"}]\nrobust.name = "median"\nchain.rho = 3\nsample = 2', "a4bedf2cf3533170"),
+        ('methods = [{edition = 4\nname = "paa"}]\narchitecture = "linear/1x8x8/10"', "250fd3988ffdfa5f"),
+        (
+            'methods = [{edition = 4\nname = "prior-rows"}]\nrobust.name = "median"\nchain.rho = 3\nsample = 2',
+            "a4bedf2cf3533170",
+        ),
     ],
 )
 def test_experiment_head_before_training(tmp_path: Path, text: str, pinned: str) -> None:
-    content, file = f'name = "pinned"\nclients = 3\n{text}'.encode(), tmp_path / "file.toml"
+    content, file = f'edition = 4\nname = "pinned"\nclients = 3\n{text}'.encode(), tmp_path / "file.toml"
     folder = make_folder(tmp_path / "out", file, parse_experiment(content, file), content)
     (plan,) = folder.plans
     population = make_population(read_data(folder), population_options(folder.experiment, plan.alpha, plan.seed))

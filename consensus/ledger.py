@@ -8,7 +8,7 @@ chosen again after each of the first two steps if a stake has changed, so that w
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from .chain.block import (
     BLOCK_VERSION,
@@ -123,7 +123,7 @@ def genesis_state(genesis: Genesis) -> StateTree:
             time_ms=genesis.time_ms,
             approval_ms=approval_time_ms(entry.specification, entry.terms, rules_of(genesis.edition)),
         )
-        TASKS.put(view, task.id, task)
+        TASKS.put(view, task.id, replace(task, proposes_blocks=entry.proposes_blocks))
     if rules_of(genesis.edition).has_contracts:
         index_tasks(view)
     tree = StateTree((key, value) for key, value in view.changes.items() if value is not None)

@@ -180,6 +180,9 @@ class Rules:
     screens_updates: bool = False
     """New tasks clip long updates, and reject oversized ones without pay. Else one faulty site can ruin every model."""
 
+    has_proposing_tasks: bool = False
+    """The packing queue of a genesis task with terms may propose blocks. Else this needs a task without terms."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -242,6 +245,7 @@ _SIXTH = replace(
     _FIFTH,
     has_regularised_training=True,
     screens_updates=True,
+    has_proposing_tasks=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

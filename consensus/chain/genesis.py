@@ -147,6 +147,8 @@ class GenesisTask(Record):
     escrow: Amount
     terms: Terms | None = None
     """What makes it a contract, where `Rules.has_contracts` holds."""
+    proposes_blocks: bool = False
+    """Whether its packing queue proposes blocks although it has terms. A published task cannot ask for this."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -325,6 +327,8 @@ def validate_genesis(genesis: Genesis) -> None:
         _require(not term, f"tasks[{index}].terms.{term}", fault, "remove it, or name a later edition")
         choice = unsupported_choice(task.specification, rules)
         _require(not choice, f"tasks[{index}].specification.{choice}", fault, "change it, or name a later edition")
+        is_allowed = not task.proposes_blocks or rules.has_proposing_tasks
+        _require(is_allowed, f"tasks[{index}].proposes_blocks", fault, "remove it, or name a later edition")
         for broken in name_faults(task.specification, task.terms, rules_of(genesis.edition)):
             _require(False, f"tasks[{index}].{broken.field}", broken.text, broken.remedy)
         _validate_task(f"tasks[{index}]", task)

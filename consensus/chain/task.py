@@ -146,6 +146,8 @@ class Task(Record):
     """The median update norms of the last screened rounds, oldest first."""
     peak_norm: Norm = 0
     """The largest median update norm so far."""
+    proposes_blocks: bool = False
+    """As in its `GenesisTask`."""
 
     @classmethod
     def begin(
@@ -184,6 +186,11 @@ class Task(Record):
     def slot(self) -> Slot:
         """The learning round that runs or comes next."""
         return Slot(self.id, self.round, self.attempt + self.retries)
+
+    @property
+    def uses_chain_queue(self) -> bool:
+        """Whether its packing queue is the chain's, which proposes blocks. Other queues elect only aggregators."""
+        return self.terms is None or self.proposes_blocks
 
     @property
     def only_evaluates(self) -> bool:

@@ -84,12 +84,12 @@ def leave_task(work: Workspace, task: Task) -> None:
 
 
 def has_place(work: Workspace, task: Task) -> bool:
-    """Whether a task may open a round beside those that run. Tasks without terms share the packing queue: one runs."""
+    """Whether a task may open a round beside those that run. Only one at a time uses the chain's packing queue."""
     running = [work.task(current.slot.task) for current in work.rounds]
     return (
         len(running) < (MAX_RUNNING if work.rules.runs_concurrently else 1)
         and sum(other.requester == task.requester for other in running) < MAX_RUNNING_OF_REQUESTER
-        and (task.terms is not None or all(other.terms is not None for other in running))
+        and not (task.uses_chain_queue and any(other.uses_chain_queue for other in running))
     )
 
 

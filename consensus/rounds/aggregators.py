@@ -33,7 +33,7 @@ from bflnode.consensus.validators.leaders import acting_aggregators, aggregator_
 
 def packing_queue(reader: StateReader, task: Task) -> tuple[AccountId, ...]:
     """The queue that a task's aggregators come from first."""
-    if task.terms is None:
+    if task.uses_chain_queue:
         return current_queue(reader)
     queue = TASK_QUEUES.get(reader, task.id)
     return () if queue is None else queue.accounts
@@ -42,7 +42,7 @@ def packing_queue(reader: StateReader, task: Task) -> tuple[AccountId, ...]:
 def put_packing_queue(work: Workspace, task: Task, accounts: Iterable[AccountId]) -> None:
     """Record the queue that a task's aggregators come from first. `staking` keeps the common one to validators."""
     queue = tuple(dict.fromkeys(accounts))
-    if task.terms is None:
+    if task.uses_chain_queue:
         QUEUE.put(work.view, Queue(queue))
     else:
         validators = current_validators(work.view)

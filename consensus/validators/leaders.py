@@ -17,7 +17,6 @@ from bflnode.consensus.store.tables import (
     current_queue,
     current_rules,
     current_validators,
-    is_contract,
     present_validators,
     running_rounds,
 )
@@ -70,23 +69,27 @@ def in_turn(validators: ValidatorSet, turn: int) -> AccountId:
 def current_leader(reader: StateReader, height: int, round_: int) -> AccountId:
     """Who may propose in a round of agreement on the block that follows a state.
 
-    While only contracts run, all blocks are led by stake: else a few could lead them by a task of their own. Of
+    While only tasks with their own queues run, blocks are led by stake: else a few could lead them by a task. Of
     aggregators that may act the last one leads: those before it have had their chance. One that isn't in the last
     commit is probably gone, and would cost a time-out.
     """
     running = running_rounds(reader)
-    learning = next((current for current in running if not is_contract(reader, current.slot.task)), None)
+    learning = next((current for current in running if _task_of(reader, current).uses_chain_queue), None)
     if running and learning is None:
         return leader((), current_validators(reader), None, height=height, round_=round_)
     acting = None
     if learning is not None and learning.phase is Phase.AGGREGATE:
-        task = TASKS.get(reader, learning.slot.task)
-        assert task is not None, "a learning round has a task"
         rules = current_rules(reader)
-        acting = acting_aggregators(rules, task, learning)[-1]
+        acting = acting_aggregators(rules, _task_of(reader, learning), learning)[-1]
         if rules.gives_head_starts and acting not in present_validators(reader):
             acting = None
     return leader(current_queue(reader), current_validators(reader), acting, height=height, round_=round_)
+
+
+def _task_of(reader: StateReader, current: LearningRound) -> Task:
+    task = TASKS.get(reader, current.slot.task)
+    assert task is not None, "a learning round has a task"
+    return task
 
 
 def head_start_ms(rules: Rules, task: Task) -> int | None:

@@ -386,8 +386,9 @@ def _make_genesis(
         requester = next(home for home in homes if home.load_account() == accounts[0])
         SealKeys(requester.seals).keep(key)
     inputs = task_inputs(settings, data.model, data.initial, data.probe, validation, key)
-    venue = replace(_venue(options.nodes, data.test.preprocessing.version), validators=options.validators)
-    specification, terms = assemble(settings, inputs, venue)
+    specification, terms = assemble(settings, inputs, _venue(options, data))
+    proposes_blocks = rules_of(options.edition).has_proposing_tasks and settings.election == "cacc"
+    task = GenesisTask(specification, accounts[0], specification.reward * specification.rounds, terms, proposes_blocks)
     for _, content in inputs.files:
         blobs.put(content)
     _save_test_set(directory / "test.npz", data.test)
@@ -401,7 +402,7 @@ def _make_genesis(
         queue=(),
         admission_key=admission,
         admission_pool=ADMISSION_POOL,
-        tasks=(GenesisTask(specification, accounts[0], specification.reward * specification.rounds, terms),),
+        tasks=(task,),
         beacon=tagged_hash("first-beacon", options.seed.to_bytes(8, "big")),
         edition=options.edition,
         members=tuple(accounts) if options.clients else (),
@@ -426,9 +427,15 @@ def _in_ascii(name: str) -> str:
     return normalize("NFKD", name).encode("ascii", "ignore").decode()
 
 
-def _venue(nodes: int, input_version: int) -> Venue:
-    """Only terms can state an input version."""
-    return replace(TESTNET, deadlines=_local_deadlines(nodes), omits_default_terms=input_version <= FIRST_VERSION)
+def _venue(options: TestnetOptions, data: _Data) -> Venue:
+    """The task has terms unless they would cost it the packing queue or its probe mode. Input versions need terms."""
+    allows_terms = rules_of(options.edition).has_proposing_tasks and data.settings.probe_mode == "public"
+    return replace(
+        TESTNET,
+        deadlines=_local_deadlines(options.nodes),
+        validators=options.validators,
+        omits_default_terms=not allows_terms and data.test.preprocessing.version <= FIRST_VERSION,
+    )
 
 
 def _local_deadlines(nodes: int) -> Deadlines:

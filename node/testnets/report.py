@@ -28,7 +28,7 @@ from bflnode.consensus.economy.audit import (
     stated_round,
     stated_values,
 )
-from bflnode.consensus.economy.division import Share, expected_division
+from bflnode.consensus.economy.division import Share, expected_division, is_by_worth
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.ledger import genesis_state, validate_block
 from bflnode.consensus.rounds.sums import has_failed
@@ -411,7 +411,7 @@ class _Reporter:
         return fault
 
     def _check_payouts(self) -> Check:
-        by = "terms" if any(task.terms for task in all_tasks(self._state)) else "cluster size"
+        by = "terms" if any(is_by_worth(task.terms) for task in all_tasks(self._state)) else "cluster size"
         title = f"every round paid exactly its reward, by {by}"
         for record in self._settled:
             task = TASKS.get(self._state, record.slot.task)

@@ -17,6 +17,7 @@ from bflnode.consensus.chain.specification import (
     TaskSpecification,
     Weighting,
 )
+from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import TOKEN, BlobId, Hash
 
@@ -105,6 +106,8 @@ class Setup:
     members: int = 0
     """The number of first actors with one vote each; with 0 stake votes."""
     has_fixed_validators: bool = False
+    founding_terms: Terms | None = None
+    proposes_blocks: bool = False
 
     def genesis(self, keys: Sequence[SecretKey]) -> Genesis:
         """The genesis for these keys."""
@@ -119,7 +122,13 @@ class Setup:
             admission_key=ADMISSION.account,
             admission_pool=self.admission_pool,
             tasks=tuple(
-                GenesisTask(specification, keys[0].account, specification.rounds * specification.reward)
+                GenesisTask(
+                    specification,
+                    keys[0].account,
+                    specification.rounds * specification.reward,
+                    self.founding_terms,
+                    self.proposes_blocks,
+                )
                 for specification in self.specifications
             ),
             beacon=Hash(sha256(b"beacon").digest()),

@@ -4,9 +4,13 @@ from collections import Counter
 from dataclasses import replace
 from itertools import pairwise
 
+import pytest
+
 from bflnode.consensus.chain.block import Validator
+from bflnode.consensus.chain.genesis import GenesisError
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.chain.task import LINE_LENGTH, Phase
+from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
 from bflnode.consensus.validators.leaders import aggregator_line, aggregators, current_leader, in_turn, leader
@@ -102,6 +106,31 @@ def test_current_leader_is_the_acting_aggregator_during_aggregate() -> None:
     assert current_leader(harness.tree, harness.height + 1, 0) == harness.account(2)
     harness.wait_until_due()
     assert current_leader(harness.tree, harness.height + 1, 0) == harness.account(3)
+
+
+WITH_TERMS = {"founding_terms": BFLN_TERMS, "deadlines": {"reveal_ms": 60_000, "available_ms": 60_000}}
+
+
+def test_the_queue_of_a_genesis_task_with_terms_proposes_blocks_if_the_genesis_says_so():
+    harness = at_phase(Phase.AGGREGATE, queue=(2, 3), proposes_blocks=True, **WITH_TERMS)
+    assert {current_leader(harness.tree, height, 0) for height in range(20)} == {harness.account(2)}
+    without_terms = at_phase(Phase.AGGREGATE, queue=(2, 3))
+    harness.play_round()
+    without_terms.play_round()
+    assert harness.queue == without_terms.queue != (2, 3)
+    assert {current_leader(harness.tree, height, 0) for height in range(20)} == set(map(harness.account, harness.queue))
+
+
+def test_any_other_task_with_terms_leaves_blocks_to_all_validators():
+    harness = at_phase(Phase.AGGREGATE, queue=(2, 3), **WITH_TERMS)
+    assert len({current_leader(harness.tree, height, 0) for height in range(20)}) == 4
+    harness.play_round()
+    assert harness.queue == (2, 3)
+
+
+def test_edition_5_refuses_a_task_with_terms_that_proposes_blocks():
+    with pytest.raises(GenesisError, match=r"proposes_blocks.* is not supported by edition 5"):
+        at_phase(Phase.COMMIT, edition=5, proposes_blocks=True, **WITH_TERMS)
 
 
 def test_line_is_the_queue_then_validators_drawn_from_the_beacon() -> None:

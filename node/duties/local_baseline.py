@@ -1,26 +1,30 @@
 """What this node measures beside the protocol: a model trained on its own data alone, and accuracy on the global test.
 
-Training alone is the control: what a client would have without the network. It goes on for as many rounds as the node
-has trained in, after the COMMIT is sent, in a trainer process of its own with low priority: a duty that waited for it
+Training alone is the control: what a client would have without the network. It trains to convergence first, then once
+per round, after the COMMIT is sent, in a trainer process of its own with low priority: a duty that waited for it
 would make all others wait.
 """
 
 import logging
 from dataclasses import dataclass, replace
+from math import ceil
 from pathlib import Path
 
 import trio
 
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id
+from bflnode.consensus.chain.terms import NO_BLOB, ImageShifts, Terms, manifest_id
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
+from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.task_profile import task_profile
+from bflnode.node.tasks.task_file import DEFAULTS
+from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.trainer import Trainer
-from bflnode.node.workers.worker_protocol import EvaluateJob, Noise
+from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, TrainJob
 
 from .client import training_job
 from .context import Tools
@@ -30,6 +34,13 @@ _log = logging.getLogger(__name__)
 
 MAX_WAITING = 4
 """Rounds that wait to be measured; a slow machine leaves some out."""
+
+MIN_STEPS = 300
+"""Optimiser steps of a baseline's first round. With only a round's few steps, a small site would be undertrained, and
+any federation would seem to help. `benchmarks.local_baseline` compares the alternatives."""
+
+MIN_RESNET_STEPS = 50
+"""A ResNet's step costs over ten times as much, and with BatchNorm it fits a small dataset in fewer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +53,7 @@ class Trained:
     shard: Path | None = None
     """What it trained on; the node's first data set where that isn't said."""
     is_private: bool = False
-    """Whether it trained with noise: the control, which nobody else sees, then trains in the same way without."""
+    """Whether it trained with noise: the control, which nobody else sees, trains without."""
     terms: Terms | None = None
 
 
@@ -90,19 +101,48 @@ class Controls:
             base = await trio.to_thread.run_sync(tools.blobs.path, trained.base)
             evaluate = EvaluateJob(specification.architecture, str(base), str(self._test_set))
             tools.journal.update(slot, global_accuracy=(await self._trainer.run(evaluate)).accuracy)
-        control = tools.journal.directory / f"control-{slot.task.hex()[:16]}.safetensors"
-        start, home = control, tools.open_gate().store.home
+        name, home = f"control-{slot.task.hex()[:16]}", tools.open_gate().store.home
         listed = await trio.to_thread.run_sync(load_withdrawals, home)
-        if not control.exists():
-            await tools.exchange.fetch(specification.initial_model, max_bytes=specification.model_bytes)
-            start = await trio.to_thread.run_sync(tools.blobs.path, specification.initial_model)
-        train = training_job(specification, tools, base=start, output=control, slot=slot, data=trained.shard)
-        if trained.is_private:
-            train = replace(train, noise=Noise(0.0, b""))
-        trained_alone = await self._trainer.run(train)
+        trained_alone = await self._trainer.run(
+            await self._job(trained, tools.journal.directory / f"{name}.safetensors")
+        )
         if (await trio.to_thread.run_sync(load_withdrawals, home)).people != listed.people:
-            control.unlink(missing_ok=True)  # a withdrawal has deleted the baseline that this job continued
+            remove_results(tools.journal.directory.glob(f"{name}.*"))  # the job continued a baseline with those people
         tools.journal.update(slot, control_accuracy=trained_alone.post_accuracy, control=trained_alone.post)
+
+    async def _job(self, trained: Trained, model: Path) -> TrainJob:
+        """The job that continues the baseline in the file `model`, or starts it from the task's initial model."""
+        tools, specification = self._tools, trained.specification
+        job = training_job(specification, tools, base=model, output=model, slot=trained.slot, data=trained.shard)
+        if not is_of_table(trained.terms):
+            allows_shifts = trained.terms is None or trained.terms.image_shifts is not ImageShifts.OFF
+            job = regularised_job(job, allows_shifts=allows_shifts, is_private=trained.is_private)
+        elif trained.is_private:
+            job = replace(job, noise=Noise(0.0, b""))
+        if await trio.Path(model).exists():
+            return job
+        await tools.exchange.fetch(specification.initial_model, max_bytes=specification.model_bytes)
+        initial = await trio.to_thread.run_sync(tools.blobs.path, specification.initial_model)
+        return await trio.to_thread.run_sync(first_job, job, initial)
+
+
+def regularised_job(job: TrainJob, *, allows_shifts: bool = True, is_private: bool = False) -> TrainJob:
+    """A baseline's job with the local techniques of the default method, which are no gain of federation."""
+    model = Path(job.output_path)
+    average = model.with_suffix(".average")
+    files = PersonalFiles(str(model.with_suffix(".personal")), str(average), str(average) if average.exists() else "")
+    if is_private:  # the task's learning rate is meant for DP-SGD, not for Adam
+        job = replace(job, learning_rate=DEFAULTS.training.learning_rate)
+    return replace(job, has_prior=True, personal=files, image_shifts="auto" if allows_shifts else "off")
+
+
+def first_job(job: TrainJob, initial: Path) -> TrainJob:
+    """A baseline's first job, which takes at least `MIN_STEPS`. Full-batch steps on a table converge without that."""
+    if job.noise is None:
+        batches = ceil(sum(summary(Path(job.shard_path)).histogram) / job.batch_size)
+        steps = MIN_RESNET_STEPS if job.architecture_id.startswith("resnet") else MIN_STEPS
+        job = replace(job, epochs=max(job.epochs, ceil(steps / batches)))
+    return replace(job, base_path=str(initial))
 
 
 def _fits(test_set: Path, trained: Trained) -> bool:

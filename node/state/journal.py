@@ -38,7 +38,7 @@ class RoundEntry:
         received_accuracy: of the base model, before training.
         post_accuracy: after training, before aggregation.
         loss: mean training loss of the last epoch.
-        control_accuracy: of a model trained on the own data alone for as many rounds.
+        control_accuracy: of a model trained on the own data alone.
         global_accuracy: of the base model on the global test set, where the node has it.
         training_s: seconds of training.
         exposure: what the model tells of any single sample; None for ordinary training. See `privacy.guarantee`.

@@ -294,7 +294,9 @@ class ClientWork(Work):
         base, ahead = await self._path(duty.base), await self._ahead(duty, last)
         plan = await self._plan(duty)
         job = training_job(duty.specification, tools, base=base, output=output, slot=slot, data=plan.path)
-        job = replace(job, ahead=ahead, noise=plan.noise)
+        job = replace(job, ahead=ahead, noise=plan.noise, update_scale=tools.update_scale)
+        if tools.update_scale != 1:
+            _log.warning("training.update_scale multiplies this node's update by %g", tools.update_scale)
         if plan.noise is None and has_prior(duty.specification):
             job = await self._with_prior(job, duty, last, plan)
         training = await complete_training(tools, duty, job, plan)

@@ -65,6 +65,8 @@ class Tools:
     """Releases everything that is derived from the data; by default that of the journal's home."""
     context: Callable[[], Context] = Context
     """The chain facts and settings for the gate, as of now."""
+    update_scale: float = 1.0
+    """The setting `training.update_scale`."""
 
     def scratch_file(self, purpose: str, slot: Slot) -> Path:
         """A path for a job's output that no other task or attempt uses."""

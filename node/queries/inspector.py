@@ -429,8 +429,8 @@ class Inspector:
         return served
 
     def result_task(self, reference: str = "") -> Task:
-        """A task as in `model_task`. Only tasks with terms have a result: if there is just one, it is the default."""
-        contracts = [] if reference else [task for task in all_tasks(self._state) if task.terms is not None]
+        """A task as in `model_task`. If there is just one task with terms besides a testnet's, it is the default."""
+        contracts = [] if reference else [task for task in all_tasks(self._state) if not task.uses_chain_queue]
         return contracts[0] if len(contracts) == 1 else self.model_task(reference)
 
     def queue(self) -> chain_types.Queue:

@@ -294,6 +294,7 @@ class Node:
             sets=self.home.data_sets,
             scratch=self.home.scratch,
             device=training.device,
+            update_scale=training.update_scale,
             time_ms=lambda: self.agreement.moment.chain_ms,
         )
         controls, background, test_set = None, None, None

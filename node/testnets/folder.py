@@ -54,7 +54,7 @@ PORT_ATTEMPTS = 100
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TestnetOptions:
-    """What a testnet shall be. Defaults are the demo's: five nodes, BFLN's settings but for the rule, digits.
+    """What a testnet shall be. The defaults: five nodes, BFLN's settings but for the rule, digits.
 
     Attributes:
         validators: the number of nodes that train and validate.
@@ -93,6 +93,8 @@ class TestnetOptions:
         python: the recipe's interpreter; empty for the one that runs bflnode.
         node_config: the recipe's settings at every node.
         drafting: options for drafting the sites' schema: fields of `DraftOptions`, such as `time` and `event`.
+        test_share: the proportion of an unsplit dataset that is test data, whatever `samples` is; 0 for the default.
+        faulty: the number of nodes, the last ones, that send oversized updates; see `faulty_nodes`.
     """
 
     validators: int = DEFAULTS.participants
@@ -136,6 +138,8 @@ class TestnetOptions:
     drafting: Mapping[str, Any] = field(default_factory=dict)
     node_config: Mapping[str, Any] = field(default_factory=dict)
     clients: int = 0
+    test_share: float = 0.0
+    faulty: int = 0
 
     @property
     def nodes(self) -> int:
@@ -307,7 +311,7 @@ def _reserve(port: int) -> bool:
 def save_testnet(testnet: Testnet) -> None:
     """Write down what was asked for, and which nodes there are."""
     # These are omitted if unused, because earlier versions refuse unknown keys.
-    optional = ("encoder", "recipe", "python", "drafting", "node_config", "clients")
+    optional = ("encoder", "recipe", "python", "drafting", "node_config", "clients", "test_share", "faulty")
     options = {key: value for key, value in asdict(testnet.options).items() if value or key not in optional}
     content = {"options": options, "nodes": list(testnet.nodes)}
     path = testnet.directory / "testnet.json"

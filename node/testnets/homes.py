@@ -83,6 +83,7 @@ from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import TESTNET, Venue
 from bflnode.storage.blob_store import BlobStore
 
+from .faulty_nodes import make_faulty
 from .folder import (
     PRIVATE_FOLDERS,
     Testnet,
@@ -175,6 +176,7 @@ def _write(directory: Path, options: TestnetOptions, data: "_Data") -> Testnet:
         if profile_of(genesis.tasks[0]).needs_exact_consent:
             consent_to_sums(home, exact=True)
         give_named_consents(home, genesis)
+    make_faulty(homes, options.faulty)
     log_notes(homes[0])
     for index, shard in enumerate(data.shards[options.nodes :]):
         datasets.save_shard(directory / "spare" / f"shard{index}.npz", shard)
@@ -306,7 +308,7 @@ def _read_dataset(
         how,
         preprocessing=how.preprocessing.with_version(version),
         seed=options.seed,
-        test_share=population.DIGITS_TEST_SHARE if options.dataset == "digits" else TEST_SHARE,
+        test_share=options.test_share or (population.DIGITS_TEST_SHARE if options.dataset == "digits" else TEST_SHARE),
         input_shape=fixed_input_shape(settings.architecture) or shape,
         progress=progress,
     )
@@ -323,7 +325,7 @@ def _read_dataset(
         raise DatasetError(f"{path} holds embeddings: give --encoder {whole.preprocessing.encoder.name}")
     whole = whole if settings.classes or not settings.defines_inputs else without_empty_numbers(whole)
     if options.samples and options.samples < len(whole.train):
-        tests = max(1, min(len(whole.test), options.samples))
+        tests = len(whole.test) if options.test_share else max(1, min(len(whole.test), options.samples))
         whole = replace(
             whole,
             train=partition.subset(whole.train, options.samples, options.seed),
@@ -379,16 +381,17 @@ def _make_genesis(
     admission = read_secret_key(directory / "admission.key").account
     accounts = sorted(home.load_account() for home in homes)
     validators = sorted(home.load_account() for home in homes[: options.validators])
+    requester = min(homes[: max(1, len(homes) - options.faulty)], key=Home.load_account)
     settings, key = data.settings, Hash(secrets.token_bytes(32))
     validation = data.validation
     if settings.pay == "shapley":
         validation = seal(validation, key)
-        requester = next(home for home in homes if home.load_account() == accounts[0])
         SealKeys(requester.seals).keep(key)
     inputs = task_inputs(settings, data.model, data.initial, data.probe, validation, key)
     specification, terms = assemble(settings, inputs, _venue(options, data))
     proposes_blocks = rules_of(options.edition).has_proposing_tasks and settings.election == "cacc"
-    task = GenesisTask(specification, accounts[0], specification.reward * specification.rounds, terms, proposes_blocks)
+    escrow = specification.reward * specification.rounds
+    task = GenesisTask(specification, requester.load_account(), escrow, terms, proposes_blocks)
     for _, content in inputs.files:
         blobs.put(content)
     _save_test_set(directory / "test.npz", data.test)

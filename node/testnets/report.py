@@ -61,6 +61,7 @@ from bflnode.storage.errors import MissingError
 from bflnode.storage.home_lock import HomeLock
 
 from .earnings import earnings_of
+from .faulty_nodes import ScreeningLine, faulty_names, screening_lines
 from .folder import Testnet, load_testnet
 
 SHOWN_DIGITS = 12
@@ -111,7 +112,7 @@ class RoundLine:
         clusters: sizes, in the order of labels.
         received_accuracy: of what clients predicted with before training, on their own test data.
         post_accuracy: after local training, before aggregation.
-        control_accuracy: of a model trained on the own data alone for as long.
+        control_accuracy: of a model trained on the own data alone.
         global_accuracy: of the model that clients received, on the global test set.
         loss: of the last local epoch.
         training_s: of local training.
@@ -189,6 +190,7 @@ class Report:
         sites: for a tabular task, each node's evaluation of its final model.
         comparison: the mean over `sites`; None if there are none.
         analysis: the result, if the testnet's task is an analysis.
+        screening: the faulty nodes, and any others that the screen objected to.
     """
 
     directory: str
@@ -200,6 +202,7 @@ class Report:
     sites: Mapping[str, Comparison] = field(default_factory=dict)
     comparison: Comparison | None = None
     analysis: AnalysisInfo | None = None
+    screening: tuple[ScreeningLine, ...] = ()
 
     @property
     def passed(self) -> bool:
@@ -275,6 +278,7 @@ class _Reporter:
     def __init__(self, testnet: Testnet, nodes: Sequence[_Node], height: int) -> None:
         self._testnet = testnet
         self._nodes = nodes
+        self._honest = [node for node in nodes if node.name not in faulty_names(testnet)]
         self._height = height
         self._first = max(nodes, key=lambda node: len(node.blobs.list()))
         self._reference = self._first.store
@@ -315,6 +319,7 @@ class _Reporter:
             rounds=tuple(self._round(record) for record in self._settled),
             balances=tuple(self._balance(node) for node in self._nodes),
             analysis=result,
+            screening=screening_lines(self._testnet, self._state, self._settled, self._names),
             sites=sites,
             comparison=mean_comparison(list(sites.values())),
         )
@@ -468,7 +473,7 @@ class _Reporter:
         last = first.id.hex(), settled_rounds(self._state, first)
         return {
             node.name: entry.comparison
-            for node in self._nodes
+            for node in self._honest
             for entry in node.journal.entries()
             if entry.comparison is not None and (entry.task, entry.number) == last
         }
@@ -481,7 +486,7 @@ class _Reporter:
     def _round(self, record: SettledRound) -> RoundLine:
         aggregation = record.aggregation
         labels = aggregation.labels if aggregation is not None else ()
-        entries = [entry for node in self._nodes for entry in node.journal.entries() if _is_of(entry, record)]
+        entries = [entry for node in self._honest for entry in node.journal.entries() if _is_of(entry, record)]
         return RoundLine(
             number=record.slot.number,
             attempt=record.slot.attempt,

@@ -49,6 +49,7 @@ from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import FOUNDING
 
+from .faulty_nodes import make_faulty
 from .folder import (
     RUN_FOLDER,
     Testnet,
@@ -119,6 +120,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
                 give_named_consents(home, joining.founded.genesis)
                 change_settings(home, settings_to_look_at(options) | {"p2p": connection_limits(len(homes))})
                 approve_recipe(home, options, index, len(homes))
+            make_faulty(homes, options.faulty)
             log_notes(homes[0])
             made = homes[0].load_genesis()
             rounds, validators = made.tasks[0].specification.rounds, len(made.validators)

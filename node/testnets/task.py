@@ -8,7 +8,7 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.node.tasks.assembly import resolve_settings
-from bflnode.node.tasks.builder import OrderError, aggregation_fields
+from bflnode.node.tasks.builder import OrderError, aggregation_fields, default_minimum
 from bflnode.node.tasks.conflicts import check_edition
 from bflnode.node.tasks.evaluation import with_model_description
 from bflnode.node.tasks.task_file import MICRO, TaskSettings, flatten, merge_settings, nest, parse_settings
@@ -85,6 +85,8 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
         "rounds": options.rounds,
         "participants": min(options.nodes, MAX_CLIENTS),
     }
+    if 0 < options.faulty < options.nodes:  # rounds go on once the faulty nodes are barred
+        own["min_participants"] = min(default_minimum(options.nodes), options.nodes - options.faulty)
     base = nest({**TESTNET.defaults, **own})
     settings = parse_settings(merge_settings(base | changed, with_model_description(options.agreed)))
     if not has_chosen(options, "rounds") and settings.encoder:

@@ -19,6 +19,7 @@ from bflnode.fl.aggregate.strategies import AggregationRule, Aggregator, Contrib
 from bflnode.fl.data.samples import Inputs, load_shard
 from bflnode.fl.loaders.datasets import read_inputs
 from bflnode.fl.models.task_model import TaskModel, compressed_format, task_model
+from bflnode.fl.tensors.arithmetic import moved
 from bflnode.fl.tensors.compression import compress, residual_table
 from bflnode.fl.tensors.parts import Part, parts
 from bflnode.fl.tensors.weights import Tensor
@@ -69,6 +70,7 @@ from .worker_protocol import (
     SumJob,
     SumRound,
     TrainJob,
+    TrainResult,
     UnsettledJob,
     UnsettledResult,
     UpdateMatrixJob,
@@ -96,7 +98,7 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
     """
     match job:
         case TrainJob():
-            return learner_for(job).train(job, report, threads)
+            return _train(job, report, threads)
         case CompressJob():
             return _compress(job)
         case StatisticJob():
@@ -199,6 +201,15 @@ def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:
     for path in paths[aggregator.distinct :]:
         repeat_result(paths[aggregator.distinct - 1], path)
     return AggregateResult((chosen.size_bytes,) * len(paths))
+
+
+def _train(job: TrainJob, report: Report, threads: int) -> TrainResult:
+    result = learner_for(job).train(job, report, threads)
+    if job.update_scale != 1:
+        model = task_model(job.architecture_id, job.manifest)
+        (trained,), (base,) = read_models([job.output_path], model, [job.base_path])
+        write_result(Path(job.output_path), model_bytes(moved(base, trained, job.update_scale), model))
+    return result
 
 
 def _compress(job: CompressJob) -> CompressResult:

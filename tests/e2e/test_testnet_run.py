@@ -34,6 +34,26 @@ def test_a_run_trains_clusters_aggregates_and_pays_and_every_check_holds(tmp_pat
     assert not launcher_client(network.testnet).is_alive()
 
 
+def test_the_demo_beats_a_trained_baseline_catches_a_faulty_node_and_has_a_result(tmp_path):
+    kept = tmp_path / "net"
+
+    text = run_program("testnet", "run", "--faulty", "1", "--keep", str(kept))
+
+    report = json.loads((kept / "report.json").read_text())
+    (caught,) = [line for line in report["screening"] if line["left_out"]]
+    assert (caught["node"], caught["left_out"], caught["pay"]) == ("node4", caught["screened"], 0)
+    assert "node4 is faulty: the screen left out" in text
+    assert "tokens for them, and was barred from the task." in text
+    assert "With about 30 training samples each, the honest nodes reach" in text
+    last = report["rounds"][-1]
+    assert last["post_accuracy"] > last["control_accuracy"] > 0.8
+    assert report["rounds"][0]["control_accuracy"] > 0.8, "the baseline is trained from the first round on"
+    home, model = str(kept / "node0"), tmp_path / "result.safetensors"
+    run_program("task", "result", "digits", "--home", home, "-o", str(model))
+    assert model.exists()
+    assert json.loads(run_program("queue", "--home", home, "--json"))["queue"]
+
+
 @contextmanager
 def run_that_learns(folder: Path) -> "Iterator[tuple[subprocess.Popen[str], Network]]":
     """A run in its first learning round, and its network, which is in a folder."""

@@ -43,6 +43,8 @@ def print_report(report: dict[str, Any]) -> None:
     for remark in chain.get("remarks", ()):
         click.echo(remark)
     _print_balances(report["balances"])
+    for line in report.get("screening", ()):
+        click.echo(_screening_text(line))
     for check in report["checks"]:
         click.echo(f"{mark(check['ok'])} {check['title']}: {printable(check['detail'])}")
     if report.get("analysis"):
@@ -79,7 +81,7 @@ def _print_learning(report: dict[str, Any]) -> None:
     if report.get("comparison"):
         print_sites(report["comparison"], report["sites"])
     else:
-        _print_worth([line["measured"] for line in rounds if line["measured"].get("post")][-1:])
+        _print_worth([line["measured"] for line in rounds if line["measured"].get("post")][-1:], report["options"])
 
 
 def _print_sum_rounds(rounds: list[dict[str, Any]]) -> None:
@@ -158,7 +160,7 @@ def _print_rounds(rounds: list[dict[str, Any]]) -> None:
     )
 
 
-def _print_worth(last: list[dict[str, Any]]) -> None:
+def _print_worth(last: list[dict[str, Any]], options: dict[str, Any]) -> None:
     """Whether joining was worth it, by all that was measured in the last learning round."""
     for measured in last:
         post, alone = measured["post"], measured["control"]
@@ -170,6 +172,33 @@ def _print_worth(last: list[dict[str, Any]]) -> None:
                 ("majority-class baseline", *baseline(post)),
             ),
         )
+        if alone and alone["owners"] == post["owners"]:
+            click.echo(_gain_text(post, alone, options))
+
+
+def _gain_text(post: dict[str, Any], alone: dict[str, Any], options: dict[str, Any]) -> str:
+    from bflnode.node.testnets.homes import SPARE_SHARDS
+
+    nodes = "the honest nodes" if options.get("faulty") else "the nodes"
+    if options.get("samples"):
+        shards = options["validators"] + options.get("clients", 0) + SPARE_SHARDS
+        nodes = f"with about {options['samples'] // shards} training samples each, {nodes}"
+    gain = 100 * (post["accuracy"] - alone["accuracy"])
+    return (
+        f"{nodes.capitalize()} reach {percent(post['accuracy'])} together and {percent(alone['accuracy'])} alone: "
+        f"a {'loss' if gain < 0 else 'gain'} of {abs(gain):.1f} points."
+    )
+
+
+def _screening_text(line: dict[str, Any]) -> str:
+    verdict = "its updates were not screened"
+    if line["screened"]:
+        verdict = f"the screen left out {line['left_out']} of its {line['screened']} updates"
+    if line["disagreeing"]:
+        verdict += f", and {line['disagreeing']} failed the agreement test"
+    name = printable(line["node"]) + (" is faulty" if line["is_faulty"] else "")
+    barred = ", and was barred from the task" if line["is_barred"] else ""
+    return f"{name}: {verdict}. It earned {plain_tokens(line['pay'])} tokens for them{barred}."
 
 
 def _print_balances(balances: list[dict[str, Any]]) -> None:

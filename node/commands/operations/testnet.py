@@ -23,7 +23,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 DATASETS = ("digits", "fashion-mnist", "mnist", "cifar10", "cifar100", "svhn", "imagefolder", "npz")
 
 COMMON_OPTIONS = (
-    *("validators", "rounds", "dataset", "dataset_path", "sites", "target"),
+    *("validators", "faulty", "rounds", "dataset", "dataset_path", "sites", "target"),
     *("epsilon", "secure_aggregation", "encoder", "recipe", "task", "assignments"),
 )
 """The dozen options in `--help`, by parameter name. A new task setting needs no option: `--set` takes every one."""
@@ -257,6 +257,7 @@ def add(directory: Path) -> None:
     common=COMMON_OPTIONS,
     epilog=examples(
         "bflnode testnet run",
+        "bflnode testnet run --faulty 1",
         "bflnode testnet run -v 10 --rounds 20 --alpha 0.1 --clusters 4 --keep net",
         "bflnode testnet run --dataset fashion-mnist --samples 3000 --json",
         "bflnode testnet run -v 4 --clients 60",
@@ -276,6 +277,9 @@ def add(directory: Path) -> None:
 def run(keep: Path | None, as_json: bool, **values: Any) -> None:
     """Create a testnet, run its task, verify it and report.
 
+    Without options about data, model, training or size, this is the demo: five nodes with about 30 digits each, at
+    alpha 1 and learning rate 0.01.
+
     Exit code 0 if every check passes, 4 if one fails. Ctrl-C stops all nodes.
     """
     from bflnode.node.testnets.run import run_testnet
@@ -284,7 +288,7 @@ def run(keep: Path | None, as_json: bool, **values: Any) -> None:
     from .report_text import print_report
     from .testnet_options import parse_options
 
-    options = parse_options(values)
+    options = parse_options(values, is_demo=True)
     with ExitStack() as stack:
         stack.enter_context(_complaining(values["task"]))
         for number in (signal.SIGTERM, signal.SIGHUP):  # a supervisor, a closed terminal: as clean as Ctrl-C

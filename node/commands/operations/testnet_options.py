@@ -40,6 +40,8 @@ from bflnode.node.tasks.task_file import (
     setting_schemas,
     value_faults,
 )
+from bflnode.node.testnets.demo import with_demo_defaults
+from bflnode.node.testnets.faulty_nodes import UPDATE_SCALE
 from bflnode.node.testnets.folder import MAX_PORT, TestnetOptions
 from bflnode.node.testnets.task import OPTION_FIELDS, SETTING_FLAGS, flag_spelling, option_fields, option_values
 from bflnode.node.workers.aggregation_jobs import choice_name
@@ -106,6 +108,7 @@ def option_groups(datasets: Sequence[str], max_nodes: int) -> OptionGroups:
 def _network_options(max_nodes: int) -> list[click.Option]:
     editions, ports = click.IntRange(FIRST_EDITION, LATEST_EDITION), click.IntRange(0, MAX_PORT)
     validators = "Number of validators, which also train. --clients N adds nodes that do not validate."
+    faulty = f"Number of nodes, the last ones, that multiply their updates by {UPDATE_SCALE:g}."
     clients = (
         "Number of further nodes that train and vote in decisions without validating. With --sites: the last N sites "
         "by name."
@@ -113,6 +116,7 @@ def _network_options(max_nodes: int) -> list[click.Option]:
     return [
         _option("-v --validators", "validators", click.IntRange(1, max_nodes), validators),
         _option("--clients", "clients", click.IntRange(0, MAX_CLIENTS - 1), clients),
+        _option("--faulty", "faulty", click.IntRange(0, MAX_CLIENTS), faulty),
         _option("--base-port", "base_port", ports, "First of the nodes' consecutive ports. Default: free ports."),
         _option("--edition", "edition", editions, "Consensus rules version; nodes of version 0.1 need edition 1."),
     ]
@@ -302,8 +306,8 @@ def _clustering_options(max_nodes: int) -> list[click.Option]:
     ]
 
 
-def parse_options(values: Mapping[str, Any]) -> TestnetOptions:
-    """The testnet that the current command's grouped options ask for.
+def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> TestnetOptions:
+    """The testnet that the current command's grouped options ask for; `is_demo` adds the demo's defaults.
 
     Raises:
         click.UsageError: an option does not fit the source of the data.
@@ -336,8 +340,10 @@ def parse_options(values: Mapping[str, Any]) -> TestnetOptions:
     given |= {key: typed[key] for key in ("encoder", "recipe") if key in typed}
     has_head_rounds = "encoder" in given and "rounds" in flags  # they select DP-SGD even if they equal the default
     if has_sites or from_file or assigned or flags.keys() & SETTING_FLAGS or has_head_rounds:
-        return TestnetOptions(**given, agreed=nest(from_file | typed))
-    return TestnetOptions(**given, **option_fields(flags))
+        options = TestnetOptions(**given, agreed=nest(from_file | typed))
+    else:
+        options = TestnetOptions(**given, **option_fields(flags))
+    return with_demo_defaults(options, {*given, *from_file, *typed} - {"drafting"}) if is_demo else options
 
 
 def _check_site_count(validators: int, clients: int | None, folder: Path) -> None:

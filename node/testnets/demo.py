@@ -1,0 +1,32 @@
+"""The demo of `bflnode testnet run`: five sites that each have too few digits to learn well alone."""
+
+from collections.abc import Collection
+from dataclasses import replace
+
+from .folder import TestnetOptions
+
+TRAINING_SAMPLES = 240
+"""Thirty per shard, spares included. With all digits, a site alone is as accurate as the federation."""
+
+TEST_SHARE = 0.86
+"""Nearly all other digits are test data, so that each site has about 60 for a meaningful accuracy."""
+
+ALPHA = 1.0
+"""A mild label skew: with a strong one, a site has so few classes that it needs no partners."""
+
+LEARNING_RATE_MICRO = 10_000
+"""Five rounds on thirty samples are only 25 steps, too few for the default learning rate."""
+
+COMPATIBLE_OPTIONS = frozenset(
+    {"rounds", "seed", "faulty", "screen", "pay", "reward", "election", "control", "base_port"}
+)
+"""Options and task settings that say nothing about the data, the model, its training or the network's size."""
+
+
+def with_demo_defaults(options: TestnetOptions, given: Collection[str]) -> TestnetOptions:
+    """The demo's data and learning rate, unless the user has given an option that describes another study."""
+    if not COMPATIBLE_OPTIONS.issuperset(given):
+        return options
+    return replace(
+        options, samples=TRAINING_SAMPLES, test_share=TEST_SHARE, alpha=ALPHA, learning_rate_micro=LEARNING_RATE_MICRO
+    )

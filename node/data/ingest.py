@@ -66,6 +66,8 @@ class Source:
         read: `data` as it was read before; if it fits, it isn't read again.
         text: the column that a text encoder reads from a table.
         labels: the labels table of images, and its columns.
+        columns: the columns of a data dictionary that tasks may use; empty for all.
+        exclude: the columns of a data dictionary that are neither stored nor offered.
     """
 
     shard: Path | None = None
@@ -75,6 +77,8 @@ class Source:
     read: Shard | None = None
     text: str = ""
     labels: LabelOptions = NO_LABELS
+    columns: tuple[str, ...] = ()
+    exclude: tuple[str, ...] = ()
 
 
 def tasks_of(genesis: Genesis, manifests: Iterable[bytes] = ()) -> tuple[Learnt, ...]:

@@ -38,12 +38,14 @@ from bflnode.node.data.ingest import (
     read_shard,
     tasks_of,
 )
+from bflnode.node.data.offers import for_founding_task
 from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on
 from bflnode.node.p2p.transport.network_key import read_network_key
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import epsilon_asked
-from bflnode.node.privacy.owner.setup import approve_founding_tasks, set_approval
+from bflnode.node.privacy.owner.importing import store_dataset
+from bflnode.node.privacy.owner.setup import approve_founding_tasks, genesis_context, set_approval
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import sync_tree, write_durably
@@ -86,6 +88,8 @@ class NewHome:
         approval: "manual" or "automatic", for tasks that are published later.
         text: the column that a text encoder reads from a table.
         labels: the labels table of images, and its columns.
+        columns: the columns of a data dictionary that tasks may use; empty for all.
+        exclude: the columns of a data dictionary that are neither stored nor offered.
     """
 
     root: Path
@@ -111,6 +115,8 @@ class NewHome:
     approval: str | None = None
     text: str = ""
     labels: LabelOptions = NO_LABELS
+    columns: tuple[str, ...] = ()
+    exclude: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +133,7 @@ class Initialised:
         class_names: what the labels of the data mean, in their order; empty without data.
         own_names: what the person's data call each of them, such as a folder; an empty one for each that they lack.
         admits: the founder that lets newcomers in, where the genesis says who founded the network.
+        warnings: about the imported dataset.
     """
 
     home: Home
@@ -138,6 +145,7 @@ class Initialised:
     class_names: tuple[str, ...] = ()
     own_names: tuple[str, ...] = ()
     admits: str = ""
+    warnings: tuple[str, ...] = ()
 
 
 def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
@@ -173,20 +181,21 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
         else make_home(wanted.root, account_seed=None if key is None else key.seed)
     )
     own = home.load_account_key()
+    warnings: tuple[str, ...] = ()
     try:
         if key is not None and _may_fork(wanted, genesis, founding, own.account):
             home.first_start_file.unlink(missing_ok=True)
             home.signer_wal.touch(mode=KEY_MODE)
         _write(wanted, home, own, genesis, blobs, (*manifests, *schemas))
-        if folder is not None:
-            DatasetStore(home).add_folder(FIRST, folder)
-        if shard is not None:
-            is_private = any(one.specification.name == task and epsilon_asked(one.terms) for one in genesis.tasks)
-            shard = DatasetStore(home).add(FIRST, shard, is_private=is_private)
         if network_key is not None:
             write_seed(home.network_key_file, network_key)
         settings = _settings(wanted, home, own.account, founding)
         initialise_settings(home, settings)
+        if (dataset := folder or shard) is not None:
+            is_private = any(one.specification.name == task and epsilon_asked(one.terms) for one in genesis.tasks)
+            context = genesis_context(home, genesis)
+            stored = store_dataset(DatasetStore(home), context, FIRST, dataset, is_private=is_private)
+            shard, warnings = stored.shard, stored.warnings
         if wanted.approval is not None:
             set_approval(home, Approval(wanted.approval))
         if wanted.approval == Approval.MANUAL:
@@ -206,6 +215,7 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
         class_names=() if shard is None or shard.is_table else shard.train.class_names,
         own_names=names,
         admits="" if founding is None else founding.admitting,
+        warnings=warnings,
     )
 
 
@@ -269,14 +279,17 @@ def _source(wanted: NewHome, founding: FoundingFile | None) -> Source:
                 raise HomeError(
                     f"a table with this dictionary {error}: ask the founders for their dictionary"
                 ) from error
-    return Source(
+    source = Source(
         shard=wanted.shard,
         data=wanted.data,
         class_names=wanted.class_names,
         table=table,
         text=wanted.text,
         labels=wanted.labels,
+        columns=wanted.columns,
+        exclude=wanted.exclude,
     )
+    return for_founding_task(source, None if founding is None else founding.schema, "as --schema")
 
 
 def _own_data(

@@ -6,6 +6,7 @@ keys.
 What belongs here: `init --network`.
 """
 
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -14,19 +15,22 @@ from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.folder_dataset import FolderDataset
-from bflnode.fl.data.samples import Shard, numbered_classes
+from bflnode.fl.data.samples import DatasetError, Shard, numbered_classes
 from bflnode.fl.support.progress import Progress, silent
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError, make_home, read_secret_key
 from bflnode.node.config.settings import PeerToPeer, initialise_settings
-from bflnode.node.data.datasets import TABLE, shown
+from bflnode.node.data.datasets import TABLE, shown, summary
 from bflnode.node.data.ingest import Learnt, Source, fitting_task, learnt_by, own_folder, read_own_data, read_shard
 from bflnode.node.data.label_mapping import own_names
+from bflnode.node.data.offers import for_founding_task
 from bflnode.node.formatting import listed
 from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on, is_wildcard
 from bflnode.node.p2p.transport.peer_identity import public_key
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.owner.setup import member_rows, set_approval
+from bflnode.node.privacy.owner.importing import store_dataset
+from bflnode.node.privacy.owner.setup import founding_context, member_rows, set_approval
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.tasks.publish import Draft
 from bflnode.storage.blob_store import BlobStore
@@ -80,6 +84,7 @@ class Introduced:
         agreement: what the founders agree on.
         shard: the own data; None without.
         own_names: what the data call each of the network's classes; an empty one for each that they lack.
+        warnings: about the imported dataset.
     """
 
     home: Home
@@ -88,6 +93,7 @@ class Introduced:
     agreement: Agreement
     shard: Shard | None
     own_names: tuple[str, ...]
+    warnings: tuple[str, ...] = ()
 
 
 def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> Introduced:
@@ -107,7 +113,7 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
     learnt = learnt_first(agreement.task)
     listening, address = _addresses(wanted)
     key = None if wanted.account_key is None else read_secret_key(wanted.account_key)
-    shard, names = founders_data(network, learnt, wanted.source, progress)
+    shard, names = founders_data(network, learnt, wanted.source, progress, agreement.task.schema)
     if wanted.source.class_names is None and learnt.model is not None:
         _check_classes(wanted.network, learnt, shard)
     store, folder = DatasetStore(Home(wanted.root)), own_folder(wanted.source, [learnt])
@@ -124,12 +130,7 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
     _begin_again(Home(wanted.root))
     home = make_home(wanted.root, account_seed=None if key is None else key.seed)
     own = home.load_account_key()
-    if shard is not None:
-        if shard.is_table:  # the member file's count is of the first task's view
-            BlobStore(home.blobs).put(agreement.task.schema)
-        shard = DatasetStore(home).add(FIRST, shard, is_private=agreement.task.body.terms.epsilon_milli > 0)
-    elif folder is not None:
-        DatasetStore(home).add_folder(FIRST, folder)
+    shard, warnings = _store(store, agreement.task, folder or shard)
     member = Member(
         agreed=agreement.hash,
         name=wanted.name,
@@ -154,7 +155,31 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
         sync_tree(home.root)
     except OSError as error:
         raise HomeError(f"cannot initialise the home {wanted.root}: {error.strerror}: {error.filename}") from error
-    return Introduced(home, file, member, agreement, shard, names)
+    return Introduced(home, file, member, agreement, shard, names, warnings)
+
+
+def _store(
+    store: DatasetStore, task: Draft, dataset: Shard | FolderDataset | None
+) -> tuple[Shard | None, tuple[str, ...]]:
+    """Store the founder's dataset, if there is one; return it as stored, and warnings."""
+    if dataset is None:
+        return None, ()
+    if isinstance(dataset, Shard) and dataset.is_table:  # the member file's count is of the first task's view
+        BlobStore(store.home.blobs).put(task.schema)
+    before, is_private = _offered_columns(store), task.body.terms.epsilon_milli > 0
+    stored = store_dataset(store, founding_context(task.body), FIRST, dataset, is_private=is_private)
+    warnings = stored.warnings
+    # Unlike `data add`, this may offer more than before: the founders may still be revising their dictionary.
+    if before and (added := sorted(_offered_columns(store) - before)):
+        warnings += (f"the table now also offers {listed(added)}: to withhold columns, run this again with --exclude",)
+    return stored.shard, warnings
+
+
+def _offered_columns(store: DatasetStore) -> set[str]:
+    with suppress(DatasetError):
+        if (found := summary(store.path(FIRST))).is_table:
+            return {column.name for column in Schema.from_bytes(found.dictionary).columns}
+    return set()
 
 
 def learnt_first(task: Draft) -> Learnt:
@@ -164,9 +189,9 @@ def learnt_first(task: Draft) -> Learnt:
 
 
 def founders_data(
-    network: NetworkFile, learnt: Learnt, source: Source, progress: Progress
+    network: NetworkFile, learnt: Learnt, source: Source, progress: Progress, schema: bytes = b""
 ) -> tuple[Shard | None, tuple[str, ...]]:
-    """A founder's data, and what it calls each of the network's classes.
+    """A founder's data, and what it calls each of the network's classes. `schema` is the founding task's.
 
     Raises:
         HomeError: it can't be read, or doesn't fit.
@@ -176,6 +201,7 @@ def founders_data(
     if network.encoder and source.data is not None and source.data[0] == TABLE:
         table = replace(source.table, target=source.table.target or network.target)
         source = replace(source, table=table, text=source.text or network.text)
+    source = for_founding_task(source, Schema.from_bytes(schema) if schema else None, "in the network file")
     shard, _, names = read_own_data(source, [learnt], (), "", progress)
     return shard, names
 

@@ -191,6 +191,21 @@ RETIRED = {
         "SHOWN_CANDIDATES": "node.operations.quote",
         "unprotected_text": "node.operations.quote",
     },
+    "node.commands.datasets.data_inheritance": {
+        "exact_sums_warnings": "node.privacy.owner.importing",
+        "pinned_table": "node.privacy.owner.importing",
+        "source_people": "node.privacy.owner.importing",
+        "with_inherited_unit": "node.privacy.owner.importing",
+    },
+    "node.commands.datasets.data_source": {
+        "read_dataset": "_compat.names.commands.datasets_importing",
+        "task_inputs": "node.operations.sources",
+    },
+    "node.commands.datasets.data_tables": {
+        "key_warnings": "node.privacy.owner.importing",
+        "stored_table": "_compat.names.commands.datasets_importing",
+        "with_offer": "_compat.names.commands.datasets_importing",
+    },
     "node.commands.ledger.accounts": {
         "task": "node.commands.training.tasks",
         "task_list": "node.commands.training.tasks",

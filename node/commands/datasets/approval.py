@@ -10,6 +10,7 @@ import click
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import (
     CommandError,
+    command_errors,
     examples,
     local_options,
     reading,
@@ -197,13 +198,12 @@ def local_queries(home: "Home", reader: "Reader", datasets: dict[str, str]) -> "
     return queries_of(*open_gate(home, reader, is_writing=False), datasets)
 
 
+@command_errors()
 def open_gate(home: "Home", reader: "Reader", *, is_writing: bool = True) -> "tuple[Gate, Context]":
-    """The gate of a home, and its context as the node sees it."""
-    from bflnode.node.stewardship.approvals import load_gate
+    """The gate of a home, and its context as the node sees it; raises `CommandError`."""
+    from bflnode.node.operations import datasets
 
-    if "approval" not in reader.status():
-        raise CommandError(f"an older version, which enforces no dataset policies, runs on {home.root}: restart it")
-    return load_gate(home, reader, is_writing=is_writing)
+    return datasets.open_gate(home, reader, is_writing=is_writing)
 
 
 @contextmanager

@@ -1,6 +1,5 @@
 """The verbs about this node's own data: `data add`, `list`, `remove`. Data never leave the home."""
 
-import re
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -10,22 +9,19 @@ import click
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import (
     CommandError,
+    command_errors,
     examples,
     local_options,
     reading,
     require_options_after_verb,
 )
-from bflnode.node.commands.console.output import emit, facts, printable, size_text, table
-from bflnode.node.config.dataset_names import FIRST, NAME_PATTERN
+from bflnode.node.commands.console.output import emit, facts, printable, reading_bar, size_text, table
+from bflnode.node.config.dataset_names import FIRST
 
 from .approval import open_gate
 from .data_inheritance import (
     ask_same_people,
-    exact_sums_warnings,
     has_terminal,
-    pinned_table,
-    source_people,
-    with_inherited_unit,
 )
 from .data_policy import (
     POLICY_OPTIONS,
@@ -37,11 +33,10 @@ from .data_policy import (
     recipe_hint,
     unprotected_hint,
 )
-from .data_source import class_list, parse_source, read_dataset, source_options, task_inputs
-from .data_tables import STORED, key_warnings, offer_options, pop_offer, stored_table, table_json, with_offer
+from .data_source import class_list, parse_source, source_options
+from .data_tables import STORED, offer_options, pop_offer, table_json
 
 if TYPE_CHECKING:
-    from bflnode.fl.data.samples import Shard
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
     from bflnode.node.data.datasets import DataSets, Summary
@@ -193,6 +188,7 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
 @policy_options
 @click.option("--force", is_flag=True, help="Replace an existing dataset of the same name.")
 @local_options
+@command_errors()
 def data_add(
     name: str, source: str, classes: str | None, task: str, force: bool, home: "Home", as_json: bool, **table: Any
 ) -> None:
@@ -207,130 +203,66 @@ def data_add(
 
     The dataset inherits the privacy unit and the restrictions of every dataset that holds some of the same people.
     """
-    from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.data.text_flags import stored_text_warnings
-    from bflnode.fl.models.architectures import UnknownArchitecture
     from bflnode.node.config.settings import load_configuration
-    from bflnode.node.data.dataset_choice import choice_note
-    from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place, summary
-    from bflnode.node.data.ingest import own_folder
-    from bflnode.node.privacy.datasets.withdrawal import require_identifiers
-    from bflnode.node.privacy.gate import Gate
-    from bflnode.node.privacy.owner.inheritance import Relatives
-    from bflnode.node.privacy.owner.report import policy_json
+    from bflnode.node.data.datasets import summary
+    from bflnode.node.operations.importing import NewDataset, check_choices, import_dataset
 
-    if not re.fullmatch(NAME_PATTERN, name):
-        fault = f"{name!r} is not a valid dataset name: use letters, digits, dots and dashes"
-        raise click.BadParameter(fault, param_hint="NAME")
-    if classes is not None and task:
-        raise click.UsageError("give --classes or --task, not both.")
-    encoder, offer = table.pop("encoder", ""), pop_offer(table)
-    if encoder and task:
-        raise click.UsageError("give --encoder or --task, not both: a task names its encoder.")
-    target = _file_of(home.require(), name)
-    if target.exists() and not force:
-        raise CommandError(f"dataset {name} already exists: choose another name, or give --force")
+    encoder, (columns, exclude) = table.pop("encoder", ""), pop_offer(table)
+    check_choices(name, task, encoder, has_classes=classes is not None)
     given = {option: table.pop(option) for option in POLICY_OPTIONS if option in table}
-    policy = changed_policy(home, name, **given)
-    store, context = open_store(home)
-    relatives, ask = Relatives(Gate(store), context), ask_same_people if has_terminal() and not as_json else None
-    is_stored, shard, before = source.startswith(STORED), None, pinned_table(store, context, name)
+    policy = changed_policy(home.require(), name, **given)
+    is_stored = source.startswith(STORED)
     if is_stored and (classes or task or encoder or any(table.values())):
         raise click.UsageError(f"{STORED}NAME is already mapped: give only --columns, --exclude and policy options.")
-    try:
-        place, replaced = ("npz", None) if is_stored else kind_and_place(source), _replaced(target)
-        if place[0] in (TABLE, IMAGES):
-            table["unit"] = table.get("unit") or (replaced and replaced.unit) or policy.unit
-        wanted = parse_source(place, classes, home.network_file, **table)
-        if task and any(offer):
-            raise click.UsageError("--task takes that task's columns: give --columns and --exclude with --schema.")
-        if not (is_stored or task):
-            wanted = with_offer(wanted, offer, replaced, is_chosen=bool(table.get("schema")))
-        inputs, is_private = task_inputs(home, task) if task else (None, False)
-        folder = None if encoder else own_folder(wanted, [inputs] if inputs else [])
-        # A table's default protection would end with its schema, so the dataset that replaces it gets it explicitly.
-        is_protected = bool(context.limit and (is_private or (replaced and replaced.schema)))
-        required = (
-            policy.model_copy(update={"privacy": "required"})
-            if is_protected and policy.privacy == "default"
-            else policy
-        )
-        people = source_people(relatives, name, wanted)
-        wanted, inherited = with_inherited_unit(relatives, name, wanted, people)
-        withdrawn_rows = 0
-        if folder is not None:
-            store.check_folder(folder)
-            result = relatives.inherit(name, people, required, chosen_fields(given), ask)
-            store.add_folder(name, folder, result.policy)
-        else:
-            shard = (
-                stored_table(store, source, offer)
-                if is_stored
-                else read_dataset(home, wanted, inputs, encoder, replaced)
-            )
-            if not shard.schema and (is_private or shard.preprocessing):
-                policy = required
-            people = replace(people, shard=store.comparable(shard))
-            require_identifiers(store, people)
-            result = relatives.inherit(name, people, policy, chosen_fields(given), ask)
-            is_required = result.policy.privacy == "required"
-            stored = store.save(name, shard, result.policy, is_private=is_required, source=people.table)
-            withdrawn_rows = stored.rows
-            result.warnings += filter(None, [stored.warning])
-            _warn_of_lost_rules(replaced.answers if replaced and place[0] == TABLE else b"", shard.answers, target)
-        found = _summary_json(summary(target), target)
-        weaker = Relatives(Gate(store), context).weaker_datasets(name, people)
-    except (DatasetError, UnknownArchitecture) as error:
-        raise CommandError(str(error)) from error
-    answer = {"name": name, "path": str(target), **found, "is_enabled": load_configuration(home).training.enabled}
-    answer["withdrawn_rows"] = withdrawn_rows
-    answer["policy"] = policy_json(Gate(store), context, name)
-    answer["inherited"] = inherited | {one: [*inherited.get(one, ()), *own] for one, own in result.inherited.items()}
-    answer["warnings"] = [*result.warnings, *weaker, *exact_sums_warnings(Gate(store), context, name, before)]
-    answer["warnings"] += key_warnings(shard)
-    print_warnings(answer["warnings"])
-    answer["text_warnings"] = stored_text_warnings(target)
-    answer["note"] = "" if folder else choice_note(name, {one: store.path(one) for one in store.names()})
+    parsed = parse_source(None if is_stored else _place(source), classes, home.network_file, **table)
+    new = NewDataset(
+        name=name,
+        source=replace(parsed, columns=columns, exclude=exclude),
+        stored=source.removeprefix(STORED) if is_stored else None,
+        task=task,
+        encoder=encoder,
+        policy=policy,
+        chosen=chosen_fields(given),
+        replaces=force,
+        keeps_dictionary=not table.get("schema"),
+    )
+    ask = ask_same_people if has_terminal() and not as_json else None
+    with reading_bar() as progress:
+        done = import_dataset(home, new, progress=progress, ask=ask)
+    print_warnings(list(done.warnings))
+    answer = {
+        "name": name,
+        "path": str(done.path),
+        **_summary_json(summary(done.path), done.path),
+        "is_enabled": load_configuration(home).training.enabled,
+        "withdrawn_rows": done.withdrawn_rows,
+        "policy": done.policy,
+        "inherited": done.inherited,
+        "warnings": done.warnings,
+        "text_warnings": stored_text_warnings(done.path),
+        "note": done.note,
+    }
     emit(answer, as_json, lambda _: _render_added(answer, home))
 
 
-def open_store(home: "Home", *, is_writing: bool = True) -> "tuple[DatasetStore, Context]":
-    """The datasets to change. A person can be withdrawn even while the node does not answer or its chain is damaged."""
-    from bflnode.node.api.errors import UnreachableError
-    from bflnode.node.privacy.datasets.store import DatasetStore
-    from bflnode.node.privacy.owner.setup import genesis_context
-    from bflnode.storage.errors import StorageError
-
-    if home.chain.exists():
-        try:
-            with reading(home) as reader:
-                gate, context = open_gate(home, reader, is_writing=is_writing)
-            return gate.store, context
-        except (UnreachableError, StorageError, CommandError) as error:
-            click.echo(f"warning: {error}", err=True)
-    return DatasetStore.of(home), genesis_context(home, home.load_genesis())
-
-
-def _replaced(path: Path) -> "Shard | None":
-    """The dataset that is being replaced: reading it again must keep its privacy unit and its preprocessing."""
-    from bflnode.fl.data.samples import DatasetError, load_shard
+def _place(source: str) -> tuple[str, Path | None]:
+    from bflnode.fl.data.samples import DatasetError
+    from bflnode.node.data.datasets import kind_and_place
 
     try:
-        return load_shard(path, exact=False)
-    except DatasetError:
-        return None
+        return kind_and_place(source)
+    except DatasetError as error:
+        raise CommandError(str(error)) from error
 
 
-def _warn_of_lost_rules(before: bytes, now: bytes, path: Path) -> None:
-    from bflnode.fl.tables.schemas.mapping import parse_answers
+def open_store(home: "Home", *, is_writing: bool = True) -> "tuple[DatasetStore, Context]":
+    """The datasets to change; prints a warning if the chain cannot be read."""
+    from bflnode.node.operations.datasets import open_datasets
 
-    old, new = (set(parse_answers(text, path).leave_out) for text in (before, now))
-    if old - new:
-        click.echo(
-            f"warning: the replaced dataset left out rows by {', '.join(sorted(old - new))}, and this one does not: "
-            "if the file still has such rows, add it again with --answers FILE",
-            err=True,
-        )
+    store, context, warnings = open_datasets(home, is_writing=is_writing)
+    print_warnings(warnings)
+    return store, context
 
 
 def _render_added(answer: dict[str, Any], home: "Home") -> None:
@@ -361,13 +293,16 @@ def _render_added(answer: dict[str, Any], home: "Home") -> None:
 @data.command("remove", epilog=examples("bflnode data remove photos", "bflnode data remove photos --json"))
 @click.argument("name")
 @local_options
+@command_errors()
 def data_remove(name: str, home: "Home", as_json: bool) -> None:
     """Remove a dataset.
 
     Tasks that are bound to the dataset stop training. Its policy and spent privacy budget are kept.
     """
+    from bflnode.node.operations.datasets import dataset_file
+
     named(data_sets(home), name)
-    path = _file_of(home, name)
+    path = dataset_file(home, name)
     open_store(home)[0].remove(name)
     emit({"name": name, "path": str(path)}, as_json, lambda shown: click.echo(f"removed {shown['path']}"))
 
@@ -425,26 +360,6 @@ def named(sets: "DataSets", name: str) -> Path:
     if name not in found or not found[name].is_file():
         raise CommandError(f"there is no dataset {name!r}: `bflnode data list` shows them")
     return found[name]
-
-
-def _file_of(home: "Home", name: str) -> Path:
-    """Where a data set of that name is kept.
-
-    Raises:
-        CommandError: it isn't the home's, but a file that `training.shard` names.
-    """
-    from bflnode.node.config.settings import load_configuration, shard_path
-    from bflnode.node.data.datasets import SUFFIX
-
-    if name != FIRST:
-        return home.data_sets / f"{name}{SUFFIX}"
-    path = shard_path(home, load_configuration(home))
-    if path != home.shard:
-        raise CommandError(
-            f"the setting training.shard points to {path} for this dataset: change that file yourself, or change the "
-            "setting"
-        )
-    return path
 
 
 def _name_of(home: "Home", path: Path) -> str:

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Mapping
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -14,6 +14,7 @@ from bflnode.node.commands.console.options import (
     FiniteRange,
     Function,
     OwnPath,
+    command_errors,
     examples,
     json_option,
     require_free,
@@ -140,34 +141,12 @@ def known_table(
     return TableOptions(schema=found, target=target, answers=answers, unit=unit, schema_file=place)
 
 
+@command_errors()
 def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableOptions":
-    """What is known about a table, with the schema of a task.
+    """A table's options with a task's schema; raises `CommandError` if the home lacks that schema."""
+    from bflnode.node.operations import sources
 
-    Args:
-        home: of a node that may have that schema.
-        schema: the id of it; empty or zeros if the task has none.
-        known: what else is known. Its own schema counts if it is that of the task.
-
-    Raises:
-        CommandError: the task's schema isn't here.
-    """
-    from bflnode.consensus.codec.types import BlobId
-    from bflnode.fl.tables.schemas.schema import Schema
-    from bflnode.node.data.datasets import schema_blob
-    from bflnode.storage.blob_store import BlobStore
-    from bflnode.storage.errors import MissingError
-
-    wanted = BlobId(schema)
-    if not any(wanted) or (known.schema is not None and schema_blob(known.schema.to_bytes()) == wanted):
-        return known
-    try:
-        stored = Schema.from_bytes(BlobStore(home.blobs, is_shared=True).get(wanted))
-        return replace(known, schema=stored, schema_file=None)
-    except MissingError as error:
-        fault = "does not match the task's schema" if known.schema is not None else "is missing"
-        raise CommandError(
-            f"the schema {fault}: ask for the network's schema file, and give it with --schema"
-        ) from error
+    return sources.table_of_task(home, schema, known)
 
 
 @click.command(

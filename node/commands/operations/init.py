@@ -9,8 +9,9 @@ import click
 from bflnode.node.commands.console.options import CommandError, OwnPath, examples, home_option, json_option
 from bflnode.node.commands.console.output import emit, facts, reading_bar
 from bflnode.node.commands.datasets.approval import approval_facts, approval_json, approval_option
-from bflnode.node.commands.datasets.data_policy import recipe_hint, unprotected_hint
+from bflnode.node.commands.datasets.data_policy import print_warnings, recipe_hint, unprotected_hint
 from bflnode.node.commands.datasets.data_source import SOURCE_OPTIONS, class_list, parse_source, source_options
+from bflnode.node.commands.datasets.data_tables import offer_options, pop_offer, table_json
 from bflnode.node.formatting import short
 
 if TYPE_CHECKING:
@@ -70,6 +71,7 @@ def _host_only(_context: click.Context, _option: click.Parameter, host: str | No
     help="All class names of the task, in the task's order; needed if your data lacks some classes.",
 )
 @source_options
+@offer_options
 @approval_option
 @click.option("--test-set", type=FILE, help="Global test set as an .npz file, for `model eval --on global`.")
 @click.option(
@@ -134,6 +136,7 @@ def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **g
     about = {name: given.pop(name) for name in SOURCE_OPTIONS if name in given}
     source = parse_source(kind_and_path, classes, given["network"] or given["genesis"], **about)
     own = {name: getattr(source, name) for name in ("data", "class_names", "table", "text", "labels")}
+    own["columns"], own["exclude"] = pop_offer(given)
     if given["network"] is not None:
         _introduce(home, own, as_json, given)
         return
@@ -141,6 +144,7 @@ def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **g
     wanted = NewHome(root=home.root, **own, **given)
     with reading_bar() as progress:
         done = initialise(wanted, progress)
+    print_warnings(list(done.warnings))
     answer = {
         "home": str(done.home.root),
         "account": done.account,
@@ -177,6 +181,7 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
     source = Source(shard=given.pop("shard"), **data)
     with reading_bar() as progress:
         done = introduce(NewFounder(root=home.root, source=source, **given), now_ms(), progress)
+    print_warnings(list(done.warnings))
     network, member = done.agreement.network, done.member
     answer = {
         "home": str(done.home.root),
@@ -197,9 +202,8 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
 
 
 def _dataset_json(home: "Home", context: "Context") -> dict[str, Any]:
-    """The encoder, folder and policy of the new home's dataset."""
+    """The encoder, folder, offered columns and policy of the new home's dataset."""
     from bflnode.fl.data.text_flags import stored_text_warnings
-    from bflnode.fl.tables.views.keys import NO_IDENTIFIER_WARNING
     from bflnode.node.config.dataset_names import FIRST
     from bflnode.node.data.datasets import summary
     from bflnode.node.privacy.datasets.store import DatasetStore
@@ -207,14 +211,13 @@ def _dataset_json(home: "Home", context: "Context") -> dict[str, Any]:
     from bflnode.node.privacy.owner.report import policy_json
 
     if not home.shard.is_file():
-        return {**dict.fromkeys(("encoder", "folder", "policy")), "text_warnings": []}
+        return {**dict.fromkeys(("encoder", "folder", "table", "policy")), "text_warnings": []}
     found = summary(home.shard)
     encoder = found.preprocessing.encoder
-    if found.is_table and not found.unit:
-        click.echo(f"warning: {NO_IDENTIFIER_WARNING}", err=True)
     return {
         "encoder": encoder and {"name": encoder.name, "digest": encoder.digest},
         "folder": found.folder and str(found.folder),
+        "table": table_json(found, home.shard),
         "policy": policy_json(Gate(DatasetStore(home)), context, FIRST),
         "text_warnings": stored_text_warnings(home.shard),
     }
@@ -227,6 +230,8 @@ def _dataset_facts(answer: dict[str, Any], data: str) -> list[tuple[str, str]]:
     if answer["encoder"]:
         rule = "differential privacy is required" if policy["requires_privacy"] else "tasks may train without noise"
         return [("data", data), ("encoder", answer["encoder"]["name"]), ("policy", unprotected_hint(policy) or rule)]
+    if answer["table"]:
+        return [("data", data), ("offers", class_list(answer["table"]["columns"]))]
     return [("data", data)]
 
 

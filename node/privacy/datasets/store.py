@@ -212,7 +212,8 @@ class DatasetStore:
         """Store a dataset, or replace it, and return it as stored.
 
         As with `data add`, it inherits the restrictions of datasets with the same people, except in the fields that
-        `policy` sets, and people who have withdrawn are left out. Warnings are logged.
+        `policy` sets, and people who have withdrawn are left out. Warnings are logged. Only users' programs call this:
+        the product calls `store_dataset`.
         """
         from bflnode.node.privacy.owner.direct_import import inherited_policy  # which compares the datasets of a store
 

@@ -1,0 +1,78 @@
+"""Narrows a data dictionary to the columns that the owner offers, before the table is read."""
+
+from dataclasses import replace
+from pathlib import Path
+
+from bflnode.fl.data.samples import DatasetError, Shard
+from bflnode.fl.tables.schemas.mapping import parse_answers
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.views.derivation import NotDerivableError, derivation, listed
+from bflnode.fl.tables.views.roles import offered
+from bflnode.node.config.home import HomeError
+
+from .datasets import TABLE
+from .ingest import Source
+
+
+class NoDictionaryError(DatasetError):
+    """Columns were chosen for data that is not a table with a data dictionary."""
+
+
+def with_offered_columns(source: Source, replaced: Shard | None, *, is_chosen: bool) -> tuple[Source, list[str]]:
+    """A source with the offered columns of its data dictionary, if it has one, and warnings.
+
+    Args:
+        source: with the owner's choice. Without `columns`, a table that is registered again offers no further column.
+        replaced: the dataset of the same name.
+        is_chosen: whether an option names the schema. Otherwise a registered table keeps its dictionary.
+    """
+    before = Schema.from_bytes(replaced.schema) if replaced is not None and replaced.is_table else None
+    is_table = source.data is not None and source.data[0] == TABLE and not source.text
+    schema = before if before is not None and is_table and not is_chosen else source.table.schema
+    if not is_table or schema is None or not schema.is_dictionary:
+        if source.columns or source.exclude:
+            raise NoDictionaryError("--columns and --exclude need a data dictionary: give one with --schema.")
+        return source, []
+    kept, warnings = offered(schema, source.columns, source.exclude), []
+    if before is not None and not source.columns:
+        known = {column.name for column in before.columns}
+        if new := [column.name for column in kept.columns if column.name not in known]:
+            if len(new) == len(kept.columns):
+                raise HomeError("the table has offered none of these columns so far: name them with --columns")
+            warnings.append(f"{listed(new)} stay unoffered: to offer more, name all with --columns")
+            kept = offered(kept, exclude=new)
+    unoffered = {column.name for column in schema.columns}
+    if replaced is not None and before is not None:  # its mapping was checked against the whole dictionary
+        mapping = parse_answers(replaced.answers, Path("the stored column mapping"))
+        unoffered = unoffered.union(mapping.column, mapping.factor, mapping.offset, mapping.value)
+    unoffered -= {column.name for column in kept.columns}
+    return replace(source, table=replace(source.table, schema=kept, unoffered=frozenset(unoffered))), warnings
+
+
+def for_founding_task(source: Source, schema: Schema | None, place: str) -> Source:
+    """`with_offered_columns` for a new home, whose table must serve the founding task.
+
+    Args:
+        source: with the owner's choice.
+        schema: the founding task's, if known.
+        place: where the user can name a dictionary, for the message.
+
+    Raises:
+        HomeError: there is no dictionary, a column is unknown, or the task needs one that is not offered.
+    """
+    if not (source.columns or source.exclude):
+        return source
+    try:
+        source, _ = with_offered_columns(source, None, is_chosen=True)
+        if schema is not None and source.table.schema is not None:
+            derivation(source.table.schema, schema)
+    except NoDictionaryError as error:
+        raise HomeError(f"--columns and --exclude need a table as --data, and a data dictionary {place}") from error
+    except NotDerivableError as error:
+        raise HomeError(
+            f"the founding task cannot use a table that {error}: change --columns or --exclude, or make the home "
+            "without data and use `bflnode data add` later"
+        ) from error
+    except DatasetError as error:
+        raise HomeError(str(error)) from error
+    return source

@@ -1,0 +1,194 @@
+"""Imports a dataset into an existing home."""
+
+import re
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from bflnode.fl.data.folder_dataset import FolderDataset
+from bflnode.fl.data.samples import DatasetError, Shard, load_shard
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.support.progress import Progress, silent
+from bflnode.fl.tables.schemas.mapping import parse_answers
+from bflnode.node.config.dataset_names import NAME_PATTERN
+from bflnode.node.config.home import Home
+from bflnode.node.data.dataset_choice import choice_note
+from bflnode.node.data.datasets import IMAGES, TABLE
+from bflnode.node.data.ingest import Source, own_folder
+from bflnode.node.data.offers import NoDictionaryError, with_offered_columns
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.owner.importing import source_people, store_dataset, with_inherited_unit
+from bflnode.node.privacy.owner.inheritance import Relatives
+from bflnode.node.privacy.owner.report import policy_json
+from bflnode.node.privacy.policy import Policy
+
+from .datasets import dataset_file, open_datasets
+from .errors import ArgumentError, OperationError
+from .sources import read_dataset, stored_table, task_inputs
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NewDataset:
+    """The owner's description of an import.
+
+    Attributes:
+        name: the dataset's.
+        source: the data, and how to read it.
+        stored: a dataset of the home to register as a table. The source then only chooses the columns.
+        task: the number, name or id prefix of a task that gives the classes, preprocessing and schema.
+        encoder: the pretrained encoder whose embeddings are stored, for a task that is not published yet.
+        policy: before inheritance; by default the stored policy of that name.
+        chosen: the policy fields that the owner has just set, which inheritance leaves alone.
+        replaces: whether it may replace a dataset of the same name.
+        keeps_dictionary: whether a replaced table's dictionary overrides the source's schema, which is only a default.
+    """
+
+    name: str
+    source: Source
+    stored: str | None = None
+    task: str = ""
+    encoder: str = ""
+    policy: Policy | None = None
+    chosen: Collection[str] = ()
+    replaces: bool = False
+    keeps_dictionary: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Imported:
+    """A stored dataset. `StoredDataset` describes the fields that it shares.
+
+    Attributes:
+        path: its file.
+        policy: as `data policy --json` shows it.
+        note: says if tasks will use another dataset by default; otherwise empty.
+    """
+
+    path: Path
+    policy: dict[str, Any]
+    note: str
+    withdrawn_rows: int
+    inherited: dict[str, list[str]]
+    warnings: tuple[str, ...]
+
+
+def import_dataset(
+    home: Home, new: NewDataset, *, progress: Progress = silent, ask: Callable[[str], bool] | None = None
+) -> Imported:
+    """Read, preprocess and store a dataset. The node may be running.
+
+    Args:
+        home: an initialised home.
+        new: the dataset.
+        progress: of reading.
+        ask: whether it holds people of the named dataset, where the node cannot tell; None to warn instead.
+
+    Raises:
+        ArgumentError: the description contradicts itself.
+        HomeError: the data cannot be read or does not fit the task, or a policy forbids the import.
+    """
+    _check_arguments(new)
+    path = dataset_file(home.require(), new.name)
+    if path.exists() and not new.replaces:
+        raise OperationError(f"dataset {new.name} already exists: choose another name, or give --force")
+    try:
+        return _import(home, new, path, progress, ask)
+    except NoDictionaryError as error:
+        raise ArgumentError(str(error)) from error
+    except (DatasetError, UnknownArchitecture) as error:
+        raise OperationError(str(error)) from error
+
+
+def check_choices(name: str, task: str, encoder: str, *, has_classes: bool) -> None:
+    """The checks that need neither home nor source, for a front end to make first; raises `ArgumentError`."""
+    if not re.fullmatch(NAME_PATTERN, name):
+        raise ArgumentError(f"{name!r} is not a valid dataset name: use letters, digits, dots and dashes")
+    if task and has_classes:
+        raise ArgumentError("give --classes or --task, not both.")
+    if task and encoder:
+        raise ArgumentError("give --encoder or --task, not both: a task names its encoder.")
+
+
+def _check_arguments(new: NewDataset) -> None:
+    source = new.source
+    check_choices(new.name, new.task, new.encoder, has_classes=source.class_names is not None)
+    if (source.data is None) == (new.stored is None):
+        raise ArgumentError("give either data to read or a stored dataset.")
+    if new.task and (source.columns or source.exclude):
+        raise ArgumentError("--task takes that task's columns: give --columns and --exclude with --schema.")
+
+
+def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Callable[[str], bool] | None) -> Imported:
+    store, context, warnings = open_datasets(home)
+    name, policy, replaced = new.name, new.policy or store.policy(new.name), _replaced(path)
+    source = _with_default_unit(new.source, (replaced and replaced.unit) or policy.unit)
+    if new.stored is None and not new.task:
+        is_chosen = source.table.schema is not None and not new.keeps_dictionary
+        source, unoffered = with_offered_columns(source, replaced, is_chosen=is_chosen)
+        warnings += unoffered
+    task, is_private = task_inputs(home, new.task) if new.task else (None, False)
+    folder = None if new.encoder else own_folder(source, [task] if task else [])
+    relatives = Relatives(Gate(store), context)
+    people = source_people(relatives, name, source)
+    source, inherited = with_inherited_unit(relatives, name, source, people)
+
+    dataset: Shard | FolderDataset
+    if folder is not None:
+        dataset = folder
+    elif new.stored is not None:
+        dataset, lacking = stored_table(store, new.stored, source)
+        warnings += lacking
+    else:
+        dataset = read_dataset(home, source, task, new.encoder, replaced, progress)
+        if replaced is not None and source.data is not None and source.data[0] == TABLE:
+            warnings += _lost_rules(replaced, dataset, path)
+
+    if context.limit and policy.privacy == "default" and _needs_protection(dataset, replaced, is_private):
+        policy = policy.model_copy(update={"privacy": "required"})
+    stored = store_dataset(store, context, name, dataset, policy=policy, chosen=new.chosen, people=people, ask=ask)
+    for other, fields in stored.inherited.items():
+        inherited.setdefault(other, []).extend(fields)
+    return Imported(
+        path=path,
+        policy=policy_json(Gate(store), context, name),
+        note="" if folder else choice_note(name, {one: store.path(one) for one in store.names()}),
+        withdrawn_rows=stored.withdrawn_rows,
+        inherited=inherited,
+        warnings=(*warnings, *stored.warnings),
+    )
+
+
+def _with_default_unit(source: Source, unit: str) -> Source:
+    kind = source.data and source.data[0]
+    if kind == TABLE:
+        return replace(source, table=replace(source.table, unit=source.table.unit or unit))
+    if kind == IMAGES:
+        return replace(source, labels=replace(source.labels, unit=source.labels.unit or unit))
+    return source
+
+
+def _needs_protection(dataset: Shard | FolderDataset, replaced: Shard | None, is_private: bool) -> bool:
+    """Whether the policy must require differential privacy explicitly: only a schema protects a dataset by default."""
+    was_table = replaced is not None and bool(replaced.schema)
+    if isinstance(dataset, FolderDataset):
+        return is_private or was_table
+    return not dataset.schema and (is_private or (was_table and bool(dataset.preprocessing)))
+
+
+def _replaced(path: Path) -> Shard | None:
+    """The dataset that is being replaced: reading it again must keep its privacy unit and its preprocessing."""
+    try:
+        return load_shard(path, exact=False)
+    except DatasetError:
+        return None
+
+
+def _lost_rules(before: Shard, now: Shard, path: Path) -> list[str]:
+    old, new = (set(parse_answers(text, path).leave_out) for text in (before.answers, now.answers))
+    if old <= new:
+        return []
+    return [
+        f"the replaced dataset left out rows by {', '.join(sorted(old - new))}, and this one does not: "
+        "if the file still has such rows, add it again with --answers FILE"
+    ]

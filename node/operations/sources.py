@@ -1,0 +1,116 @@
+"""Reads the source of an import: for a task, with an encoder, or like the dataset that it replaces."""
+
+from dataclasses import replace
+
+from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.data.manifest import FIRST_VERSION, Preprocessing
+from bflnode.fl.data.samples import Shard
+from bflnode.fl.encoders import resolve_encoder
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.support.progress import Progress
+from bflnode.fl.tables.loading import TableOptions
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.views.roles import as_table, dictionary_of, offered
+from bflnode.node.config.home import Home
+from bflnode.node.data.datasets import schema_blob, summary
+from bflnode.node.data.ingest import Learnt, Source, fitting_task, load_options
+from bflnode.node.data.label_mapping import in_network_classes
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.queries.manifests import query_model
+from bflnode.node.queries.reader import open_reader
+from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.errors import MissingError
+
+from .errors import OperationError
+
+
+def task_inputs(home: Home, reference: str) -> tuple[Learnt, bool]:
+    """The inputs that a task takes, and whether it is private."""
+    with open_reader(home) as reader:
+        task = reader.task(reference=reference)
+        if not task["defines_inputs"]:
+            return Learnt(task["name"], None, ()), False
+        model, terms = query_model(reader, task), task["terms"] or {}
+    schema, manifest = (BlobId(bytes.fromhex(terms.get(key, "")) or NO_BLOB) for key in ("schema", "manifest"))
+    names = model.manifest.class_names or tuple(terms.get("class_names", ()))
+    preprocessing = model.manifest.preprocessing.with_version(terms.get("input_version") or FIRST_VERSION)
+    inputs = Learnt(task["name"], model.network, names, schema, manifest, preprocessing)
+    return inputs, bool(terms.get("epsilon_milli"))
+
+
+def read_dataset(
+    home: Home, source: Source, task: Learnt | None, encoder: str, replaced: Shard | None, progress: Progress
+) -> Shard:
+    """Read and preprocess a source: for a task, else with an encoder, else like the dataset that it replaces.
+
+    Raises:
+        DatasetError: the source cannot be read, or the encoder is not installed.
+        HomeError: the data does not fit the task's manifest.
+    """
+    assert source.data is not None, "an import requires a source"
+    options = _load_options(home, source, task, encoder, replaced)
+    shard = load(*source.data, replace(options, progress=progress))
+    if task is not None and task.model is not None:
+        shard = in_network_classes(shard, [(task.model, task.class_names)], [home.test_set])
+        if task.manifest != NO_BLOB or shard.preprocessing or shard.preprocessing.version:
+            fitting_task(shard, [task], str(source.data[1] or source.data[0]))
+    return shard
+
+
+def _load_options(home: Home, source: Source, task: Learnt | None, encoder: str, replaced: Shard | None) -> LoadOptions:
+    options = load_options(source, task)
+    if task is not None:
+        table = table_of_task(home, task.schema, source.table)
+        return replace(options, class_names=task.class_names or None, table=table)
+    if encoder:
+        options = replace(options, preprocessing=Preprocessing(encoder=resolve_encoder(encoder)))
+    if replaced is None:
+        return options
+    if not replaced.preprocessing:
+        return replace(options, preprocessing=options.preprocessing.with_version(replaced.preprocessing.version))
+    if options.preprocessing.encoder not in (None, replaced.preprocessing.encoder):
+        return options
+    return replace(
+        options,
+        class_names=options.class_names or replaced.train.class_names,
+        input_shape=None if replaced.preprocessing.encoder else replaced.input_shape,
+        preprocessing=replaced.preprocessing,
+    )
+
+
+def table_of_task(home: Home, schema: bytes, known: TableOptions) -> TableOptions:
+    """What is known about a table, with the schema of a task.
+
+    Args:
+        home: of a node that may have that schema.
+        schema: the id of it; empty or zeros if the task has none.
+        known: what else is known. Its own schema counts if it is that of the task.
+
+    Raises:
+        OperationError: the task's schema isn't here.
+    """
+    wanted = BlobId(schema)
+    if not any(wanted) or (known.schema is not None and schema_blob(known.schema.to_bytes()) == wanted):
+        return known
+    try:
+        stored = Schema.from_bytes(BlobStore(home.blobs, is_shared=True).get(wanted))
+        return replace(known, schema=stored, schema_file=None)
+    except MissingError as error:
+        fault = "does not match the task's schema" if known.schema is not None else "is missing"
+        raise OperationError(
+            f"the schema {fault}: ask for the network's schema file, and give it with --schema"
+        ) from error
+
+
+def stored_table(store: DatasetStore, name: str, source: Source) -> tuple[Shard, list[str]]:
+    """A stored dataset as a table with the source's offered columns, and warnings. It keeps its keys and split."""
+    if name not in store.names():
+        raise OperationError(f"there is no dataset {name!r}: `bflnode data list` shows them")
+    if summary(store.path(name)).schema == NO_BLOB:
+        raise OperationError(f"dataset {name} is not a table with a schema, so it cannot become a registered table")
+    stored = store.keyed(store.for_private_use(name))
+    dictionary = offered(dictionary_of(Schema.from_bytes(stored.schema)), source.columns, source.exclude)
+    text = f"dataset {name} lacks the {stored.dropped} rows that had no target: register its file to include them"
+    return as_table(stored, dictionary), [text] if stored.dropped else []

@@ -1,0 +1,151 @@
+"""The privacy rules of an import: inherited restrictions, withdrawals and warnings about earlier releases."""
+
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from bflnode.fl.data.folder_dataset import FolderDataset
+from bflnode.fl.data.samples import DatasetError, Shard, load_shard
+from bflnode.fl.dp.people import People
+from bflnode.fl.tables.views.content import has_same_rows
+from bflnode.fl.tables.views.keys import NO_IDENTIFIER_WARNING
+from bflnode.node.data.datasets import TABLE, summary
+from bflnode.node.data.ingest import Source
+from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.datasets.people import source_table
+from bflnode.node.privacy.datasets.store import DatasetStore, version_of
+from bflnode.node.privacy.datasets.table_content import with_view_digest
+from bflnode.node.privacy.datasets.withdrawal import require_identifiers
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.policy import Policy
+from bflnode.node.state.privacy_ledger import Event
+
+from .inheritance import Relatives
+
+
+@dataclass(frozen=True, slots=True)
+class StoredDataset:
+    """The outcome of `store_dataset`.
+
+    Attributes:
+        shard: the content as stored; None for a folder.
+        withdrawn_rows: the number of rows left out because their people have withdrawn.
+        inherited: by the name of another dataset, the policy fields that were taken from it.
+        warnings: for the owner, each with its next step.
+    """
+
+    shard: Shard | None
+    withdrawn_rows: int
+    inherited: dict[str, list[str]]
+    warnings: tuple[str, ...]
+
+
+def store_dataset(
+    store: DatasetStore,
+    context: Context,
+    name: str,
+    dataset: Shard | FolderDataset,
+    *,
+    policy: Policy | None = None,
+    chosen: Collection[str] = (),
+    people: People | None = None,
+    is_private: bool = False,
+    ask: Callable[[str], bool] | None = None,
+) -> StoredDataset:
+    """Store or replace a dataset that has been read. `data add` and both forms of `init` end here.
+
+    Args:
+        store: the home's datasets.
+        context: the chain and the settings.
+        name: the dataset's.
+        dataset: its content.
+        policy: its policy before inheritance; by default the stored policy of that name.
+        chosen: the policy fields that the owner has just set, which inheritance leaves alone.
+        people: the `source_people`, to find datasets of the same people by columns that are not stored.
+        is_private: whether a private task will use it, so that it gets the keyed split at once.
+        ask: whether it holds people of the named dataset, where the node cannot tell; None to warn instead.
+
+    Raises:
+        DatasetError: a policy or a withdrawal forbids the import.
+    """
+    gate, people, before = Gate(store), people or People(), pinned_table(store, context, name)
+    if isinstance(dataset, FolderDataset):
+        store.check_folder(dataset)
+    else:
+        people = replace(people, shard=store.comparable(dataset))
+        require_identifiers(store, people)
+    result = Relatives(gate, context).inherit(name, people, policy or store.policy(name), chosen, ask)
+    shard, withdrawn_rows, warnings = None, 0, result.warnings
+    if isinstance(dataset, FolderDataset):
+        store.add_folder(name, dataset, result.policy)
+    else:
+        is_private = is_private or result.policy.privacy == "required"
+        saved = store.save(name, dataset, result.policy, is_private=is_private, source=people.table)
+        shard, withdrawn_rows = saved.shard, saved.rows
+        warnings += filter(None, [saved.warning])
+    warnings += Relatives(gate, context).weaker_datasets(name, people)  # a new object, which sees the new dataset
+    warnings += exact_sums_warnings(gate, context, name, before)
+    warnings += key_warnings(shard)
+    return StoredDataset(shard, withdrawn_rows, result.inherited, tuple(warnings))
+
+
+def source_people(relatives: Relatives, name: str, source: Source) -> People:
+    """The evidence in a source before it is encoded: its place, and all columns of its table or labels table."""
+    kind, path = source.data or ("", None)
+    if not relatives.others(name):
+        return People(path=path)
+    table = source_table(path, source.table.answers) if kind == TABLE else source_table(source.labels.table, None)
+    return People(table=table, path=path)
+
+
+def with_inherited_unit(
+    relatives: Relatives, name: str, source: Source, people: People
+) -> tuple[Source, dict[str, list[str]]]:
+    """A source that has no privacy unit, with that of a dataset whose identifiers it has; and that inheritance."""
+    has_unit = source.table.unit or source.labels.unit or (people.table and people.table.unit)
+    if has_unit or (found := relatives.unit_for(name, people)) is None:
+        return source, {}
+    other, unit = found
+    if source.labels.table is not None:
+        return replace(source, labels=replace(source.labels, unit=unit)), {other: ["unit"]}
+    return replace(source, table=replace(source.table, unit=unit)), {other: ["unit"]}
+
+
+def pinned_table(store: DatasetStore, context: Context, name: str) -> Shard | None:
+    """Before a replacement: the registered table of that name, if any task pins its data."""
+    with suppress(DatasetError):
+        if any(task.profile.pins_data for task in context.tasks) and summary(store.path(name)).is_table:
+            return load_shard(store.path(name))
+    return None
+
+
+def exact_sums_warnings(gate: Gate, context: Context, name: str, before: Shard | None = None) -> list[str]:
+    """After a replacement: the tasks that have exact sums of the earlier content, which show any change.
+
+    `before` is the `pinned_table`. If only its offered columns have changed, no finished task is affected.
+    """
+    version, warnings = version_of(gate.store.path(name)), []
+    now = None if before is None else pinned_table(gate.store, context, name)
+    is_unchanged = before is not None and now is not None and has_same_rows(before, now)
+    for task in context.tasks:
+        uses = [one for one in gate.ledger.entries(task.key) if one.event in (Event.REGISTRATION, Event.MODEL)]
+        if not task.profile.pins_data or all(one.dataset != name or one.version in ("", version) for one in uses):
+            continue
+        text = f"task {task.specification.name!r} ({task.key[:12]}) has sums without noise of the earlier data"
+        if task.is_open:
+            with suppress(DatasetError):
+                entry = with_view_digest(gate.store, task, gate.store.describe(Event.MODEL, name))
+                if all(map(entry.has_data_of, uses)):
+                    continue
+            warnings.append(
+                f"{text}, and their difference from new sums would expose the changed rows. This node sends it no "
+                f"more: run `bflnode task leave {task.key[:12]}`"
+            )
+        elif not is_unchanged:
+            warnings.append(f"{text}: a later task without noise can expose the changed rows by the difference")
+    return warnings
+
+
+def key_warnings(shard: Shard | None) -> list[str]:
+    """The warning for a table without identifiers."""
+    return [NO_IDENTIFIER_WARNING] if shard is not None and shard.is_table and not shard.unit else []

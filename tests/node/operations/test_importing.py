@@ -1,0 +1,91 @@
+"""Importing without a command line, and the offered columns in both forms of `init`."""
+
+import pytest
+
+from bflnode.fl.data.samples import load_shard
+from bflnode.fl.tables.loading import TableOptions
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import read_schema
+from bflnode.node.config.home import Home
+from bflnode.node.data.ingest import Source
+from bflnode.node.operations.errors import ArgumentError, OperationError
+from bflnode.node.operations.importing import NewDataset, import_dataset
+from tests.node.command_line import complaint, read, run
+from tests.node.privacy.sites import Site, patients
+
+DICTIONARY = """
+[schema.columns]
+age = { low = 0, high = 120, centre = 55, scale = 10 }
+pulse = { low = 0, high = 300, centre = 140, scale = 20 }
+ill = { levels = [0, 1] }
+"""
+
+NETWORK = """
+name = "clinics"
+founders = ["north"]
+schema = "dictionary.toml"
+outcome = "ill"
+columns = ["age"]
+"""
+
+
+@pytest.fixture
+def export(tmp_path):
+    (tmp_path / "dictionary.toml").write_text(DICTIONARY)
+    (tmp_path / "network.toml").write_text(NETWORK)
+    return patients(tmp_path, "south")
+
+
+@pytest.fixture(params=["founder", "newcomer"])
+def init(request, tmp_path, export):
+    """One form of the command, without its data."""
+    founding = ("init", "--network", tmp_path / "network.toml", "--name", "north")
+    if request.param == "founder":
+        return (*founding, "--home", tmp_path / "new")
+    member = read(*founding, "--data", export, "--home", tmp_path / "north")["member_file"]
+    read("found", tmp_path / "network.toml", member, "-o", tmp_path / "genesis.json")
+    return ("init", "--genesis", tmp_path / "genesis.json", "--home", tmp_path / "new")
+
+
+def stored_columns(path):
+    return [column.name for column in Schema.from_bytes(load_shard(path).schema).columns]
+
+
+@pytest.mark.parametrize("offer", [("--exclude", "pulse"), ("--columns", "age,ill")])
+def test_init_stores_only_the_offered_columns(init, export, tmp_path, offer):
+    answer = read(*init, "--data", export, "--schema", tmp_path / "dictionary.toml", *offer)
+    assert answer["table"]["columns"] == stored_columns(Home(tmp_path / "new").shard) == ["age", "ill"]
+
+
+def test_init_refuses_an_impossible_offer_before_it_writes(init, export, tmp_path):
+    data = ("--data", export, "--schema", tmp_path / "dictionary.toml")
+    assert "founding task cannot use" in complaint(run(*init, *data, "--exclude", "age"), 1)
+    assert "postcode" in complaint(run(*init, *data, "--exclude", "postcode"), 1)
+    assert "need a table as --data" in complaint(run(*init, "--exclude", "pulse"), 1)
+    assert not (tmp_path / "new").exists()
+
+
+@pytest.mark.parametrize("init", ["founder"], indirect=True)
+def test_a_founder_who_repeats_init_is_told_of_newly_offered_columns(init, export):
+    read(*init, "--data", export, "--exclude", "pulse")
+    assert read(*init, "--port", 4001)["table"]["columns"] == ["age", "ill"]
+    assert "now also offers pulse" in run(*init, "--data", export).stderr
+
+
+def test_an_import_returns_its_warnings_and_prints_nothing(export, tmp_path, capfd):
+    home, table = Site(tmp_path).home, TableOptions(schema=read_schema(tmp_path / "dictionary.toml"), unit="patient")
+    capfd.readouterr()
+
+    def imported(exclude=(), **more):
+        source = Source(data=("table", export), table=table, exclude=exclude)
+        return import_dataset(home, NewDataset(name="south", source=source, **more))
+
+    imported(exclude=("pulse",))
+    again = imported(replaces=True)
+    assert stored_columns(again.path) == ["age", "ill"]
+    assert "stay unoffered" in again.warnings[0]
+    with pytest.raises(OperationError, match="already exists"):
+        imported()
+    with pytest.raises(ArgumentError, match="takes that task's columns"):
+        imported(exclude=("pulse",), task="0")
+    assert capfd.readouterr() == ("", "")

@@ -1,0 +1,41 @@
+"""Drafting, reviewing and publishing without a command line."""
+
+import pytest
+
+from bflnode.node.config.home import Home
+from bflnode.node.operations.drafting import draft_task
+from bflnode.node.operations.errors import NodeStoppedError
+from bflnode.node.operations.publishing import cancel_task, require_publishable
+from bflnode.node.operations.quote import plan_text
+from bflnode.node.operations.review import review_draft
+from bflnode.node.queries.reader import open_reader
+from bflnode.node.tasks.task_file import read_order
+from tests.node.command_line import complaint, run
+
+TASK = """
+name = "digits"
+architecture = "mlp/1x8x8/10"
+rounds = 1
+reward = 0.01
+epsilon = 2
+"""
+
+
+def test_a_review_names_a_missing_rule_and_only_the_front_end_prints_it(tmp_path, capfd):
+    assert run("testnet", "init", "-v", 1, "--samples", 200, "--edition", 2, "-o", tmp_path / "net").exit_code == 0
+    home, file = Home(tmp_path / "net" / "node0"), tmp_path / "task.toml"
+    file.write_text(TASK)
+    capfd.readouterr()
+
+    draft = draft_task(home, read_order(file), tmp_path)
+    with open_reader(home) as reader:
+        plan = review_draft(reader, home, draft)
+        with pytest.raises(NodeStoppedError):
+            require_publishable(reader, home, draft, plan)
+        with pytest.raises(NodeStoppedError):
+            cancel_task(reader, home, "0")
+
+    assert capfd.readouterr() == ("", "")
+    assert plan["obstacle"].startswith("differential privacy needs edition 3")
+    assert run("task", "publish", file, "--dry-run", "--home", home.root).stdout == plan_text(plan) + "\n"
+    assert "no node runs" in complaint(run("task", "publish", file, "--yes", "--home", home.root), 3)

@@ -42,9 +42,15 @@ def _linear_outputs(network: Architecture, model: Tensors, inputs: Inputs) -> Ve
     for start in range(0, len(inputs), BLOCK_ROWS):
         block = as_float(inputs[start : start + BLOCK_ROWS]).astype(np.float64)
         block = with_basis(block.reshape(len(block), -1), splined)
-        # The order in which `einsum` adds follows the memory layout, which must not depend on the number of rows.
-        outputs[start : start + BLOCK_ROWS] = np.einsum("ij,kj->ik", *map(np.ascontiguousarray, (block, weight)))
+        outputs[start : start + BLOCK_ROWS] = _row_products(block, weight)
     return np.nan_to_num(outputs + model["decision.bias"])
+
+
+def _row_products(rows: Vector, weight: Vector) -> Vector:
+    """`rows @ weight.T`. The order in which `einsum` adds follows the memory layout, and differs for a single row."""
+    several = np.ascontiguousarray(rows) if len(rows) > 1 else rows.repeat(2, axis=0)
+    products: Vector = np.einsum("ij,kj->ik", several, np.ascontiguousarray(weight))
+    return products[: len(rows)]
 
 
 def _network_outputs(network: Architecture, model: Tensors, inputs: Inputs) -> Vector:

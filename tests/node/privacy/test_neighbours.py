@@ -20,6 +20,7 @@ from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.newton_state import MAX_MAGNITUDE
 from bflnode.fl.sums.newton_step import initial_state
 from bflnode.fl.sums.private.engine import State
+from bflnode.fl.sums.private.predictions import held_out_predictions
 from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.schema import Schema
@@ -208,3 +209,12 @@ def test_the_number_of_rows_does_not_decide_where_trees_send_an_overflow():
     engine = engine_for(private_task("evaluate", network.id, rounds=2, version=2))
     shards = (equal_rows(count, 2) for count in (BLOCK_ROWS - 1, BLOCK_ROWS))
     assert largest_step([scaled_sums(engine, RoundStart(1, tensors, b""), shard) for shard in shards]) <= 1
+
+
+def test_a_single_wide_row_is_rounded_as_it_is_among_others():
+    network, rng = architecture("splines/1x1x2000/1"), np.random.default_rng(0)
+    shapes = parse(network.initial_weights(0), network.table)
+    tensors = {key: rng.normal(size=like.shape).astype(np.float32) for key, like in shapes.items()}
+    data = LabelledData(rng.random((5, 1, 1, 2000), np.float32), np.zeros(5, np.int64), ("stay",))
+    alone = [held_out_predictions(network, tensors, Shard(data, data.take([row])))[0] for row in range(5)]
+    assert np.array_equal(np.concatenate(alone), held_out_predictions(network, tensors, Shard(data, data))[0])

@@ -232,7 +232,9 @@ class TaskDetails(TaskLine):
     is_converged: NotRequired[bool]
     """Whether the task has ended because two successive rounds changed no model."""
     remarks: NotRequired[list[str]]
-    """Sentences on convergence, repeated models and capped sample weights."""
+    """Sentences on convergence, repeated models, capped sample weights and screened updates."""
+    screen: NotRequired[str]
+    """The update screening in force: "on", "off" or "strict"."""
     reserved: int
     valuing: str | None
     privacy: str
@@ -301,6 +303,19 @@ class RoundLine(TypedDict):
     aggregate: str | None
 
 
+class Screening(TypedDict):
+    """The measurements of a screened update. The client's `exclusion` says whether it was left out."""
+
+    norm: float
+    """The update's L2 norm. Above `limit` it is clipped, and above `maximum` rejected."""
+    limit: float
+    maximum: float
+    agreement: float
+    """Its cosine similarity with a close peer's update."""
+    is_clipped: bool
+    disagrees: bool
+
+
 class RoundClient(TypedDict):
     """A client of a learning round: how far it came, and why it was left out."""
 
@@ -319,6 +334,7 @@ class RoundClient(TypedDict):
     cluster: int | None
     epsilon: float | None
     """Privacy loss up to this round; None without differential privacy."""
+    screening: NotRequired[Screening | None]
 
 
 class Cluster(TypedDict):

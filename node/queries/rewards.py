@@ -26,6 +26,8 @@ from bflnode.consensus.economy.division import earning_positions, expected_divis
 from bflnode.consensus.economy.history import found_worths
 from bflnode.consensus.economy.reputation import POINT
 from bflnode.consensus.economy.rewards import Payout, Ratio, bfln_payout
+from bflnode.consensus.rounds.registration import has_broken_too_often
+from bflnode.consensus.rounds.screening import SCREENED_OUT
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules, settled_key
 from bflnode.consensus.store.task_tables import WORTH
 from bflnode.consensus.store.tree import StateReader, StateTree
@@ -34,7 +36,7 @@ from bflnode.node.formatting import listed, plain_tokens
 from bflnode.storage.chain_store import ChainStore
 
 from .contribution import reputation_json, reputation_sentences, summarise_contribution, worth_json, worth_sentences
-from .task_remarks import REPEATED_AS_COPY, UNCHANGED, is_own_repeat
+from .task_remarks import REPEATED_AS_COPY, UNCHANGED, is_own_repeat, screening_sentences
 
 MAX_BLOCKS_SEARCHED = 500
 """Blocks of a round that are searched for votes on a model: a round has about five, more only after long waits."""
@@ -177,7 +179,11 @@ def explain(
             "balance_before": before,
             "balance_after": before + income,
             "transactions": _transactions(store, found, None),
-            "explanation": [*_why_absent(found, participant), *_aggregator_sentences(found, task, income), *for_task],
+            "explanation": [
+                *_why_absent(found, task, participant),
+                *_aggregator_sentences(found, task, income),
+                *for_task,
+            ],
         }
         return cast(Reward, answer)
     client = found.clients[position]
@@ -197,6 +203,7 @@ def explain(
         "transactions": _transactions(store, found, client),
         "explanation": [
             *_client_sentences(store, state, found, task, position),
+            *screening_sentences(found, position),
             *_aggregator_sentences(found, task, income),
             f"The balance changed from {plain_tokens(client.balance_before)} to "
             f"{plain_tokens(client.balance_before + net + income)} tokens in block {found.height}.",
@@ -268,6 +275,8 @@ def _client_sentences(
     repeated = [REPEATED_AS_COPY] if is_own_repeat(client, before) else []
     if settled.aggregation is None:
         return [*_unaggregated_sentences(settled, client), *repeated, *([UNCHANGED] if client.is_unchanged else [])]
+    if client.exclusion in SCREENED_OUT:
+        return ["The client received no payout."]
     if position not in settled.included:
         return [
             "The client received no payout.",
@@ -382,10 +391,15 @@ def _aggregator_sentences(settled: SettledRound, task: Task, income: int) -> lis
     ]
 
 
-def _why_absent(settled: SettledRound, participant: Participant | None) -> list[str]:
+def _why_absent(settled: SettledRound, task: Task, participant: Participant | None) -> list[str]:
     opened = f"when learning round {settled.slot.number} opened in block {settled.opened_height}"
     if participant is None:
         return ["The account received no client payout: it never registered for this task."]
+    if task.terms is not None and participant.is_leaving and has_broken_too_often(participant):
+        return [
+            f"The account received no client payout: it was not registered {opened}. The task has expelled it for "
+            "updates that were rejected as oversized, copied or not delivered: see the rounds in which it took part."
+        ]
     left = " The client has since left, voluntarily or after three consecutive missed rounds." * participant.is_leaving
     return [
         f"The account received no client payout: it was not registered {opened}. A client that misses three "

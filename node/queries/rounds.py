@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import cast
 
+from bflnode.consensus.chain.screen_records import ScreenedUpdate
 from bflnode.consensus.chain.task import (
     Aggregation,
     Exclusion,
@@ -22,10 +23,11 @@ from bflnode.consensus.chain.task import (
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.rounds.clustering import matrix_from_triangle
-from bflnode.consensus.rounds.screening import after_screening
+from bflnode.consensus.rounds.screening import after_screening, verdicts_of
 from bflnode.consensus.rounds.sums import has_failed
 from bflnode.consensus.store.tables import TASKS, current_round, running_rounds
 from bflnode.consensus.store.tree import StateReader
+from bflnode.fl.aggregate.screen import COSINE_SCALE, NORM_SCALE
 from bflnode.node.api import learning_types
 from bflnode.node.api.chain_types import RoundProgress, RunningRoundLine
 from bflnode.node.api.named_metrics import STAGES, TRAINING
@@ -276,6 +278,20 @@ def _client_json(
         "model": None if client.revealed is None else client.revealed.model.hex(),
         "cluster": label,
         "epsilon": told.get(client.account),
+        "screening": _screening_json(verdicts_of(found).get(position)),
+    }
+
+
+def _screening_json(update: ScreenedUpdate | None) -> learning_types.Screening | None:
+    if update is None:
+        return None
+    return {
+        "norm": update.norm / NORM_SCALE,
+        "limit": update.limit / NORM_SCALE,
+        "maximum": update.maximum / NORM_SCALE,
+        "agreement": update.agreement / COSINE_SCALE,
+        "is_clipped": update.is_clipped,
+        "disagrees": update.disagrees,
     }
 
 

@@ -1,8 +1,9 @@
-"""Remarks for a task's requester on what the rules did to its rounds: repeated models, and capped sample weights."""
+"""Remarks on what the rules did to a task's rounds: screened updates, repeated models and capped sample weights."""
 
 from collections.abc import Iterator, Sequence
 from statistics import median_low
 
+from bflnode.consensus.chain.screen_records import MAX_NORM, ScreenedUpdate
 from bflnode.consensus.chain.specification import Weighting
 from bflnode.consensus.chain.task import (
     MOST_MEDIAN_SAMPLES,
@@ -13,8 +14,13 @@ from bflnode.consensus.chain.task import (
     SettledRound,
     Task,
 )
+from bflnode.consensus.chain.terms import Screen, screen_of
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.rounds.duties import last_settled
+from bflnode.consensus.rounds.screening import MIN_SITES, penalised_positions, verdicts_of
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules, settled_key
 from bflnode.consensus.store.tree import StateReader
+from bflnode.fl.aggregate.screen import COSINE_SCALE, NORM_SCALE
 from bflnode.node.task_profile import profile_of
 
 UNCHANGED = (
@@ -30,11 +36,66 @@ REPEATED_AS_COPY = (
 
 def task_remarks(state: StateReader, task: Task) -> list[str]:
     """Sentences on the task's latest archived round and on its participants."""
-    return [*_repeats(state, task), *_capped_claims(state, task)]
+    return [*_repeats(state, task), *_capped_claims(state, task), *_last_screening(state, task)]
 
 
 def round_remarks(found: LearningRound | SettledRound, task: Task) -> list[str]:
-    """Sentences on one round. Its record has only the capped counts."""
+    """Sentences on one round."""
+    return [*_capped_counts(found, task), *_screening(found, task)]
+
+
+def screening_text(found: LearningRound | SettledRound, update: ScreenedUpdate) -> str:
+    """What screening did to an update and why, as the end of a sentence about it; empty if it found nothing."""
+    norm = "over " * (update.norm == MAX_NORM) + f"{update.norm / NORM_SCALE:.4g}"
+    if update.is_oversized:
+        cost = "a reputation point"
+        if update.position not in penalised_positions(found):
+            cost = "no reputation, as fewer than two thirds of the updates were accepted"
+        return (
+            f"was rejected as oversized: its L2 norm is {norm}, and the other sites' updates allow "
+            f"{update.maximum / NORM_SCALE:.4g}; it earns nothing, and costs {cost}"
+        )
+    parts = []
+    if update.is_clipped:
+        parts.append(f"was clipped from an L2 norm of {norm} to {update.limit / NORM_SCALE:.4g}, without a penalty")
+    if update.disagrees:
+        outcome = "was left out unpaid, but costs no reputation" if update.is_omitted else "was still aggregated"
+        parts.append(
+            f"disagrees with the others: its cosine similarity with close peers adds up to "
+            f"{update.agreement_sum / COSINE_SCALE:.2f} over the rounds, against a typical "
+            f"{update.expected_sum / COSINE_SCALE:.2f}; it {outcome}"
+        )
+    return ", and ".join(parts)
+
+
+def screening_sentences(found: LearningRound | SettledRound, position: int) -> list[str]:
+    """A sentence on one client's update, unless screening found nothing."""
+    update = verdicts_of(found).get(position)
+    text = "" if update is None else screening_text(found, update)
+    return [f"The client's update {text}."] if text else []
+
+
+def _screening(found: LearningRound | SettledRound, task: Task) -> Iterator[str]:
+    updates, is_on = verdicts_of(found), screen_of(task.specification, task.terms) is not Screen.OFF
+    if is_on and found.aggregation is not None and not updates and len(found.included) < MIN_SITES:
+        yield f"The updates were not screened, which needs at least {MIN_SITES} of them."
+    for position, update in updates.items():
+        if text := screening_text(found, update):
+            yield f"The update of {account_text(found.clients[position].account)[:12]} {text}."
+
+
+def _last_screening(state: StateReader, task: Task) -> Iterator[str]:
+    last = SETTLED.get(state, settled_key(task.id, last_settled(state, task))) if task.recent_norms else None
+    if last is None:
+        return
+    for position, update in verdicts_of(last).items():
+        if update.is_oversized or update.disagrees:
+            name = account_text(last.clients[position].account)[:12]
+            yield f"In round {last.slot.number}, the update of {name} {screening_text(last, update)}."
+
+
+def _capped_counts(found: LearningRound | SettledRound, task: Task) -> list[str]:
+    """A round's record has only the capped counts."""
     counts = [client.samples for client in found.clients]
     if not counts or not _weighs_samples(task) or max(counts) != (cap := MOST_MEDIAN_SAMPLES * median_low(counts)):
         return []

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import cast
 
 from bflnode.consensus.chain.task import Participant, Task, TaskStatus
+from bflnode.consensus.chain.terms import screen_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import AccountId, Hash
@@ -102,6 +103,7 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
         "is_cancelled": task.is_cancelled,
         "is_converged": task.is_converged,
         "remarks": task_remarks(state, task),
+        "screen": screen_of(task.specification, task.terms).name.lower(),
         "reserved": task.reserved,
         "valuing": None if valuation is None else valuation.stage.name.lower(),
         "privacy": privacy_text(task.terms, task.specification.clients_max),

@@ -39,6 +39,7 @@ from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.task_profile import profile_of
 
 from .health import Cause, Finding
+from .screening_health import screening_findings
 from .standing_advice import advice
 
 REPORTED_MS = 86_400_000
@@ -67,8 +68,7 @@ _ACTIVITIES = {
 }
 
 _EXCLUSIONS = {
-    Exclusion.OVERSIZED: ("its update was oversized", "check its data"),
-    Exclusion.DISAGREES: ("its update disagrees with the others", "check its data"),
+    Exclusion.OVERSIZED: ("its update was rejected as oversized", "see `bflnode reward explain`"),
     Exclusion.NO_COMMIT: ("its update did not arrive in time", "keep the node running and connected"),
     Exclusion.NO_REVEAL: ("it did not reveal its update in time", "keep the node running and connected"),
     Exclusion.COPY: ("its model equals another one", "check that training changes the model (`bflnode journal`)"),
@@ -168,6 +168,7 @@ def task_findings(
 ) -> Iterator[Rated]:
     """Rounds that left this client out, and recently cancelled tasks that it requested, joined or was founded with."""
     for task in recent_tasks(state):
+        yield from map(Rated, screening_findings(state, task, account, since_ms=time_ms - REPORTED_MS))
         if task.status is TaskStatus.DONE and not task.is_cancelled:
             continue
         is_client = is_enrolled(state, task.id, account)
@@ -176,6 +177,7 @@ def task_findings(
                 yield from _left_out(state, task, account, started_ms)
             elif was_expelled(state, task, account):
                 text = f"{_label(task)} has expelled this node, because it did not deliver updates that it committed to"
+                text += ", or screening rejected them as oversized" * bool(task.recent_norms)
                 remedy = "see `bflnode reward explain`, and run `bflnode doctor` before the next task"
                 yield Rated(Finding(Cause.LEFT_OUT, "this node", text, remedy))
         elif task.status is TaskStatus.CANCELLED or task.is_cancelled:
@@ -228,7 +230,7 @@ def _left_out(state: StateReader, task: Task, account: AccountId, started_ms: in
     for number in range(task.round - 1, 0, -1)[:PERSISTENT_FAILURES]:
         settled = SETTLED.get(state, settled_key(task.id, number))
         own = next((one for one in settled.clients if one.account == account), None) if settled else None
-        if settled is None or own is None or own.exclusion is Exclusion.NONE:
+        if settled is None or own is None or own.exclusion not in _EXCLUSIONS:
             break
         missed.append((settled, own.exclusion))
     if missed:
@@ -236,7 +238,8 @@ def _left_out(state: StateReader, task: Task, account: AccountId, started_ms: in
         text = f"learning round {task.round - 1} of {_label(task)} left this node out, because {reason}"
         # A missing COMMIT is a problem only while the Train duty fails, and a restart may have removed any cause.
         current = sum(why is not Exclusion.NO_COMMIT and one.opened_header_ms > started_ms for one, why in missed)
-        yield Rated(Finding(Cause.LEFT_OUT, "this node", text, remedy), current == PERSISTENT_FAILURES)
+        if missed[0][1] is not Exclusion.OVERSIZED or current == PERSISTENT_FAILURES:  # else `screened` says it
+            yield Rated(Finding(Cause.LEFT_OUT, "this node", text, remedy), current == PERSISTENT_FAILURES)
 
 
 def _cancellation(task: Task, last: SettledRound | None) -> tuple[str, str]:

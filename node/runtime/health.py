@@ -42,6 +42,7 @@ class Cause(StrEnum):
     DUTY = "duty"
     TRAINING_LATE = "training-late"
     LEFT_OUT = "left-out"
+    SCREENED = "screened"
     TASK_CANCELLED = "task-cancelled"
     EVALUATION = "evaluation"
     NO_ACCOUNT = "no-account"

@@ -36,6 +36,7 @@ from bflnode.storage.blob_store import BlobStore
 
 from .duty_health import Rated, account_findings, failure_finding, jail_findings, missing_site_findings, task_findings
 from .health import Cause, Facts, Finding, Voter, diagnose
+from .screening_health import ScreeningLog
 from .unjailing import Unjailer
 
 _log = logging.getLogger(__name__)
@@ -195,10 +196,12 @@ class Watch:
 
     async def run(self) -> None:
         """Look, and tell the log what is new, until cancelled."""
+        screening = ScreeningLog()
         async with trio.open_nursery() as nursery:
             while True:
                 facts = self.facts()
                 self._tell(diagnose(facts))
+                screening.follow(self._node.chain.tree, self._node.key.account)
                 if self._is_time_to_ask(facts):
                     validators = current_validators(self._node.chain.tree)
                     peers = [peer for peer in self._node.peers.all() if peer.account in validators]

@@ -33,8 +33,8 @@ def registration_refusal(state: StateReader, task: Task, account: AccountId) -> 
         ),
         (
             is_contract and has_broken_too_often(participant),
-            "it has expelled this node for updates that it committed to and did not deliver: run `bflnode doctor` "
-            "before the next task",
+            "it has expelled this node for updates that it committed to and did not deliver, or that were oversized: "
+            "see `bflnode reward explain`, and run `bflnode doctor` before the next task",
         ),
         (
             is_contract and is_barred(state, task.requester, account),

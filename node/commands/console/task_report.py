@@ -105,6 +105,7 @@ def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     found: list[tuple[str, object]] = [("method", "gradient steps" if answer["trains_locally"] else answer["rule"])]
     if (compression := (answer["terms"] or {}).get("compression", "none")) != "none" and answer["terms"]:
         found.append(("compression", f"{compression}, {size_text(answer['terms']['compressed_bytes'])} per update"))
+    found.append(("update screening", answer.get("screen", "off")))
     if answer["colluders"] is None or answer["terms"] is None:
         return [*found, ("secure aggregation", "no: members can read each client's update")]
     noise = "; sites may share the noise" if answer["terms"]["sums"].get("shares_noise") else ""

@@ -25,9 +25,12 @@ from bflnode.node.workers import valuation_jobs
 from bflnode.node.workers.worker_jobs import rule_of, run_job
 from bflnode.node.workers.worker_protocol import (
     AggregateJob,
+    Clip,
     CoalitionsJob,
     LookAhead,
     RuleSettings,
+    ScreenJob,
+    Start,
     StatisticJob,
     SumJob,
     SumRound,
@@ -100,6 +103,15 @@ def test_comparing_and_aggregating_hold_no_whole_model(tmp_path, combination, is
     clients(tmp_path, LARGE, is_compressed)
     job = aggregation(tmp_path, LARGE, RuleSettings("prior-rows", combination, step_permille=1250, shared_permille=300))
     assert peak_bytes(UpdateMatrixJob(LARGE.id, job.input_paths, job.base_paths), job) < 0.75 * LARGE.size_bytes
+
+
+@pytest.mark.slow
+def test_screening_and_clipping_hold_no_whole_model(tmp_path):
+    clients(tmp_path, LARGE, is_compressed=True)
+    job = aggregation(tmp_path, LARGE, RuleSettings("prior-rows"))
+    starts = tuple(Start(path, LookAhead(job.base_paths[0], 0.5)) for path in job.base_paths)
+    clipped = replace(job, clips=(Clip(1, starts[1], 0.5),))
+    assert peak_bytes(ScreenJob(LARGE.id, job.input_paths, starts), clipped) < 0.75 * LARGE.size_bytes
 
 
 @pytest.mark.parametrize("combination", ["mean", "norm-clipping"])

@@ -1,0 +1,77 @@
+"""Tells a site's operator what screening did to the site's updates, in the node's health and in its log."""
+
+import logging
+from collections.abc import Iterator
+
+from bflnode.consensus.chain.screen_records import ScreenedUpdate
+from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.codec.types import AccountId, Hash
+from bflnode.consensus.economy.scheduling import ENDED, open_tasks
+from bflnode.consensus.rounds.duties import last_settled
+from bflnode.consensus.rounds.screening import verdicts_of
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
+from bflnode.consensus.store.tree import StateReader
+from bflnode.node.queries.task_remarks import screening_text
+
+from .health import Cause, Finding
+
+_log = logging.getLogger(__name__)
+
+MAX_LOGGED_ROUNDS = 10
+"""Rounds of one task that are logged at once: a node that catches up may pass thousands."""
+
+REMEDY = (
+    "check the scale, units and labels of this site's data, and its training loss (`bflnode journal`); if the data is "
+    "correct but unusual, "
+)
+
+
+def screening_findings(state: StateReader, task: Task, account: AccountId, *, since_ms: int) -> Iterator[Finding]:
+    """A finding on the task's last round; for an ended task, only if it left the update out after `since_ms`.
+
+    Clipping is no finding, because it also happens to honest sites.
+    """
+    for settled, update in _own_updates(state, task, account, last_settled(state, task)):
+        is_recent_loss = not update.is_accepted and settled.settled_header_ms > since_ms
+        if (update.is_oversized or update.disagrees) and (task.status not in ENDED or is_recent_loss):
+            yield _finding(task, settled, update)
+
+
+class ScreeningLog:
+    """Logs each verdict on one account's updates once."""
+
+    def __init__(self) -> None:
+        self._logged: dict[Hash, int] = {}
+
+    def follow(self, state: StateReader, account: AccountId) -> None:
+        """Log the rounds that were settled since the last call, also of tasks that have ended meanwhile."""
+        logged, self._logged = self._logged, {task.id: last_settled(state, task) for task in open_tasks(state)}
+        for identifier, known in logged.items():
+            if self._logged.get(identifier) == known or (task := TASKS.get(state, identifier)) is None:
+                continue
+            for number in range(known + 1, last_settled(state, task) + 1)[-MAX_LOGGED_ROUNDS:]:
+                for settled, update in _own_updates(state, task, account, number):
+                    if update.is_oversized or update.disagrees:
+                        _log.warning("%s", _finding(task, settled, update))
+                    elif update.is_clipped:
+                        _log.info("%s", _finding(task, settled, update).text)
+
+
+def _own_updates(
+    state: StateReader, task: Task, account: AccountId, number: int
+) -> Iterator[tuple[SettledRound, ScreenedUpdate]]:
+    """The verdict on an account's update in one round, if there is one."""
+    if not task.recent_norms or PARTICIPANTS.get(state, participant_key(task.id, account)) is None:
+        return
+    if (settled := SETTLED.get(state, settled_key(task.id, number))) is not None:
+        for position, update in verdicts_of(settled).items():
+            if settled.clients[position].account == account:
+                yield settled, update
+
+
+def _finding(task: Task, settled: SettledRound, update: ScreenedUpdate) -> Finding:
+    place = f"learning round {settled.slot.number} of task {task.number} ({task.specification.name!r})"
+    text = f"in {place}, this node's update {screening_text(settled, update)}"
+    milder = "off" if update.is_oversized else "on"
+    otherwise = "ignore this" if update.is_accepted else f'ask the requester for a task with screen = "{milder}"'
+    return Finding(Cause.SCREENED, "this node", text, REMEDY + otherwise)

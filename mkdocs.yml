@@ -76,6 +76,7 @@ nav:
       - explanation/private-heads.md
       - privacy.md
       - explanation/secure-aggregation.md
+      - explanation/screening.md
       - explanation/economy.md
   - Evidence:
       - results.md

@@ -156,7 +156,7 @@ def test_rejection_costs_no_reputation_unless_two_thirds_are_accepted():
     harness = network(actors=5)
     harness.registers = False
     publish(harness)
-    accept(harness, *FOUR)
+    accept(harness)
     harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(5)))
     assert play(harness, (10_000, *FAULTY)).included == (2, 3, 4)
     assert [harness.participant(actor).reputation for actor in range(5)] == [0, 0, 1, 1, 1]

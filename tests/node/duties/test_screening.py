@@ -62,7 +62,7 @@ async def test_a_faulty_site_is_unpaid_and_told_why_and_the_chain_reexecutes(tmp
             await until_done(nodes)
             await eventually(lambda: caplog.text.count("this node's update was rejected") == 2)
             for command in (["health"], ["round", "2"], ["reward", "explain"], ["task", "show"]):
-                assert "rejected as oversized" in " ".join((await by_command(faulty, *command)).stdout.split())
+                assert "rejected as oversized" in " ".join((await by_command(faulty, *command)).output.split())
             assert "rejected as oversized: its L2 norm" in await get(faulty, "/rounds/2")
             rounds, state = settled_rounds(faulty), faulty.chain.tree
             assert WORTH.get(state, all_tasks(state)[0].id + faulty.key.account) is None

@@ -12,6 +12,7 @@ from enum import Enum, auto
 from bflnode.consensus.chain.edition import LATEST_EDITION, Rules, rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.sum_terms import CLASS_MEANS_ROUNDS, MAX_COHORT
+from bflnode.consensus.rounds.screening import MIN_AGREEMENT_SITES, MIN_SITES
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS, STRATEGIES, combinations_with
 from bflnode.fl.formulas import additive
 from bflnode.fl.models.architectures import CONVNET, DENSE, NAMES, SPLINES
@@ -94,6 +95,11 @@ def _only_for_analyses(setting: tuple[Condition, ...], key: str) -> Conflict:
     names = analyses_with(key)
     analyses = Condition(f"<analysis> {', '.join(names)}", lambda s: s.analysis in names)
     return Conflict(setting, (without(analyses),), "", "{setting} is only for {other}: leave it out")
+
+
+def _needs_sites(setting: Condition, sites: int) -> Conflict:
+    too_few = Condition(f"<max_participants> below {sites}", lambda s: (s.max_participants or sites) < sites)
+    return Conflict((setting,), (too_few,), f"it compares at least {sites} updates")
 
 
 def _shares_head_noise(settings: TaskSettings) -> bool:
@@ -300,6 +306,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
                 Condition("<rounds> above 1", lambda s: s.rounds > 1),
                 *given("patience", "direction"),
                 *_GRADIENT_SETTINGS[1:],
+                *_SCREENED,
                 _SHAPLEY,
             ),
             (_SCORING,),
@@ -487,6 +494,8 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
     ),
     Scope.TASK: (
+        _needs_sites(equals("screen", "on"), MIN_SITES),
+        _needs_sites(_STRICT, MIN_AGREEMENT_SITES),
         Conflict((_STRICT,), (_EPSILON,), "noise hides the direction of an update"),
         Conflict(
             (_SHIFTS,),

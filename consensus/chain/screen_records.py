@@ -6,6 +6,9 @@ from typing import Annotated
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import MAX_CLIENTS, AtMost, Between, BlobId, Unsigned
 
+NORM_SCALE, COSINE_SCALE = 10**9, 10**4
+"""The integers that stand for a norm and a cosine of 1."""
+
 MAX_NORM = 2**53 - 1
 """Larger norms are recorded as this one, about nine million: JSON readers still hold it exactly."""
 
@@ -15,7 +18,7 @@ RECENT_ROUNDS = 3
 Norm = Annotated[int, Between(0, MAX_NORM)]
 """The L2 norm of an update, in units of 1e-9."""
 
-Agreement = Annotated[int, Between(-10_000, 10_000)]
+Agreement = Annotated[int, Between(-COSINE_SCALE, COSINE_SCALE)]
 """The cosine similarity of an update and a close peer's update, in units of 1e-4."""
 
 AgreementSum = Annotated[int, Between(-(2**53), 2**53)]

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import cast
 
-from bflnode.consensus.chain.screen_records import ScreenedUpdate
+from bflnode.consensus.chain.screen_records import COSINE_SCALE, NORM_SCALE, ScreenedUpdate
 from bflnode.consensus.chain.task import (
     Aggregation,
     Exclusion,
@@ -27,7 +27,6 @@ from bflnode.consensus.rounds.screening import after_screening, verdicts_of
 from bflnode.consensus.rounds.sums import has_failed
 from bflnode.consensus.store.tables import TASKS, current_round, running_rounds
 from bflnode.consensus.store.tree import StateReader
-from bflnode.fl.aggregate.screen import COSINE_SCALE, NORM_SCALE
 from bflnode.node.api import learning_types
 from bflnode.node.api.chain_types import RoundProgress, RunningRoundLine
 from bflnode.node.api.named_metrics import STAGES, TRAINING

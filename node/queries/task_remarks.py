@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Sequence
 from statistics import median_low
 
-from bflnode.consensus.chain.screen_records import MAX_NORM, ScreenedUpdate
 from bflnode.consensus.chain.specification import Weighting
 from bflnode.consensus.chain.task import (
     MOST_MEDIAN_SAMPLES,
@@ -17,10 +16,10 @@ from bflnode.consensus.chain.task import (
 from bflnode.consensus.chain.terms import Screen, screen_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.rounds.screening import MIN_SITES, penalised_positions, verdicts_of
+from bflnode.consensus.rounds.screening import MIN_SITES, verdicts_of
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules, settled_key
 from bflnode.consensus.store.tree import StateReader
-from bflnode.fl.aggregate.screen import COSINE_SCALE, NORM_SCALE
+from bflnode.node.state.screening_text import screening_text
 from bflnode.node.task_profile import profile_of
 
 UNCHANGED = (
@@ -42,30 +41,6 @@ def task_remarks(state: StateReader, task: Task) -> list[str]:
 def round_remarks(found: LearningRound | SettledRound, task: Task) -> list[str]:
     """Sentences on one round."""
     return [*_capped_counts(found, task), *_screening(found, task)]
-
-
-def screening_text(found: LearningRound | SettledRound, update: ScreenedUpdate) -> str:
-    """What screening did to an update and why, as the end of a sentence about it; empty if it found nothing."""
-    norm = "over " * (update.norm == MAX_NORM) + f"{update.norm / NORM_SCALE:.4g}"
-    if update.is_oversized:
-        cost = "a reputation point"
-        if update.position not in penalised_positions(found):
-            cost = "no reputation, as fewer than two thirds of the updates were accepted"
-        return (
-            f"was rejected as oversized: its L2 norm is {norm}, and the other sites' updates allow "
-            f"{update.maximum / NORM_SCALE:.4g}; it earns nothing, and costs {cost}"
-        )
-    parts = []
-    if update.is_clipped:
-        parts.append(f"was clipped from an L2 norm of {norm} to {update.limit / NORM_SCALE:.4g}, without a penalty")
-    if update.disagrees:
-        outcome = "was left out unpaid, but costs no reputation" if update.is_omitted else "was still aggregated"
-        parts.append(
-            f"disagrees with the others: its cosine similarity with close peers adds up to "
-            f"{update.agreement_sum / COSINE_SCALE:.2f} over the rounds, against a typical "
-            f"{update.expected_sum / COSINE_SCALE:.2f}; it {outcome}"
-        )
-    return ", and ".join(parts)
 
 
 def screening_sentences(found: LearningRound | SettledRound, position: int) -> list[str]:

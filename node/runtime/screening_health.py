@@ -11,7 +11,7 @@ from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
-from bflnode.node.queries.task_remarks import screening_text
+from bflnode.node.state.screening_text import screening_text
 
 from .health import Cause, Finding
 

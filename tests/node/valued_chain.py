@@ -11,7 +11,7 @@ from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import LearningRound, SettledRound
-from bflnode.consensus.chain.terms import seal_of
+from bflnode.consensus.chain.terms import Screen, seal_of
 from bflnode.consensus.chain.transaction import AggregateBody, TaskJudge, TaskUnseal, TaskValue
 from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.economy.contribution import coalitions, is_complete, packed, unpacked
@@ -42,7 +42,7 @@ class ValuedChain(LearningChain):
         sealed = self.blobs.put(seal(serialize_samples(samples.inputs, samples.labels), KEY))
         (task,) = genesis.tasks
         specification = replace(task.specification, validation_set=sealed)
-        terms = replace(QUICK_TERMS, seal=seal_of(KEY))
+        terms = replace(QUICK_TERMS, seal=seal_of(KEY), screen=Screen.OFF)  # its aggregator takes every model
         return replace(
             genesis, tasks=(replace(task, specification=specification, terms=terms),), edition=LATEST_EDITION
         )

@@ -17,7 +17,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 
 SHOWN = {
     "good": "good: contributed to at least half of the results",
-    "bad": "bad: more broken commitments and oversized updates than accepted ones",
+    "bad": "bad: broke more commitments than it kept, counting oversized updates",
     "nothing": "neutral: contributed too rarely, or not at all",
     None: "did not take part",
 }

@@ -1,0 +1,29 @@
+"""The verdict of screening in words, for queries, the node's health and its log."""
+
+from bflnode.consensus.chain.screen_records import COSINE_SCALE, MAX_NORM, NORM_SCALE, ScreenedUpdate
+from bflnode.consensus.chain.task import LearningRound, SettledRound
+from bflnode.consensus.rounds.screening import penalised_positions
+
+
+def screening_text(found: LearningRound | SettledRound, update: ScreenedUpdate) -> str:
+    """What screening did to an update and why, as the end of a sentence about it; empty if it found nothing."""
+    norm = "over " * (update.norm == MAX_NORM) + f"{update.norm / NORM_SCALE:.4g}"
+    if update.is_oversized:
+        cost = "a reputation point"
+        if update.position not in penalised_positions(found):
+            cost = "no reputation, as fewer than two thirds of the updates were accepted"
+        return (
+            f"was rejected as oversized: its L2 norm is {norm}, and the other sites' updates allow "
+            f"{update.maximum / NORM_SCALE:.4g}; it earns nothing, and costs {cost}"
+        )
+    parts = []
+    if update.is_clipped:
+        parts.append(f"was clipped from an L2 norm of {norm} to {update.limit / NORM_SCALE:.4g}, without a penalty")
+    if update.disagrees:
+        outcome = "was left out unpaid, but costs no reputation" if update.is_omitted else "was still aggregated"
+        parts.append(
+            f"disagrees with the others: its cosine similarity with close peers adds up to "
+            f"{update.agreement_sum / COSINE_SCALE:.2f} over the rounds, against a typical "
+            f"{update.expected_sum / COSINE_SCALE:.2f}; it {outcome}"
+        )
+    return ", and ".join(parts)

@@ -396,7 +396,10 @@ class VirtualChain:
                 return Commit(slot, model_commitment(self._genesis.chain_id, slot, account, models[client][0], salt))
             case owed.RevealModel(slot):
                 salt = self._keys[client].derive_salt("commit", self._genesis.chain_id, slot.to_bytes())
-                return Reveal(slot, *models[client], salt)
+                model, size = models[client]
+                if current_rules(self.tree).accepts_unchanged_models and model == self.base(client):
+                    size = self.task.specification.model_bytes  # an unchanged model is never compressed
+                return Reveal(slot, model, size, salt)
             case owed.FetchAndVote(slot):
                 return Available(slot, bitmap({model.index for model in duty.models}, duty.clients))
             case owed.Aggregate(slot):
@@ -407,7 +410,8 @@ class VirtualChain:
                     return AggregateBody(slot, outcome.triangle, outcome.outputs, opening)
                 return ScreenedAggregate(slot, outcome.triangle, outcome.outputs, opening, *outcome.measurements)
             case owed.AttestTo(slot):
-                return Attest(slot, duty.aggregation.transaction, Fault.NONE, bitmap(set(), len(duty.models)))
+                rows = bitmap(set(), len(duty.aggregation.labels))
+                return Attest(slot, duty.aggregation.transaction, Fault.NONE, rows)
             case _:
                 return None
 
@@ -424,6 +428,11 @@ class VirtualChain:
         if current is None:
             task = TASKS.get(self.tree, self._task)
             assert task is not None, "the genesis has a task"
+            if task.is_converged:
+                raise ExperimentError(
+                    f"the ledger ended the task after round {task.round}, because no model changes any more: lower "
+                    "rounds, or raise the learning rate"
+                )
             if task.round > 1 and task.clients < task.specification.clients_min:
                 raise ExperimentError(
                     f"the ledger has expelled faulty clients, which leaves {task.clients} for round {task.round}: "

@@ -139,6 +139,16 @@ def test_a_folder_keeps_its_edition_and_one_without_a_record_has_edition_4(make)
     assert open_folder(folder.path).experiment.edition == 4
 
 
+def test_nine_clients_of_which_eight_are_accepted_settle_their_round(make):
+    settled = play(make({}, clients=9, attack={"name": "scale", "share": 0.1, "strength": 100.0}), until=1)
+    assert settled.included == tuple(range(8))
+
+
+def test_an_unchanged_model_earns_nothing_under_compression(make):
+    lazy = play(make({"compression": "int8"}, attack={"name": "lazy", "share": 0.25})).clients[3]
+    assert (lazy.is_unchanged, lazy.gross) == (True, 0)
+
+
 def test_a_lost_model_is_reported(make: Make) -> None:
     revealed = play(folder := make(SHAPLEY), until=1).clients[0].revealed
     assert revealed is not None

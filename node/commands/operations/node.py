@@ -238,7 +238,7 @@ def _start_in_background(home: "Home", chosen: StartOptions) -> None:
 
 def _wait_until_up(home: "Home", process: subprocess.Popen[bytes], log_start: int) -> None:
     """Say where the node is once it is up, or why it isn't; what it has logged begins at `log_start`."""
-    deadline, warned = time.monotonic() + START_DEADLINE_S, ""
+    deadline, warned = time.monotonic() + START_DEADLINE_S, set[str]()
     while time.monotonic() < deadline:
         if process.poll() is not None:
             with home.log_file.open(encoding="utf-8", errors="replace") as file:
@@ -250,6 +250,10 @@ def _wait_until_up(home: "Home", process: subprocess.Popen[bytes], log_start: in
             )
             raise CommandError(f"the node did not start: {why} (log: {home.log_file})")
         running = _found(home)
+        for warning in _logged_warnings(home, log_start):
+            if warning not in warned:
+                warned.add(warning)
+                click.echo(f"? {printable(warning)}", err=True)
         if running is not None and running.pid == process.pid:
             facts(
                 [
@@ -261,10 +265,6 @@ def _wait_until_up(home: "Home", process: subprocess.Popen[bytes], log_start: in
                 ]
             )
             return
-        warning = _last_warning(home, log_start)
-        if warning != warned:
-            warned = warning
-            click.echo(f"? {printable(warning)}", err=True)
         time.sleep(POLL_S)
     message = (
         f"the node did not come up within {START_DEADLINE_S:g} s; process {process.pid} is still running, log: "
@@ -273,12 +273,12 @@ def _wait_until_up(home: "Home", process: subprocess.Popen[bytes], log_start: in
     raise CommandError(message, NOT_READY)
 
 
-def _last_warning(home: "Home", log_start: int) -> str:
-    """What the node has warned of last since then, such as why it finds no state to start from."""
+def _logged_warnings(home: "Home", log_start: int) -> list[str]:
+    """The node's warnings since then, such as why it finds no state to start from."""
     with home.log_file.open(encoding="utf-8", errors="replace") as file:
         file.seek(log_start)
         warnings = [line for line in file if " WARNING " in line and line.endswith("\n")]
-    return warnings[-1].split(": ", 1)[-1].strip() if warnings else ""
+    return [line.split(": ", 1)[-1].strip() for line in warnings]
 
 
 def _found(home: "Home") -> "RunningNode | None":

@@ -40,6 +40,7 @@ def test_start_doctor_and_the_log_warn(tmp_path, monkeypatch):
     [home] = founded(tmp_path, settings="rounds = 1")
     monkeypatch.setenv("BFLNODE_TRAINING__ENABLED", "false")
     monkeypatch.setenv("BFLNODE_TRAINING_EPSILON", "1")
+    monkeypatch.setenv("BFLNODE_XYZ", "1")  # a later warning must not hide it
     try:
         texts = [run(*command, "--home", home.root).output for command in (["start", "--background"], ["doctor"])]
     finally:

@@ -28,6 +28,7 @@ from bflnode.node.diagnosis.debug_dump import write_dump
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.owner.inheritance import RULES
 from bflnode.node.privacy.policy import Policy, PolicyError
+from bflnode.node.state.privacy_ledger import Entry, Event
 from tests.fl.encoders.tiny import install_tiny
 from tests.node.command_line import complaint, read, run
 
@@ -330,6 +331,20 @@ def test_report_and_doctor_find_a_weaker_dataset_of_an_earlier_version_and_their
     assert "holds people of" in run("data", "report", "--home", owner.home.root).stdout
     owner.follow(finding["advice"], path, "--schema", owner.folder / "schema.toml")
     assert data_faults(owner.home) == []
+
+
+@pytest.mark.parametrize("unit", [("--unit", "code"), ()])
+def test_a_used_dataset_without_the_privacy_unit_is_reported_to_bound_only_rows(owner, unit):
+    path, encoding = owner.file(people()), schema("age", "pulse", "weight")
+    owner.add("first", path, encoding, *unit, *owner.strict)
+    owner.store.save("second", load("table", path, LoadOptions(table=TableOptions(schema=encoding))), Policy())
+    with owner.store.ledger.locked():
+        owner.store.ledger.append(Entry(event=Event.MODEL, task="ab" * 32, dataset="second", cost=0.1))
+
+    [finding] = owner.command("data", "report")["report"]["findings"]
+
+    assert "it was used by task abababababab" in finding["text"]
+    assert ("epsilon bounds one row, and not a person" in finding["text"]) == bool(unit)
 
 
 def test_a_stricter_policy_names_the_datasets_of_the_same_people_that_lack_it(owner):

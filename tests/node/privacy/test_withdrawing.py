@@ -141,6 +141,15 @@ def test_init_leaves_the_person_out_when_a_founder_begins_again(tmp_path):
     assert (result.exit_code, sizes(DatasetStore(home))) == (0, {"shard": 199})
 
 
+def test_the_preview_names_the_deleted_files_only_if_a_dataset_loses_rows(owner):
+    owner.add("visits", owner.file(people()), schema("age", "pulse"), *UNIT)
+
+    known, unknown = (attempt(owner, name, "--allow-unknown", "--dry-run").stdout for name in ("north1", "north99"))
+
+    assert "cached views, unsent updates" in known
+    assert ("In no dataset" in unknown, "cached views" in unknown) == (True, False)
+
+
 def test_nothing_changes_without_consent_or_with_an_unknown_identifier(owner, monkeypatch):
     owner.add("visits", owner.file(people()), schema("age", "pulse"), *UNIT)
     before = versions(owner.store), owner.home.withdrawal_file.read_bytes()

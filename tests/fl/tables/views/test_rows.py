@@ -123,6 +123,20 @@ def test_view_equals_an_import_with_the_tasks_schema(tmp_path, monkeypatch, has_
             assert one == other, seed
 
 
+@pytest.mark.parametrize(
+    ("target", "first", "second"), [("sex", ("m",), ("f",)), ("arm", ("c",), ("a",)), ("status", ("0", "1"), ("2",))]
+)
+def test_a_categorical_outcome_is_labelled_by_its_levels_and_not_by_their_positions(tmp_path, target, first, second):
+    dictionary = replace(DICTIONARY, columns=(AGE, CHOL, ARM, SEX, replace(STATUS, levels=("2", "0", "1"))))
+    classes = (TargetClass(name="first", values=first), TargetClass(name="second", values=second))
+    path, schema = export(tmp_path / "site.csv", 0, has_unit=True), task(AGE, target=target, classes=classes)
+
+    own, expected = view(table_of(path, dictionary), schema), split_by_key(imported(path, schema), SPLIT_KEY)
+
+    assert set(expected.train.labels) == {0, 1}
+    assert own.train.labels.tolist() == expected.train.labels.tolist()
+
+
 def task(*columns, **roles) -> Schema:
     return Schema(**{"target": "status", "classes": DIED, "version": 2, **roles}, columns=columns)
 

@@ -172,6 +172,17 @@ def test_event_times_that_allow_no_test_of_proportional_hazards_give_a_note(time
     assert any(note.startswith("There is no test of proportional hazards") for note in found["notes"])
 
 
+@pytest.mark.parametrize(
+    ("options", "has_unit", "is_guide"),
+    [({}, False, False), ({"weights": "weight"}, False, True), ({"errors": "clustered"}, True, True)],
+)
+def test_the_hazards_test_is_only_a_guide_with_weights_or_repeated_events(options, has_unit, is_guide):
+    (found,) = PlannedStudy(THREE_SITES, has_unit=has_unit).fit(COX | options)
+
+    assert found["hazards_tests"]
+    assert any("test of proportional hazards is model-based" in note for note in found["notes"]) == is_guide
+
+
 @pytest.mark.parametrize(("is_first_version", "converges"), [(False, True), (True, False)])
 def test_newtons_method_converges_on_a_positive_log_likelihood(is_first_version, converges):
     result = State().updated({"coefficients": [0.0]})

@@ -8,9 +8,11 @@ import re
 import signal
 import time
 from collections import Counter, defaultdict
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, nullcontext, suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from threading import Thread
 from typing import Any
 
 import click
@@ -132,10 +134,25 @@ VERBS_OF_FORMAT_4 = (
 
 ROUTES_OF_FORMAT_4 = ("/rounds/", "/tasks/0/")
 
+VERBS_OF_FORMAT_5 = ("page", "notifications test")
+"""The "consortium" archive has the output of `data withdraw`, `decision add`, `model importance` and `recipe diff`."""
+
+ROUTES_OF_FORMAT_5 = (
+    *(f"/steward/tasks/TASK/{file}" for file in ("results.zip", "model", "proof")),
+    *("/steward/decisions/00", "/steward/decisions/00/file", "/login", "LOGIN", "/steward", "/steward/tasks/TASK"),
+    *(f"/steward/{page}" for page in ("datasets", "withdraw", "decisions", "audit", "audit/report.json")),
+    *("POST /login", "POST /logout"),
+    *(f"POST /steward/{form}" for form in ("withdraw", "withdraw/confirm", "decisions")),
+    *(f"POST /steward/tasks/TASK/{form}" for form in ("approve", "reject")),
+    *(f"POST /steward/decisions/00/{form}" for form in ("sign", "apply", "discard")),
+)
+"""LOGIN follows the link of `bflnode page`. Earlier requests are redirected and empty forms are refused, whereas a
+missing route gives 404. `test_frozen_consortium` downloads from /tasks/TASK/files."""
+
 ADDED: dict[str, tuple[tuple[tuple[str, dict[str, Any]], ...], tuple[str, ...], tuple[str, ...]]] = {
     FORMAT_3: (METHODS_OF_FORMAT_3, VERBS_OF_FORMAT_3, ROUTES_OF_FORMAT_3),
     FORMAT_4: (METHODS_OF_FORMAT_4, VERBS_OF_FORMAT_4, ROUTES_OF_FORMAT_4),
-    FORMAT_5: ((), (), ()),
+    FORMAT_5: ((), VERBS_OF_FORMAT_5, ROUTES_OF_FORMAT_5),
 }
 """The RPC methods, commands and routes that each release added."""
 
@@ -166,12 +183,16 @@ def describe_answers(folder: Path, release: str = RELEASES[-1]) -> Description:
             places = {
                 "TRANSACTION": client.call("clusters", number="1")["aggregate"],
                 "ACCOUNT": client.call("queue")["validators"][0]["account"],
+                "TASK": client.call("tasks")[0]["id"],
                 "FOLDER": str(folder),
             }
             for method, params in (*AFTERWARDS, *methods):
                 _ask(client, method, _filled(params, places), answers)
+        if "LOGIN" in routes:
+            places["LOGIN"] = read("page", "--home", home)["login"].removeprefix(url)
         _look(url, routes, places, answers)
-        _take_verbs((*VERBS, *verbs), home, places, answers)
+        with _webhook(home) if "notifications test" in verbs else nullcontext():
+            _take_verbs((*VERBS, *verbs), home, places, answers)
         _note(answers["bflnode testnet status"], "", read("testnet", "status", net))
         codes = _exit_codes(net, home, folder)
     finally:
@@ -228,13 +249,35 @@ def _ask(client: RpcClient, method: str, params: Mapping[str, Any], answers: dic
 
 def _look(url: str, routes: tuple[str, ...], places: Mapping[str, str], answers: dict[str, Seen]) -> None:
     """What HTTP answers beside JSON-RPC."""
-    for path in (*routes, "/livez", "/readyz", "/metrics"):
-        found = httpx.get(url + _placed(path, places), trust_env=False)
-        answers[f"GET {path}"][""][f"{found.status_code} {found.headers.get('content-type')}"] += 1
+    with httpx.Client(trust_env=False, timeout=DEADLINE_S) as browser:
+        for route in (*routes, "/livez", "/readyz", "/metrics"):
+            method, path = route.split() if " " in route else ("GET", route)
+            found = browser.request(method, url + _placed(path, places))
+            answers[f"{method} {path}"][""][f"{found.status_code} {found.headers.get('content-type')}"] += 1
     for name, kind in re.findall(r"^# TYPE (\w+) (\w+)", found.text, re.MULTILINE):
         answers[f"metric {name}"][""][kind] += 1
     for name, labels in re.findall(r"^(\w+)(?:{(.*?)})? ", found.text, re.MULTILINE):
         answers["GET /metrics"][name][", ".join(re.findall(r'(\w+)="', labels)) or "no label"] += 1
+
+
+class _Receiver(BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["content-length"]))
+        self.send_response_only(204)
+        self.end_headers()
+
+
+@contextmanager
+def _webhook(home: Path) -> Iterator[None]:
+    """Configure a receiver of notifications, and run it."""
+    with HTTPServer(("127.0.0.1", 0), _Receiver) as server:
+        with (home / "config" / "config.toml").open("a") as settings:
+            settings.write(f'\n[notifications]\nwebhook_url = "http://127.0.0.1:{server.server_port}/"\n')
+        Thread(target=server.serve_forever, args=(0.05,)).start()
+        try:
+            yield
+        finally:
+            server.shutdown()
 
 
 def _take_verbs(verbs: tuple[str, ...], home: Path, places: Mapping[str, str], answers: dict[str, Seen]) -> None:

@@ -39,6 +39,9 @@ ACTIONS = "consensus.transaction.ActionKind"
 KINDS = "consensus.transaction.Kind"
 """An enum of what is signed that grows: a chain's edition says which kinds may enter."""
 
+GENESIS_RECORDS = ("consensus.genesis.Genesis", "consensus.chain.past.PackedTask")
+"""The genesis holds the second as bytes, so no field's type leads to it."""
+
 LATEST_EDITION = "consensus.edition.LATEST_EDITION"
 
 NEED_FRAMEWORK = ("fl.recipes.runner.flower", "fl.recipes.runner.flare")
@@ -88,9 +91,11 @@ def format_changes(released: Description, present: Description) -> dict[str, str
     """
     records = released["records"]
     tables = [text.split()[-1] for text in released["constants"].values() if text.startswith(("Table ", "Cell "))]
-    held = _reached({*tables, "consensus.genesis.Genesis"}, records)
+    of_genesis = {spelling(path, records) for path in GENESIS_RECORDS} & records.keys()
+    held = _reached({*tables, *of_genesis}, records)
     closed = _reached(records.keys() - held, records)
-    closed_enums = {field["kind"] for path in closed for field in records[path]} - {KINDS, METHODS, ACTIONS}
+    growing = {spelling(path, released["enums"]) for path in (KINDS, METHODS, ACTIONS)}
+    closed_enums = {field["kind"] for path in closed for field in records[path]} - growing
     bodies = {transaction["body"] for transaction in released["transactions"].values()}
     in_rounds = {one["body"] for one in released["transactions"].values() if one["is_of_round"]}
     closed -= held - _reached((records.keys() - held - bodies) | in_rounds, records) - bodies
@@ -112,7 +117,8 @@ def format_changes(released: Description, present: Description) -> dict[str, str
 def _has_only_new_members(before: str, now: str, released: Description) -> bool:
     """Whether a set or tuple differs only by added transaction kinds or protocols that the release did not have."""
     old, new = (text.removeprefix("set of ").strip("()").split(", ") for text in (before, now))
-    known = {*old, *released["constants"].values(), *(f"Kind.{name}" for name in released["enums"][KINDS])}
+    kinds = released["enums"][spelling(KINDS, released["enums"])]
+    known = {*old, *released["constants"].values(), *(f"Kind.{name}" for name in kinds)}
     return old != new and old == [item for item in new if item in known or not item.startswith(("Kind.", "'/bflnode/"))]
 
 
@@ -152,6 +158,12 @@ def member_at(path: str, missing: Any = None) -> Any:
         return getattr(importlib.import_module(module), name, missing)
     except ModuleNotFoundError:
         return missing
+
+
+def spelling(path: str, known: Iterable[str]) -> str:
+    """The path that a description has for a name, whose module may have moved; unchanged if it lacks the name."""
+    namesakes = [other for other in known if other.rpartition(".")[2] == path.rpartition(".")[2]]
+    return next((other for other in namesakes if member_at(other) is member_at(path)), path)
 
 
 @cache

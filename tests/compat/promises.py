@@ -15,7 +15,7 @@ from itertools import product
 from pathlib import Path
 from typing import Any
 
-from .formats import LATEST_EDITION, Description, member_at
+from .formats import LATEST_EDITION, Description, member_at, spelling
 from .released import RELEASES
 
 
@@ -63,15 +63,16 @@ def with_latest_versions(released: Description, constants: Description, today: d
         today: the current value of each version counter. A counter that has fallen keeps its released value.
     """
     risen = {path: str(max(int(constants[path]), value)) for path, value in today.items()}
+    edition = spelling(LATEST_EDITION, risen)
 
     def follow(value: Any, place: str) -> Any:
         if isinstance(value, dict):
             return {key: follow(item, f"{place}/{value.get('name', '')}/{key}") for key, item in value.items()}
         if isinstance(value, list):
             return [follow(item, place) for item in value]
-        if LATEST_EDITION not in risen or not re.search(r"(\b|_)[Ee]dition(/|$)", place):
+        if edition not in risen or not re.search(r"(\b|_)[Ee]dition(/|$)", place):
             return value
-        old, new = constants[LATEST_EDITION], risen[LATEST_EDITION]
+        old, new = constants[edition], risen[edition]
         if isinstance(value, str):
             return re.sub(rf"( to | = ){old}$", rf"\g<1>{new}", value)
         return int(new) if value == int(old) else value

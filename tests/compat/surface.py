@@ -149,7 +149,7 @@ def _declared_paths() -> Iterator[str]:
     places = {*PACKAGES, *(found.name for found in pkgutil.iter_modules(root.__path__))} - {"_compat"}
     for module in (root, *loaded_modules(sorted(places))):
         if module.__file__ is not None:
-            names = public_names(Path(module.__file__).read_text()) | {*getattr(module, "__all__", ())}
+            names = public_names(Path(module.__file__).read_text()) | {*vars(module).get("__all__", ())}
             yield from (f"{module.__name__}.{name}".removeprefix("bflnode.") for name in names)
     for module_path, retired in member_at("_compat.retired.RETIRED", {}).items():
         yield from (f"{module_path}.{name}" for name in retired if not name.startswith("_"))

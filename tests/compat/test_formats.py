@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from .comparison import changes
-from .formats import LATEST_EDITION, Description, describe_formats, format_changes
+from .formats import LATEST_EDITION, Description, describe_formats, format_changes, spelling
 from .promises import promised, stored, version_counters, with_latest_versions
 from .released import FORMAT_3, RELEASES
 
@@ -22,23 +22,31 @@ def test_released_formats_are_as_they_were(released: Description) -> None:
     assert format_changes(released, describe_formats(released)) == {}
 
 
+def entry(section: Description, path: str) -> Any:
+    return section[spelling(path, section)]
+
+
+def extend_constant(formats: Description, path: str, text: str) -> None:
+    formats["constants"][spelling(path, formats["constants"])] += text
+
+
 def rename(values: dict[str, Any], old: str, new: str) -> None:
     values[new] = values.pop(old)
 
 
 PLANTED: dict[str, tuple[Callable[[Description], object], str]] = {
     "a member more in Fault": (
-        lambda formats: formats["enums"]["consensus.transaction.Fault"].update(LAZY=4),
+        lambda formats: entry(formats["enums"], "consensus.transaction.Fault").update(LAZY=4),
         "/enums/consensus.transaction.Fault/LAZY",
     ),
     "a wider bound": (
-        lambda formats: formats["records"]["consensus.transaction.TaskRegister"][1].update(
+        lambda formats: entry(formats["records"], "consensus.transaction.TaskRegister")[1].update(
             kind="integer from 0 to 9223372036854775807"
         ),
         "/records/consensus.transaction.TaskRegister/1/kind",
     ),
     "a reordered field": (
-        lambda formats: formats["records"]["consensus.task.Participant"].reverse(),
+        lambda formats: entry(formats["records"], "consensus.task.Participant").reverse(),
         "/records/consensus.task.Participant/0/name",
     ),
     "a renamed hash tag": (
@@ -46,21 +54,23 @@ PLANTED: dict[str, tuple[Callable[[Description], object], str]] = {
         "/tags/tagged_hash txid",
     ),
     "a changed constant": (
-        lambda formats: formats["constants"].update({"consensus.staking.SLASHED_PARTS": "4"}),
+        lambda formats: extend_constant(formats, "consensus.staking.SLASHED_PARTS", "4"),
         "/constants/consensus.staking.SLASHED_PARTS",
     ),
     "a field more in a closed record": (
-        lambda formats: formats["records"]["consensus.block.Header"].append(
+        lambda formats: entry(formats["records"], "consensus.block.Header").append(
             {"name": "blobs", "kind": "32 bytes", "default": "b''"}
         ),
         "/records/consensus.block.Header/13",
     ),
     "a field without a default in an open record": (
-        lambda formats: formats["records"]["consensus.tables.Account"].append({"name": "x", "kind": "bool"}),
+        lambda formats: entry(formats["records"], "consensus.tables.Account").append({"name": "x", "kind": "bool"}),
         "/records/consensus.tables.Account/",
     ),
     "a field more in a transaction": (
-        lambda formats: formats["records"]["consensus.transaction.TaskRegister"].append({"name": "x", "default": "0"}),
+        lambda formats: entry(formats["records"], "consensus.transaction.TaskRegister").append(
+            {"name": "x", "default": "0"}
+        ),
         "/records/consensus.transaction.TaskRegister/",
     ),
     "an old kind more in a set": (
@@ -71,12 +81,14 @@ PLANTED: dict[str, tuple[Callable[[Description], object], str]] = {
 
 
 def add_free_kind(formats: Description, name: str) -> None:
-    formats["constants"]["consensus.transaction.FREE_KINDS"] += f", Kind.{name}"
+    extend_constant(formats, "consensus.transaction.FREE_KINDS", f", Kind.{name}")
 
 
 @pytest.mark.parametrize("name", PLANTED)
 def test_planted_change_is_found(name: str, released: Description) -> None:
     plant, path = PLANTED[name]
+    _, section, subject, *_ = path.split("/")
+    path = path if section == "tags" else path.replace(subject, spelling(subject, released[section]))
     changed = deepcopy(released)
 
     plant(changed)
@@ -86,9 +98,11 @@ def test_planted_change_is_found(name: str, released: Description) -> None:
 
 def test_open_record_may_grow_by_a_default(released: Description) -> None:
     changed = deepcopy(released)
-    changed["records"]["consensus.task.Task"].append({"name": "terms", "kind": "32 bytes or nothing", "default": ""})
+    entry(changed["records"], "consensus.task.Task").append(
+        {"name": "terms", "kind": "32 bytes or nothing", "default": ""}
+    )
     changed["transactions"]["99"] = {"name": "GREET"}
-    changed["enums"]["consensus.transaction.Kind"]["GREET"] = 99
+    entry(changed["enums"], "consensus.transaction.Kind")["GREET"] = 99
     add_free_kind(changed, "GREET")
 
     assert format_changes(released, changed) == {}

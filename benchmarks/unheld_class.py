@@ -5,7 +5,7 @@
 Four clients share the digits without the 3 evenly, and train for 40 epochs per round. Accuracy is that of the global
 model without a label prior, on test data of the other nine classes. It takes half a minute.
 
-Recorded: .96 in both round 5 and round 20 (one seed).
+Recorded in rounds 5 and 20: .970 and .986; with plain local training .961 and .959 (one seed).
 """
 
 import sys

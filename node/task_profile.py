@@ -111,7 +111,7 @@ class TaskProfile:
     allows_memory: bool
     """A site may average the model that it receives with the model that it last revealed."""
     keeps_personal_model: bool = False
-    """A site smooths its labels, and predicts with a stored model of its own instead of that average."""
+    """Local training is regularised: a site predicts with a stored model of its own instead of that average."""
     has_baseline: bool
     """A site can compare the task's model with a local-only baseline."""
     trains_baseline: bool

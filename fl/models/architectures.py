@@ -72,6 +72,9 @@ DENSE = ("linear", "mlp")
 DECISION = "decision."
 """How names of the decision layer's tensors begin, which have a row for each class; the rest is the representation."""
 
+MASKED_BIAS = -(2.0**20)
+"""The bias of a class that a personalised export rules out: a model file cannot hold minus infinity."""
+
 CODE_LENGTH_MLP = 64
 CODE_LENGTH_CNN = 32
 CODE_LENGTH_RESNET = 32

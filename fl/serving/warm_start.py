@@ -13,7 +13,7 @@ import numpy as np
 from bflnode.fl.data.class_names import in_ascii
 from bflnode.fl.data.manifest import LATEST_VERSION, NO_PREPROCESSING, Preprocessing, TaskManifest
 from bflnode.fl.data.samples import numbered_classes, printable
-from bflnode.fl.models.architectures import DECISION, Architecture
+from bflnode.fl.models.architectures import DECISION, MASKED_BIAS, Architecture
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tables.schemas.columns import SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
@@ -122,8 +122,12 @@ def with_classes(
     and does not displace the earlier predictions.
 
     Raises:
-        MismatchError: nothing of the model would remain.
+        MismatchError: nothing of the model would remain, or it rules out classes.
     """
+    if MASKED_BIAS in tensors.get(f"{DECISION}bias", ()):
+        raise MismatchError(
+            "is personalised, and cannot learn the classes that its site lacks: export it without --prior"
+        )
     if tuple(earlier) == tuple(wanted):
         return tensors, ""
     has_names = [tuple(names) != numbered_classes(len(names)) for names in (earlier, wanted)]

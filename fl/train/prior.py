@@ -12,6 +12,7 @@ import torch
 from torch import nn
 
 from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.models.architectures import MASKED_BIAS
 from bflnode.fl.models.inference import logits
 from bflnode.fl.models.networks import Classifier, get_tensors
 from bflnode.fl.tensors.weights import Tensor
@@ -24,9 +25,6 @@ SCALINGS = 100
 
 SETTLED = 1e-6
 """A prior is fitted once no class is expected more than by this part too often."""
-
-MASKED_BIAS = -(2.0**20)
-"""Stands for minus infinity, which a model file cannot hold. The class's probability is still exactly 0."""
 
 
 class WithPrior(nn.Module):
@@ -60,7 +58,7 @@ def folded_tensors(model: Classifier | WithPrior) -> dict[str, Tensor]:
     """The tensors of a plain classifier that predicts as the model does, up to rounding."""
     if isinstance(model, Classifier):
         return get_tensors(model)
-    bias = model.classifier.decision.bias + model.log_prior.clamp(min=MASKED_BIAS)
+    bias = (model.classifier.decision.bias + model.log_prior).clamp(min=MASKED_BIAS)
     return get_tensors(model.classifier) | {"decision.bias": bias.numpy(force=True)}
 
 

@@ -706,7 +706,7 @@ class Model(Consequences):
     """Whether the task started from it, so that no learning round has changed it."""
     memory: Memory | None
     has_missed_round: NotRequired[bool]
-    """True if `memory` is a personalised model, and the node sent no update in the last settled round."""
+    """True if `memory` is a personalised model, and the node's update of the last round is missing or rejected."""
     is_stored: bool
     path: str | None
     size_bytes: int | None

@@ -13,7 +13,7 @@ from pathlib import Path
 import trio
 
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
-from bflnode.consensus.chain.task import SettledClient
+from bflnode.consensus.chain.task import Exclusion, SettledClient
 from bflnode.consensus.chain.terms import NO_BLOB, ImageShifts, Terms, update_bytes
 from bflnode.consensus.chain.transaction import (
     Commit,
@@ -330,7 +330,10 @@ class ClientWork(Work):
                 share=share_of_training(INTERPOLATION, slot.number),
                 image_shifts="on" if shifts is ImageShifts.ON else "off",
             )
-        find = partial(latest_average, self._gate.store.home, slot.task, plan.entry.version, before=slot.number)
+        # Training may have diverged in a rejected round, and would spoil the average for many more.
+        was_rejected = last is not None and last.exclusion is Exclusion.OVERSIZED
+        before = slot.number - 1 if was_rejected else slot.number
+        find = partial(latest_average, self._gate.store.home, slot.task, plan.entry.version, before)
         number, previous = await trio.to_thread.run_sync(find)
         model, average = (str(self._tools.scratch_file(purpose, slot)) for purpose in ("personal", "average"))
         files = PersonalFiles(model, average, previous, age=slot.number - number)

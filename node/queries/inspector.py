@@ -14,7 +14,7 @@ from threading import Lock
 
 from bflnode.consensus.chain.block import Block
 from bflnode.consensus.chain.past import past_tasks_of
-from bflnode.consensus.chain.task import LearningRound, SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.task import Exclusion, LearningRound, SettledRound, Task, TaskStatus
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.rejection import Rejection
@@ -619,6 +619,8 @@ class Inspector:
             home = self._sources.home
             last = last_part(self._state, owner, self.account_id)
             remembered = None if last is None or last.revealed is None else last.revealed.model
+            if last and last.exclusion is Exclusion.OVERSIZED and profile_of(owner).keeps_personal_model:
+                remembered = None
         if not profile_of(owner).has_model:
             raise InspectionError(
                 f"task {owner.specification.name} is an analysis and has no model: `bflnode task result "

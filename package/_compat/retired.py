@@ -111,7 +111,6 @@ RETIRED = {
     },
     "fl.methods.prior_rows": {
         "PROTOTYPES": "fl.methods.paa",
-        "ROUND": "fl.methods.look_ahead",
         "SIMILARITIES": "fl.methods.paa",
     },
     "fl.serving.export": {
@@ -154,7 +153,6 @@ RETIRED = {
         "DOUBT": "fl.train.fitting",
         "MICRONATS": "fl.scoring.evaluation",
         "Objective": "fl.train.fitting",
-        "cross_entropy": "fl.train.fitting",
         "fit": "fl.train.fitting",
     },
     "node.audit.reexecution": {

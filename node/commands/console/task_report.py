@@ -5,6 +5,7 @@ from typing import Any
 
 import click
 
+from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.node.api import learning_types
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_names import named_account
@@ -103,6 +104,9 @@ def render_task(
 
 def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     found: list[tuple[str, object]] = [("method", "gradient steps" if answer["trains_locally"] else answer["rule"])]
+    terms, strategy = answer["terms"] or {}, STRATEGIES.get(answer["specification"].get("rule", "").replace("_", "-"))
+    if strategy is not None and strategy.has_prior and terms.get("local_training") == "regularised":
+        found.append(("local training", f"regularised; image shifts {terms.get('image_shifts', 'auto')}"))
     if (compression := (answer["terms"] or {}).get("compression", "none")) != "none" and answer["terms"]:
         found.append(("compression", f"{compression}, {size_text(answer['terms']['compressed_bytes'])} per update"))
     found.append(("update screening", answer.get("screen", "off")))

@@ -110,7 +110,7 @@ def choose_predictor(home: "Home", found: "learning_types.Model", prior: bool | 
         return Predictor(model, Path(path_of(found)).read_bytes(), False, dataset, local, True, is_blended=True)
     if remembered is not None and found.get("has_missed_round"):
         click.echo(
-            "? this node sent no update in the task's last round, so its personalised model may be out of date: "
+            "? this node's update of the last round is missing or was rejected, so its personalised model may be poor: "
             "compare `bflnode model eval` with and without --no-memory",
             err=True,
         )

@@ -1,6 +1,7 @@
 """Nodes train as experiments do, and serve the personalised model that they measured."""
 
 from dataclasses import replace
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -8,6 +9,7 @@ import torch
 import trio
 
 import bflnode
+from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.rounds.duties import Train
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.fl.data.samples import as_float, load_shard, save_shard
@@ -15,10 +17,13 @@ from bflnode.fl.methods.method import Local
 from bflnode.fl.methods.prior_rows import PriorRows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.inference import logits, repeatable_torch
+from bflnode.fl.models.networks import get_tensors
+from bflnode.fl.serving.warm_start import MismatchError, with_classes
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.local import measure
 from bflnode.node.duties.client import training_job
+from bflnode.node.workers.worker_protocol import TrainJob
 from tests.node.command_line import complaint, read, run
 from tests.node.networks import eventually
 from tests.node.nodes import client_of, going, opened, running, settled_rounds, small_network, until, until_done
@@ -77,6 +82,7 @@ async def test_every_command_serves_the_measured_model_after_a_restart_and_pruni
     async with running(homes, storage={"keep_rounds": 1}) as nodes:
         await eventually(lambda: not nodes[0].blobs.has(first))
     shard = load_shard(home.shard)
+    assert "regularised; image shifts on" in run("task", "show", 0, *place).output
     assert 0 in shard.train.histogram()
     assert stored_model(home).read_bytes() == MLP.dump(model.classifier)
     assert read("model", "eval", *place)["loss"] == measured.loss == measure(model, shard.test).loss
@@ -90,6 +96,8 @@ async def test_every_command_serves_the_measured_model_after_a_restart_and_pruni
     read("model", "get", "--prior", "-o", tmp_path / "own.safetensors", *place)
     exported = bflnode.load_model(tmp_path / "own.safetensors")
     torch.testing.assert_close(exported(torch.tensor(as_float(shard.test.inputs))).softmax(1), expected)
+    with pytest.raises(MismatchError, match="without --prior"):
+        with_classes(get_tensors(exported.classifier), exported.class_names, exported.class_names, MLP)
 
     stored_model(home).write_bytes(b"damaged")
     assert "--no-memory uses the shared model" in complaint(run("model", "eval", *place), 1)
@@ -112,6 +120,26 @@ async def test_compression_and_a_final_evaluation_round_do_not_change_the_served
     assert (answer["loss"], answer.get("has_missed_round")) == (losses[-1], None)
 
 
+async def test_rejected_training_leaves_the_average_and_is_served_only_with_a_warning(tmp_path, monkeypatch):
+    async with opened(network(tmp_path, validators=3, rounds=4, alpha=0)) as nodes:
+        continued, execute = [], nodes[0].trainer._execute
+
+        async def diverging(job, on_progress):
+            if isinstance(job, TrainJob):
+                continued.append(Path(job.personal.previous_path).suffixes[:1])
+                job = replace(job, learning_rate=1.0) if len(continued) % 2 == 0 else job
+            return await execute(job, on_progress)
+
+        monkeypatch.setattr(nodes[0].trainer, "_execute", diverging)
+        async with going(nodes):
+            await until_done(nodes)
+        exclusions = [client_of(settled, nodes[0].key.account).exclusion for settled in settled_rounds(nodes[0])]
+    assert exclusions == [Exclusion.NONE, Exclusion.OVERSIZED] * 2
+    assert continued == [[], [".1"], [".1"], [".3"]]
+    warned = ["was rejected" in run("model", "eval", "--home", node.home.root).stderr for node in nodes]
+    assert warned == [True, False, False]
+
+
 async def test_the_average_counts_each_round_once_and_only_on_the_same_data(tmp_path, monkeypatch):
     async with opened(network(tmp_path, validators=1, rounds=9)) as [node]:
         work, home, duties = node.participant._work, node.home, []
@@ -121,12 +149,12 @@ async def test_the_average_counts_each_round_once_and_only_on_the_same_data(tmp_
             duties.append(duty)
             await trio.sleep_forever()
 
-        async def check(number, kept, attempt=0, last=None):
+        async def check(number, kept, attempt=0):
             """Train a round from a new base model, and expect the result that follows from this state."""
             slot = replace(duties[0].slot, number=number, attempt=attempt)
             base = node.blobs.put(MLP.initial_weights(10 * number + attempt))
             specification = replace(duties[0].specification, momentum_permille=0)
-            await train(replace(duties[0], slot=slot, base=base, specification=specification), last)
+            await train(replace(duties[0], slot=slot, base=base, specification=specification), None)
             update = simulated(node, replace(REGULARISED, momentum=0), slot, base, kept)
             assert stored_model(home).read_bytes() == MLP.dump(update.model.classifier)
             return update.kept

@@ -119,7 +119,7 @@ async def test_every_robust_combination_within_clusters_is_re_executed_and_paid(
     for (settled,) in rounds:
         assert settled.slot.attempt == 0
         assert settled.aggregation is not None
-        assert len(set(settled.aggregation.labels)) == len(set(settled.aggregation.outputs)) == 2
+        assert len(set(settled.aggregation.labels)) == len(set(settled.aggregation.outputs[:-1])) == 2
         assert sum(client.gross > 0 for client in settled.clients) == 4
         assert [vote.fault for vote in settled.attestations] == [Fault.NONE] * len(settled.attestations)
     assert verification.is_valid
@@ -128,14 +128,24 @@ async def test_every_robust_combination_within_clusters_is_re_executed_and_paid(
 
 @pytest.mark.slow
 async def test_clients_train_from_ahead_of_what_they_received(tmp_path: Path) -> None:
-    net = small_network(tmp_path, rounds=3, similarity="updates", shared_permille=400, momentum_permille=700, alpha=0.1)
+    net = small_network(
+        tmp_path,
+        rounds=3,
+        similarity="updates",
+        shared_permille=400,
+        momentum_permille=700,
+        alpha=0.1,
+        agreed={"local_training": "plain"},
+    )
     async with running(net.homes) as nodes:
         await until_done(nodes)
         rounds = settled_rounds(nodes[0])
         for node in nodes:
             await _assert_trained_ahead(node, tmp_path)
         verification = await _verified(nodes[1])
-    assert [settled.aggregation is not None and len(set(settled.aggregation.outputs)) for settled in rounds] == [2] * 3
+    assert [settled.aggregation is not None and len(set(settled.aggregation.outputs[:-1])) for settled in rounds] == [
+        2
+    ] * 3
     assert verification.is_valid
     assert [(task.settled, task.reexecuted) for task in verification.reexecution] == [(3, 3)]
 

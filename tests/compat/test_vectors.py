@@ -1,0 +1,72 @@
+"""Validators compute the same bytes as the release that recorded the vectors in `frozen/NUMBER/`.
+
+A failure means that updated validators would reject valid rounds. Undo the change, even if it is algebraically equal,
+or put it behind a new edition or analysis version. Never record a release's vectors again.
+"""
+
+import json
+from functools import cache
+
+import pytest
+
+from bflnode.consensus.chain.sum_terms import LATEST_VERSION, Method
+from bflnode.consensus.economy.contribution import TOLERANCE
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, PRIVATE_ANALYSES
+from bflnode.fl.sums.task import MEAN
+
+from .archives import FROZEN
+from .vectors.models import APPROXIMATE, EXACT, compute
+from .vectors.sums import completed_choices, digest, load_runs, replay
+
+METHODS = sorted({method.name.lower() for method in Method} - {MEAN})
+
+
+@cache
+def recorded_runs():
+    return [run for path in sorted(FROZEN.glob("*/sums.msgpack.xz")) for run in load_runs(path)]
+
+
+@cache
+def replayed(method):
+    return [(run, list(replay(run))) for run in recorded_runs() if run.task.method == method]
+
+
+@cache
+def recorded_cases():
+    return [case for path in sorted(FROZEN.glob("*/models.json")) for case in json.loads(path.read_text()).items()]
+
+
+@pytest.mark.parametrize("method", METHODS)
+def test_every_round_on_sums_gives_the_released_bytes(method):
+    changed = [
+        f"round {run.start.number + index} of {run.name}"
+        for run, results in replayed(method)
+        for index, result in enumerate(results)
+        if digest(result) != run.digests[index]
+    ]
+
+    assert replayed(method), "record vectors for it: see CONTRIBUTING.md"
+    assert changed == []
+
+
+def test_every_analysis_and_option_has_vectors_from_its_first_round_to_its_result():
+    needed = {"newton", "private newton", "trees", "private class_means"}
+    needed |= {f"private {name}, version {LATEST_VERSION}" for name in PRIVATE_ANALYSES}
+    for name, kind in ANALYSIS_KINDS.items():
+        needed |= {f"{name}, version {LATEST_VERSION}", *(f"{name} with {option}" for option in kind.options)}
+
+    for method in METHODS:
+        for run, results in replayed(method):
+            needed -= completed_choices(run, results[-1])
+
+    assert needed == set(), "record vectors for them: see CONTRIBUTING.md"
+
+
+@pytest.mark.parametrize("case", sorted({*EXACT, *APPROXIMATE, *dict(recorded_cases())}))
+def test_a_job_on_models_gives_the_released_result(case):
+    releases, found = [values for name, values in recorded_cases() if name == case], compute(case)
+    tolerance = 1 if case == "similarities" else TOLERANCE
+
+    assert releases, "record vectors for it: see CONTRIBUTING.md"
+    for expected in releases:
+        assert found == (expected if case in EXACT else pytest.approx(expected, abs=tolerance))

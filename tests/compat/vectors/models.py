@@ -1,0 +1,269 @@
+"""Test vectors of tasks on models: the validators' jobs, on inputs that derive from hashes and so need no storage.
+
+Each function in `EXACT` yields bytes that validators compare. Each in `APPROXIMATE` yields integers that they compare
+with a tolerance. Released cases never change; a new setting gets a new case.
+"""
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import partial
+from hashlib import sha256, shake_256
+from itertools import count, product
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import numpy as np
+
+from bflnode.consensus.chain.selection_terms import Report, SelectionTerms
+from bflnode.consensus.chain.specification import Combination, Weighting
+from bflnode.consensus.rounds.clustering import centroids, cluster, matrix_from_triangle
+from bflnode.fl.aggregate.optimiser import SECOND, Step
+from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.registry import COMBINATIONS, SERVER_OPTIMISERS, STRATEGIES
+from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
+from bflnode.fl.models.task_model import compressed_format, task_model
+from bflnode.fl.sums.methods import engine_for
+from bflnode.fl.sums.ring import encode
+from bflnode.fl.sums.task import MEAN, NEWTON, SumTask
+from bflnode.fl.tables.schemas.columns import NumberColumn, TargetClass
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.compression import MAGIC
+from bflnode.fl.tensors.weights import DType, TensorSpec, TensorTable, serialize
+from bflnode.node.workers import worker_protocol as jobs
+from bflnode.node.workers.worker_jobs import run_job
+from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
+from tests.consensus.rounds.test_selection import metrics, play
+
+MLP = "mlp/1x2x2/3"
+
+RECIPE = RecipeSpec(
+    name="batch-norm",
+    digest="0" * 64,
+    tensors=(
+        TensorSpec("weight", DType.F32, (30, 20)),
+        TensorSpec("variance", DType.F32, (30,)),
+        TensorSpec("batches", DType.I64, (30,)),
+    ),
+    statistics=("variance",),
+)
+"""A small model with statistics and integer counters."""
+
+BATCH_NORM, MANIFEST = RECIPE.architecture_id, TaskManifest(recipe=RECIPE).to_bytes()
+
+LABELS = (0, 0, 1, 0, 1, 0, 0)
+WEIGHTS = (30, 7, 11, 100, 3, 19, 53)
+CLASSES = (b"\7", b"\3", b"\1", b"\6", b"\5", b"\7", b"\2")
+
+
+def integers(seed: str, size: int, limit: int) -> np.ndarray:
+    """Integers from -limit to limit. NumPy's generators may change between versions."""
+    return np.frombuffer(shake_256(seed.encode()).digest(4 * size), "<u4").astype(np.int64) % (2 * limit + 1) - limit
+
+
+def dense(seed: str, size: int) -> np.ndarray:
+    """Values that use all bits of a float32."""
+    return integers(seed, size, 2**24) / 2**26
+
+
+def whole(seed: str, size: int) -> np.ndarray:
+    """Values that tie and cancel, so that the last bits of a float64 survive the rounding to float32."""
+    return integers(seed, size, 9).astype(np.float64)
+
+
+def uneven(seed: str, size: int) -> np.ndarray:
+    """Values whose sum depends on the order of addition."""
+    return dense(seed, size) + integers(f"{seed} large", size, 1) * 2.0**50
+
+
+class Files:
+    """Writes the inputs of jobs into a folder."""
+
+    def __init__(self, folder: Path, values: Callable[[str, int], np.ndarray] = dense, architecture: str = MLP) -> None:
+        self.values, self.architecture = values, architecture
+        self.manifest = MANIFEST if architecture == BATCH_NORM else b""
+        self.task_model = task_model(architecture, self.manifest)
+        self._paths = (folder / str(number) for number in count())
+
+    def write(self, content: bytes = b"") -> str:
+        """The path of a new file."""
+        path = next(self._paths)
+        path.write_bytes(content)
+        return str(path)
+
+    def model(self, seed: str, table: TensorTable | None = None) -> str:
+        """The path of a new model, or of other tensors."""
+        tensors = {}
+        for spec in (table or self.task_model.table).tensors:
+            is_counter = spec.dtype is DType.I64
+            values = (whole if is_counter else self.values)(f"{seed} {spec.name}", spec.elements)
+            if is_counter or spec.name in (SECOND, *self.task_model.roles.statistics):
+                values = np.abs(values)
+            tensors[spec.name] = values.astype(spec.dtype.numpy).reshape(spec.shape)
+        return self.write(serialize(tensors))
+
+    def clients(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
+        """Each client's trained model, and its base model."""
+        bases = [self.model("base 0"), self.model("base 1")]
+        trained = tuple(self.model(f"client {client}") for client in range(len(LABELS)))
+        return trained, tuple(bases[label] for label in LABELS)
+
+    def samples(self, shape: tuple[int, ...] = (1, 2, 2)) -> str:
+        """The path of labelled samples with four inputs."""
+        inputs = (4 * np.abs(dense("inputs", 120))).astype(np.float32).reshape(-1, *shape)
+        return self.write(serialize_samples(inputs, np.arange(len(inputs)) % 3))
+
+
+def _run(job: jobs.Job) -> Any:
+    return run_job(job, lambda *_: None, 1)
+
+
+def _read(*paths: str) -> bytes:
+    return b"".join(Path(path).read_bytes() for path in paths)
+
+
+def _triangle(labels: tuple[int, ...], contrast: int) -> bytes:
+    is_same = np.equal.outer(labels, labels)[np.triu_indices(len(labels), 1)]
+    return (integers("similarity", len(is_same), 2000) + contrast * is_same).astype(">i2").tobytes()
+
+
+def aggregation(strategy: str, combination: str, folder: Path) -> Iterator[bytes]:
+    """Two cluster models and the global model, with plain and with unusual settings."""
+    plain = jobs.RuleSettings(strategy, combination)
+    shared = 300 if STRATEGIES[strategy].mixes_global_model else 1000
+    unusual = replace(plain, hostile_permille=300, clip_permille=700, step_permille=1300, shared_permille=shared)
+    for values in (dense, whole, uneven):
+        job = _aggregate_job(Files(folder, values), plain)
+        weighted = replace(job, rule=unusual, weights=WEIGHTS if combination == "mean" else job.weights)
+        for variant in (job, weighted, replace(weighted, triangle=_triangle(LABELS, 3000))):
+            _run(variant)
+            yield _read(*job.output_paths)
+
+
+def _aggregate_job(files: Files, rule: jobs.RuleSettings) -> jobs.AggregateJob:
+    trained, bases = files.clients()
+    outputs = (files.write(), files.write(), files.write())
+    return jobs.AggregateJob(files.architecture, trained, (1,) * len(LABELS), LABELS, outputs, rule, bases, CLASSES)
+
+
+def statistics(combination: str, folder: Path) -> Iterator[bytes]:
+    """The aggregation of tensors that take no server step."""
+    job = _aggregate_job(Files(folder, dense, BATCH_NORM), jobs.RuleSettings("paa", combination, step_permille=1300))
+    _run(replace(job, manifest=MANIFEST))
+    yield _read(*job.output_paths)
+
+
+def server_optimiser(name: str, folder: Path) -> Iterator[bytes]:
+    """Models and moments of three rounds: from the beginning, and from given moments."""
+    optimiser = replace(SERVER_OPTIMISERS[name], eta=0.3, beta1=0.9, beta2=0.9, tau=1e-3)
+    for values, has_moments in product((dense, whole), (False, True)):
+        files = Files(folder, values)
+        moments = files.model("moments", Step(optimiser, files.task_model, {}, {}).table) if has_moments else ""
+        model = files.model("base")
+        for number in range(3):
+            step = jobs.OptimiserStep(optimiser, model, moments, files.write())
+            model, moments = files.write(), step.moments_path
+            _run(jobs.AggregateJob(MLP, (files.model(f"round {number}"),), (1,), (0,), (model,), step=step))
+            yield _read(model, moments)
+
+
+def secure_mean(folder: Path) -> Iterator[bytes]:
+    """FedAvg on summed updates."""
+    for values, architecture in ((whole, MLP), (dense, BATCH_NORM)):
+        files = Files(folder, values, architecture)
+        size = files.task_model.table.elements
+        vectors = tuple(files.write(encode(values(f"site {site}", size)).tobytes()) for site in range(3))
+        task = SumTask(method=MEAN, architecture_id=architecture, manifest=files.manifest, server_step=0.6)
+        job = jobs.SumJob(jobs.SumRound(task, 1, files.model("base")), vectors, files.write(), files.write())
+        _run(job)
+        yield _read(job.model_path)
+
+
+def compression(folder: Path) -> Iterator[bytes]:
+    """The model that an 8-bit update decodes to. Encoding is not part of the protocol."""
+    files = Files(folder, dense, BATCH_NORM)
+    layout = compressed_format(files.task_model)
+    floats_at, _, codes_at = layout.sections
+    counters = np.abs(whole("counters", (floats_at - len(MAGIC)) // 8)).astype("<i8")
+    floats = np.abs(dense("scales", (codes_at - floats_at) // 4)).astype("<f4")
+    codes = integers("codes", layout.size_bytes - codes_at, 127).astype("i1")
+    update, output = files.write(MAGIC + counters.tobytes() + floats.tobytes() + codes.tobytes()), files.write()
+    bases = (files.model("base"),)
+    _run(jobs.AggregateJob(BATCH_NORM, (update,), (1,), (0,), (output,), base_paths=bases, manifest=MANIFEST))
+    yield _read(output)
+
+
+def clustering(_folder: Path) -> Iterator[bytes]:
+    """Labels and centroids, of clear groups and of noise."""
+    for clients, clusters, contrast in product((5, 20), (2, 4), (0, 1000, 6000)):
+        matrix = matrix_from_triangle(_triangle(tuple(client % 3 for client in range(clients)), contrast), clients)
+        labels = cluster(matrix, clusters)
+        yield bytes([*labels, *centroids(matrix, labels)])
+
+
+def selection(_folder: Path) -> Iterator[bytes]:
+    """Pooled metrics and the best round, from two sites' reports of either sign that leave remainders."""
+    for combination, is_maximised in ((Combination.MEAN, True), (Combination.MEDIAN, False)):
+        harness = network(edition=5)
+        harness.registers = False
+        terms = replace(TERMS, selection=SelectionTerms("loss", is_maximised, 0, trains=True))
+        publish(harness, terms, rounds=6, combination=combination, weighting=Weighting.UNIFORM)
+        accept(harness)
+        harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(3)))
+        harness.play_round()
+        for first, second in integers("reports", 12, 10**8).reshape(6, 2).tolist():
+            play(harness, [Report(37, first).to_bytes(), Report(101, second).to_bytes(), b""])
+        yield repr((metrics(harness), harness.task.best.round)).encode()
+
+
+def similarities(folder: Path) -> Iterator[int]:
+    """Correlations of updates and of prototypes, in units of 10^-4."""
+    files = Files(folder)
+    trained, bases = files.clients()
+    probe = jobs.PublicProbe(files.samples(), bytes(32), 4)
+    for job in (jobs.UpdateMatrixJob(MLP, trained, bases), jobs.MatrixJob(MLP, trained, probe)):
+        yield from np.frombuffer(_run(job).triangle, ">i2").tolist()
+
+
+def coalitions(folder: Path) -> Iterator[int]:
+    """Validation losses in micro-nats, without and with look-ahead momentum."""
+    files = Files(folder)
+    members = tuple(bytes([mask]) for mask in (0, 1, 4, 21, 95, 126, 127))
+    for ahead in (None, jobs.LookAhead(files.model("earlier"), 0.7)):
+        clients = tuple(jobs.ValuedClient(model, base, ahead) for model, base in zip(*files.clients(), strict=True))
+        yield from _run(jobs.CoalitionsJob(MLP, clients, files.samples(), members, time_s=3600)).losses
+
+
+def newton_coalitions(folder: Path) -> Iterator[int]:
+    """The same for the vectors of Newton's method."""
+    columns = tuple(NumberColumn(name=name) for name in "abcd")
+    schema = Schema(target="y", columns=columns, classes=tuple(TargetClass(name=one, values=(one,)) for one in "uvw"))
+    task = SumTask(method=NEWTON, architecture_id="linear/1x1x4/3", schema=schema.to_bytes(), rounds=3)
+    files, length = Files(folder, dense, task.architecture_id), engine_for(task).length
+    base = files.model("base")
+    vectors = (encode(np.abs(whole(f"site {site}", length))).tobytes() for site in range(3))
+    clients = tuple(jobs.ValuedClient(files.write(vector), base) for vector in vectors)
+    members = tuple(bytes([mask]) for mask in range(8))
+    job = jobs.CoalitionsJob(task.architecture_id, clients, files.samples((1, 1, 4)), members, time_s=3600)
+    yield from _run(replace(job, sums=jobs.SumRound(task, 1, base))).losses
+
+
+EXACT: dict[str, Callable[[Path], Iterator[bytes]]] = {
+    **{f"{one} of {other}": partial(aggregation, one, other) for one, other in product(STRATEGIES, COMBINATIONS)},
+    **{f"{name} with batch statistics": partial(statistics, name) for name in COMBINATIONS},
+    **{f"server optimiser {name}": partial(server_optimiser, name) for name in SERVER_OPTIMISERS},
+    "secure mean": secure_mean,
+    "compression": compression,
+    "clustering": clustering,
+    "selection": selection,
+}
+
+APPROXIMATE = {"similarities": similarities, "coalitions": coalitions, "Newton coalitions": newton_coalitions}
+
+
+def compute(case: str) -> list[str] | list[int]:
+    """The digests or integers of a case, by the imported code."""
+    with TemporaryDirectory() as folder:
+        if case in APPROXIMATE:
+            return list(APPROXIMATE[case](Path(folder)))
+        return [sha256(result).hexdigest()[:16] for result in EXACT[case](Path(folder))]

@@ -1,0 +1,71 @@
+"""Plays the tasks that `record` does not find in the tests: each analysis with each option, and class means."""
+
+from itertools import product
+
+import numpy as np
+
+from bflnode.fl.data.manifest import EncoderSpec, Preprocessing, TaskManifest
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
+from bflnode.fl.sums.engine import RoundResult, RoundStart
+from bflnode.fl.sums.methods import engine_for
+from bflnode.fl.sums.ring import encode, total
+from bflnode.fl.sums.task import CLASS_MEANS, SumTask
+from tests.fl.sums.analyses.clinical import PlannedStudy, read
+from tests.fl.sums.heads.test_class_means import CLASSES, DIMENSION, embeddings, site
+
+MODELS = {
+    "describe": {"columns": ["x", "stage"], "outcome": "status", "event": 1, "time": "time"},
+    "linear": {"formula": "score ~ x + stage"},
+    "logistic": {"formula": "ill == 1 ~ x + stage"},
+    "poisson": {"formula": "visits ~ x + stage"},
+    "cox": {"formula": "Surv(time, status == 1) ~ x + stage"},
+}
+
+PROPENSITY = {"name": "treated", "analysis": "logistic", "formula": "stage == late ~ x"}
+
+SETTINGS = {
+    "subset": {"subset": "half == even"},
+    "by": {"by": "half"},
+    "strata": {"strata": "half"},
+    "per_site": {"per_site": True},
+    "offset": {"offset": "log(weight)"},
+    "weights": {"weights": "weight"},
+    "propensity": {"weights": {"propensity": "treated"}},
+    "imputations": {"imputations": 3},
+    "censor_at": {"censor_at": 8},
+    "entry": {"entry": "entry"},
+    "hazard_cuts": {"hazard_cuts": [8], "site_effects": "none"},
+}
+"""An option such as "errors=robust" needs no entry."""
+
+
+def play_options() -> None:
+    """Run the analyses among three sites, or among more for random intercepts."""
+    table = dict(read("generated"))
+    table |= {"site": table["id"] % 3, "half": np.where(table["id"] % 2, "odd", "even")}
+    incomplete = table | {"x": np.where(np.arange(len(table["x"])) % 7, table["x"], np.nan)}
+    tables = {"imputations": incomplete, "site_effects=random": read("generated")}
+    for name, kind in ANALYSIS_KINDS.items():
+        for option in sorted(kind.options):
+            settings = SETTINGS.get(option) or dict([option.split("=")])
+            study = PlannedStudy(tables.get(option, table), has_unit="clustered" in option)
+            earlier = [PROPENSITY] if option == "propensity" else []
+            if (name, option) != ("cox", "site_effects=none"):  # which needs hazard_cuts
+                study.fit(*earlier, {"analysis": name, **MODELS[name], **settings})
+
+
+def play_class_means() -> None:
+    """Run all three rounds with little and with much noise, also after a failed round."""
+    shard = site(embeddings(300, 1))
+    encoder = EncoderSpec(name="own", digest="0" * 64, modality="text", dimension=DIMENSION, size=8, pooling="mean")
+    manifest = TaskManifest(class_names=shard.train.class_names, preprocessing=Preprocessing(encoder=encoder))
+    model = {"architecture_id": f"linear/1x1x{DIMENSION}/{CLASSES}", "manifest": manifest.to_bytes()}
+    engine = engine_for(SumTask(method=CLASS_MEANS, rounds=3, is_private=True, **model))
+    generator = np.random.default_rng(0)
+    for noise, rounds in product((0.3, 2.0, 7.0, 50.0), ((1, 2, 3), (2, 3), (1, 3))):
+        result = RoundResult({})
+        for number in rounds:
+            start = RoundStart(number, result.model, result.state)
+            statistic = engine.statistic(start, shard)
+            vector = encode(generator.normal(statistic.values, noise * statistic.sensitivity), noise**2)
+            result = engine.advance(start, total([vector.tobytes()], engine.length))

@@ -1,0 +1,118 @@
+"""Records test vectors with a commit's own code: `PYTHONPATH=. python -m tests.compat.vectors.record COMMIT FOLDER`.
+
+It captures the rounds that the commit's tests of `fl/sums` play, and a run of each analysis with each option. Of those
+it keeps the smallest runs that reach every choice, and every branch of the validators' code several times.
+"""
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+import zlib
+from collections import Counter
+from collections.abc import Iterable
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import FrameType
+from typing import Any
+
+import msgpack
+import pytest
+
+from bflnode.fl.sums.methods import engine_for
+from tests.compat.released import REPOSITORY, Released
+
+from .capture import Capture
+from .models import APPROXIMATE, EXACT, compute
+from .sums import Run, completed_choices, digest, replay, save_runs, to_document
+
+RUNS_PER_BRANCH = 6
+"""An algebraically equal formula often gives the same bits, so one run of a branch would miss it."""
+
+SMALL_BYTES = 12_000
+"""A larger run is kept only if it reaches something new."""
+
+
+def main() -> None:
+    """Write sums.msgpack.xz and models.json."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("commit")
+    parser.add_argument("folder", type=lambda text: Path(text).absolute())
+    parser.add_argument("--imported", action="store_true", help="record the packages that Python finds")
+    arguments = parser.parse_args()
+    if arguments.imported:
+        write(arguments.folder, captured_runs())
+        return
+    with TemporaryDirectory(prefix="record") as folder:
+        version = Released(arguments.commit, Path(folder))
+        environment = {**version.environment, "PYTHONPATH": os.pathsep.join([folder, str(REPOSITORY)])}
+        command = [sys.executable, "-m", __spec__.name, arguments.commit, arguments.folder, "--imported"]
+        subprocess.run(command, env=environment, cwd=folder, check=True)
+
+
+def captured_runs() -> list[Run]:
+    """Play the tests and the options. Only their sums are used, so the tests' verdicts do not matter."""
+    capture = Capture()
+    from .options import play_class_means, play_options  # its imports must find the wrapped factories
+
+    pytest.main(["-q", "--tb=line", "--noconftest", "--import-mode=importlib", "tests/fl/sums"])
+    play_options()
+    play_class_means()
+    capture.is_active = False
+    engine_for.cache_clear()
+    return capture.runs
+
+
+def write(folder: Path, runs: Iterable[Run]) -> None:
+    """Write both files."""
+    folder.mkdir(parents=True, exist_ok=True)
+    save_runs(select(runs), folder / "sums.msgpack.xz")
+    lines = (f" {json.dumps(case)}: {json.dumps(compute(case))}" for case in (*EXACT, *APPROXIMATE))
+    (folder / "models.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
+
+
+def select(runs: Iterable[Run]) -> list[Run]:
+    """The runs to keep, with their digests."""
+    distinct = {zlib.compress(msgpack.packb(to_document(run) | {"name": ""})): run for run in runs}
+    seen: Counter[object] = Counter()
+    kept = []
+    for packed in sorted(distinct, key=len):
+        run = distinct[packed]
+        results, branches = _traced_replay(run)
+        choices = completed_choices(run, results[-1])
+        # Failing runs have degenerate sums, so they do not count for the branches of successful ones.
+        reached = {(bool(choices), branch) for branch in branches}
+        wanted = RUNS_PER_BRANCH if choices and len(packed) < SMALL_BYTES else 1
+        if choices - seen.keys() or any(seen[branch] < wanted for branch in (reached if choices else branches)):
+            seen.update({*choices, *branches, *reached})
+            run.digests = [digest(result) for result in results]
+            kept.append(run)
+    return kept
+
+
+def _traced_replay(run: Run) -> tuple[list[Any], set[tuple[str, int, int]]]:
+    """The results of a run, and the pairs of consecutive lines that it executes in `fl/sums`."""
+    branches = set()
+
+    def on_call(frame: FrameType, *_: object) -> Any:
+        file, previous = frame.f_code.co_filename, 0
+
+        def on_line(frame: FrameType, *_: object) -> Any:
+            nonlocal previous
+            branches.add((file, previous, frame.f_lineno))
+            previous = frame.f_lineno
+            return on_line
+
+        return on_line if "/fl/sums/" in file else None
+
+    engine_for(run.task)
+    sys.settrace(on_call)
+    try:
+        return list(replay(run)), branches
+    finally:
+        sys.settrace(None)
+
+
+if __name__ == "__main__":
+    main()

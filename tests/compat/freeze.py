@@ -2,6 +2,7 @@
 
     demo.tar.xz         the default demo's network, stopped after three of its five learning rounds, and what its people
                         keep: an archive, a snapshot, proofs, journals
+    defaults.tar.xz     the same on the smallest model, with the version's default method, from format 5 on
     valued.tar.xz       the same for a network whose models are paid by what they were worth, from format 2 on
     choices.tar.xz      a network that has learned by each rule, combination, weighting and probe mode, a task each; two
                         more tasks wait for a sixth client
@@ -11,6 +12,8 @@
     founders.tar.xz     two founders' homes and their genesis.json before `join`, from format 3 on
     studies.tar.xz      three sites with Newton's method, analyses, masks, compression, a recipe, an encoder and a
                         decision, from format 4 on (see `studies`)
+    consortium.tar.xz   three sites and a follower with registered tables, plans, trees, class means, a server optimiser
+                        and archived tasks, from format 5 on (see `consortium`)
     experiment.tar.xz   an experiment that was stopped in the middle
 
 Everything is made by the version's own command line, in its own processes. Their clock is late, so that the chains are
@@ -112,6 +115,17 @@ RECORDED = (
 )
 """Commands whose JSON output is stored beside the stopped tabular homes."""
 
+REPEATING_MASKS = """
+import nacl.bindings
+
+_stream = nacl.bindings.randombytes_buf_deterministic
+nacl.bindings.randombytes_buf_deterministic = lambda size, seed: (
+    _stream(size, seed) if size < 100_000 else _stream(8, seed) * (size // 8)
+)
+"""
+"""A `sitecustomize` under which long masks repeat one word. They still cancel, and validators cannot tell. With random
+masks, the vectors of one analysis plan would add over 6 MB to its archive."""
+
 
 def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
     """Freeze a commit's formats, all kinds of files unless some are named."""
@@ -125,10 +139,12 @@ def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
             "odd": partial(make_by, "odd.py"),
             "choices": make_choices,
             "demo": make_demo,
-            "valued": make_valued,
+            "defaults": partial(make_small, ("-v", "4")),
+            "valued": partial(make_small, ("-v", "3", "--pay", "shapley", "--consensus", "race")),
             "tabular": make_tabular,
             "founders": make_founders,
             "studies": partial(make_by, "studies.py"),
+            "consortium": make_consortium,
         }
         for kind in kinds or makers:
             makers[kind](version, folder / kind)
@@ -184,12 +200,12 @@ def stop_in_round(version: Released, folder: Path, number: int, begin: Callable[
         os.kill(node["pid"], signal.SIGTERM)
 
 
-def make_valued(version: Released, folder: Path) -> None:
-    """Three nodes in a task that pays by Shapley value, on the smallest model."""
+def make_small(options: Sequence[str], version: Released, folder: Path) -> None:
+    """The demo's network on the smallest model, with further options of `testnet init`."""
     points = folder.with_name("points.npz")
     save_points(points)
     data = ("--dataset", "npz", "--data", str(points), "--architecture", "mlp/1x2x2/2", "--psi", "4")
-    make_demo(version, folder, ("-v", "3", "--pay", "shapley", "--consensus", "race", *data))
+    make_demo(version, folder, (*options, *data))
 
 
 def save_table(path: Path, rows: int) -> None:
@@ -323,6 +339,17 @@ def save_points(path: Path) -> None:
 def make_by(script: str, version: Released, folder: Path) -> None:
     """Chains of the version's own tests."""
     print(version.python(Path(__file__).with_name(script), folder), end="")
+
+
+def make_consortium(version: Released, folder: Path) -> None:
+    """The network of `consortium`, with masks that can be compressed."""
+    customisation = version.folder / "sitecustomize.py"
+    original = customisation.read_text()
+    customisation.write_text(original + REPEATING_MASKS)
+    make_by("consortium.py", version, folder)
+    customisation.write_text(original)
+    copy = shutil.copytree(folder, folder.with_name("used"), ignore=shutil.ignore_patterns(*NOT_KEPT))
+    (folder / "program.json").write_text(version.python(Path(__file__).with_name("released_program_5.py"), copy))
 
 
 def make_experiment(version: Released, folder: Path) -> None:

@@ -43,7 +43,7 @@ ENDED = (TaskStatus.DONE, TaskStatus.CANCELLED)
 
 MOST_BLOCKS = 300
 
-SEEDS = (4, 6, 7, 8, 9, 10)
+SEEDS = (4, *range(6, 20))
 """The first two that leave a task to continue are used. Under format 1, the chains of 4 and 6 together change with each
 correction in `edition.Rules`, were it made without an edition."""
 
@@ -154,7 +154,7 @@ class Played(Harness):
 
 
 def play(seed: int) -> Played | None:
-    """A chain whose last task isn't done; None if this seed ends all tasks."""
+    """A chain whose last task isn't done; None if this seed ends all tasks, or needs too many blocks."""
     random = Random(seed)
     specification = replace(
         SPECIFICATION,
@@ -175,9 +175,8 @@ def play(seed: int) -> Played | None:
     while True:
         actors.play()
         left = [task for task in all_tasks(harness.tree) if task.status not in ENDED]
-        if not left:
+        if not left or harness.height >= MOST_BLOCKS:
             return None
-        assert harness.height < MOST_BLOCKS, f"seed {seed} makes too long a chain: take another one"
         if len(left) == 1 and left[0].round > 1 and harness.phase is Phase.AVAILABLE:
             return harness
 

@@ -3,6 +3,7 @@
 A change that fails here breaks what people have. Where a rule was wrong, it is corrected from an edition on.
 """
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ import pytest
 from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.node.config.home import Home
 from bflnode.node.state.stored_chain import open_store
-from tests.compat.archives import FROZEN, awake, unpack
+from tests.compat.archives import FROZEN, awake, unpack, upgrade
 from tests.compat.played import ACTORS, Played
 from tests.consensus.setups import make_setup
 from tests.e2e.network import Network, checks, eventually
@@ -33,7 +34,7 @@ def of_kinds(*kinds: str) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("frozen", names, indirect=True, scope="module")
 
 
-def go_on(network: Network, *, rounds: int) -> None:
+def go_on(network: Network, *, rounds: int, upgrades: bool = False) -> None:
     """Let all nodes learn until so many rounds are settled and paid, and check everything from the genesis on."""
 
     def is_paid(home: Home) -> bool:
@@ -41,6 +42,9 @@ def go_on(network: Network, *, rounds: int) -> None:
 
     network.up()
     try:
+        if upgrades:
+            applied = upgrade(network.testnet, network.directory)
+            assert applied.exit_code == 0, applied.output
         network.wait_until_done(rounds=rounds)
         eventually("all models are paid", lambda: all(map(is_paid, network.testnet.homes)))
     finally:
@@ -49,7 +53,7 @@ def go_on(network: Network, *, rounds: int) -> None:
     assert all(checks(report).values()), report["checks"]
 
 
-@of_kinds("demo", "choices", "valued")
+@of_kinds("demo", "defaults", "choices", "valued")
 def test_a_chain_with_models_verifies_by_executing_everything_again(frozen: Path) -> None:
     found = read("chain", "verify", "--reexecute", "--home", frozen / "node0")
 
@@ -103,7 +107,7 @@ def test_chains_of_quarrels_go_on_for_a_learning_round(frozen: Path) -> None:
         assert settled.aggregation is not None
 
 
-@of_kinds("demo", "valued")
+@of_kinds("demo", "defaults", "valued")
 def test_journal_archive_and_proofs_are_read(frozen: Path, tmp_path: Path) -> None:
     demo, home = frozen, tmp_path / "new"
 
@@ -128,6 +132,12 @@ def test_the_demo_goes_on_with_a_newcomer_that_starts_from_its_snapshot(frozen: 
     go_on(network, rounds=5)
 
     assert read("chain", "verify", "--home", newcomer.root)["base"] == snapshot["height"]
+
+
+@of_kinds("defaults")
+@pytest.mark.slow
+def test_a_task_with_the_released_defaults_goes_on_across_an_upgrade(frozen: Path, short_path: Path) -> None:
+    go_on(awake(shutil.copytree(frozen, short_path / "net")), rounds=5, upgrades=True)
 
 
 @of_kinds("valued")

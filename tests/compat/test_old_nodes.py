@@ -13,7 +13,15 @@ from bflnode.node.config.home import Home
 from bflnode.node.testnets import homes, processes
 from tests.compat.archives import awake, recorded, unpack, upgrade
 from tests.compat.conftest import Launch
-from tests.compat.released import FORMAT_1, FORMAT_3, FORMAT_4, REPOSITORY, Released, has
+from tests.compat.consortium import ARCHIVED, DONE, UNFINISHED
+from tests.compat.released import FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, REPOSITORY, Released, has
+from tests.compat.test_frozen_consortium import (
+    assert_reexecuted,
+    assert_repeats_finished_tasks,
+    restore,
+    trust_head,
+    wait_for_tasks,
+)
 from tests.e2e.network import DEADLINE_S, eventually
 from tests.fork_server import fork_launcher
 from tests.node.command_line import complaint, read
@@ -161,6 +169,61 @@ def test_a_node_of_format_4_and_updated_ones_finish_masked_tasks_and_run_a_new_a
         result = ("task", "result", task, "-o", tmp_path / f"{task}.proof", "--home", south.root, "--json")
         now = json.loads(release.cli(*result))
         assert (now["status"], now["curves"], now["variables"]) == ("finished", before["curves"], before["variables"])
+
+
+@pytest.fixture(scope="module")
+def fifth(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Released]:
+    """The release of format 5."""
+    version = Released(FORMAT_5, tmp_path_factory.mktemp("fifth"))
+    with ready_python_of(version.environment, version.folder / "python") as version.interpreter:
+        yield version
+
+
+def test_a_validator_and_a_follower_of_format_5_finish_their_tasks_with_updated_nodes_and_run_a_new_one(
+    fifth: Released, short_path: Path, launch: Launch
+) -> None:
+    theirs, ours = awake(restore(short_path / "old")).directory, short_path / "new"
+    starting = launch(theirs, fifth)
+    fork_launcher(ours / "run")
+    (ours / "testnet.json").write_text((theirs / "testnet.json").read_text())
+    move(["north", "south"], theirs, ours)
+    outdated, updated = homes.load_testnet(theirs), homes.load_testnet(ours)
+    order = theirs / "sites" / "next.toml"
+    order.write_text('name = "next"\narchitecture = "mlp/1x2x2/2"\nreward = 0.01\nrounds = 3\nmin_participants = 4\n')
+    starting.wait()
+
+    try:
+        fifth.cli("testnet", "up", theirs, "east")
+        processes.up(updated)
+        trust_head(theirs / "west", ours / "north")
+        fifth.cli("testnet", "up", theirs, "west")
+        read("task", "publish", order, "--yes", "--home", ours / "south")
+        for network, cli in ((outdated, fifth.cli), (updated, read)):
+            for home in network.homes:
+                with connect(home.root) as node:
+                    eventually("it knows the task", lambda: node.tasks()[-1]["name"] == "next")
+                cli("task", "approve", "next", "--home", home.root)
+        wait_for_tasks([home.root for home in (*outdated.homes, *updated.homes)], (*UNFINISHED, "next"))
+    finally:
+        processes.down(outdated)
+        processes.down(updated)
+
+    assert_repeats_finished_tasks(theirs, ours / "north")
+    assert [one["included"] for one in read("task", "show", "next", "--home", ours / "north")["participants"]] == [
+        3
+    ] * 4
+    verified = json.loads(fifth.cli("chain", "verify", "--reexecute", "--home", ours / "north", "--json"))
+    assert_reexecuted(verified, len(ARCHIVED + DONE + UNFINISHED) + 1)
+
+
+def test_an_unfinished_experiment_ends_on_the_same_blocks_as_with_its_release(fifth: Released, tmp_path: Path) -> None:
+    theirs, ours = (unpack("5/experiment", tmp_path / name) / "results" for name in ("old", "new"))
+
+    fifth.cli("experiment", "resume", theirs)
+    read("experiment", "resume", ours)
+
+    before, now = ([one["head"] for one in read("experiment", "list", path)["runs"]] for path in (theirs, ours))
+    assert (now, len(set(now))) == (before, 3)
 
 
 def update(home: Home, old: Released, folder: Path) -> None:

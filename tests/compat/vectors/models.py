@@ -169,11 +169,11 @@ def server_optimiser(name: str, folder: Path) -> Iterator[bytes]:
 
 def secure_mean(folder: Path) -> Iterator[bytes]:
     """FedAvg on summed updates."""
-    for values, architecture in ((whole, MLP), (dense, BATCH_NORM)):
+    for step, (values, architecture) in product((0.6, 0.3, 0.9, 1.2, 1.8), ((whole, MLP), (dense, BATCH_NORM))):
         files = Files(folder, values, architecture)
         size = files.task_model.table.elements
         vectors = tuple(files.write(encode(values(f"site {site}", size)).tobytes()) for site in range(3))
-        task = SumTask(method=MEAN, architecture_id=architecture, manifest=files.manifest, server_step=0.6)
+        task = SumTask(method=MEAN, architecture_id=architecture, manifest=files.manifest, server_step=step)
         job = jobs.SumJob(jobs.SumRound(task, 1, files.model("base")), vectors, files.write(), files.write())
         _run(job)
         yield _read(job.model_path)

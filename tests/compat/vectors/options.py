@@ -1,4 +1,4 @@
-"""Plays the tasks that `record` does not find in the tests: each analysis with each option, and class means."""
+"""Plays the tasks that `record` does not find in the tests: all options, evaluations and class means."""
 
 from itertools import product
 
@@ -11,6 +11,7 @@ from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.task import CLASS_MEANS, SumTask
 from tests.fl.sums.analyses.clinical import PlannedStudy, read
+from tests.fl.sums.analyses.sites import Study, patients
 from tests.fl.sums.heads.test_class_means import CLASSES, DIMENSION, embeddings, site
 
 MODELS = {
@@ -69,3 +70,11 @@ def play_class_means() -> None:
             statistic = engine.statistic(start, shard)
             vector = encode(generator.normal(statistic.values, noise * statistic.sensitivity), noise**2)
             result = engine.advance(start, total([vector.tobytes()], engine.length))
+
+
+def play_evaluations() -> None:
+    """Score a model on many samples. An evaluation has so few figures that two formulas often agree in all."""
+    model = {"decision.weight": np.float32([[0], [0.04]]), "decision.bias": np.float32([0, -2.5])}
+    for seed in range(16):
+        columns, died, sites, _ = patients(300 + 37 * seed, seed)
+        Study({"age": columns["age"]}, died, sites).run("evaluate", model)

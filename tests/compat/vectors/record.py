@@ -54,11 +54,12 @@ def main() -> None:
 def captured_runs() -> list[Run]:
     """Play the tests and the options. Only their sums are used, so the tests' verdicts do not matter."""
     capture = Capture()
-    from .options import play_class_means, play_options  # its imports must find the wrapped factories
+    from .options import play_class_means, play_evaluations, play_options  # must import the wrapped factories
 
     pytest.main(["-q", "--tb=line", "--noconftest", "--import-mode=importlib", "tests/fl/sums"])
     play_options()
     play_class_means()
+    play_evaluations()
     capture.is_active = False
     engine_for.cache_clear()
     return capture.runs
@@ -84,7 +85,8 @@ def select(runs: Iterable[Run]) -> list[Run]:
         # Failing runs have degenerate sums, so they do not count for the branches of successful ones.
         reached = {(bool(choices), branch) for branch in branches}
         wanted = RUNS_PER_BRANCH if choices and len(packed) < SMALL_BYTES else 1
-        if choices - seen.keys() or any(seen[branch] < wanted for branch in (reached if choices else branches)):
+        is_needed = choices - seen.keys() or (run.name, run.task.method) == ("options", "evaluate")
+        if is_needed or any(seen[branch] < wanted for branch in (reached if choices else branches)):
             seen.update({*choices, *branches, *reached})
             run.digests = [digest(result) for result in results]
             kept.append(run)

@@ -101,6 +101,7 @@ METHODS_OF_FORMAT_3: tuple[tuple[str, dict[str, Any]], ...] = (
     ("audit_progress", {}),
     ("publishing", {"architecture": "mlp/1x8x8/10", "class_names": ""}),
     ("result", {"task": "0", "number": ""}),
+    ("result", {"task": "99", "number": ""}),
     ("reputation", {"account": "", "requester": ""}),
     ("reputation_history", {"account": "", "requester": ""}),
     ("rounds", {"task": "0", "count": 1, "before": 2}),

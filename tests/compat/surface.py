@@ -66,7 +66,7 @@ def surface_changes(released: Description, present: Description) -> dict[str, st
     def may_add(path: str, value: Any) -> bool:
         if path.startswith("/python/") and isinstance(value, str) and re.match(r"(\d+|named)\b", value):
             return " = " in value
-        return not (isinstance(value, dict) and value.get("required")) or is_other_spelling(path, value)
+        return not (isinstance(value, dict) and value.get("required") is True) or is_other_spelling(path, value)
 
     def is_other_spelling(path: str, option: Description) -> bool:
         """Whether a released spelling sets the same option; all spellings share one description object."""

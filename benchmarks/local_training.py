@@ -74,8 +74,8 @@ def cases(given: argparse.Namespace) -> Iterator[Case]:
         yield Case("Banking77", sites, "linear", CLUSTERED, quick, rounds=10, seeds=5)
     if given.cifar10:
         whole = load_data("imagefolder", given.cifar10)
-        sites = partial(partition, Shard(subset(whole.train, 1000, 0), subset(whole.test, 2000, 0)), 0.5, 4)
-        yield Case("ResNet-18", sites, "resnet18", CLUSTERED, TrainingConfig(), rounds=4, seeds=2)
+        sites = partial(partition, Shard(subset(whole.train, 400, 0), subset(whole.test, 1000, 0)), 0.5, 4)
+        yield Case("ResNet-18", sites, "resnet18", CLUSTERED, TrainingConfig(epochs=3), rounds=3, seeds=2)
     for name in TABLES if given.tables else ():
         _, tables = tabular_data.load(given.tables, tabular_data.SOURCES[name])
         yield Case(name, partial(tabular_data.split, tables), "linear", ONE_MODEL, quick, rounds=15, seeds=5)

@@ -19,7 +19,7 @@ _COUNT_KEYS = ("rows_used", "rows_dropped", "rows_excluded", "events", "interval
 def export_tables(found: Findings) -> dict[str, ResultTable]:
     """The tables of all finished analyses by file stem, with "summary", which also has the failed ones, and "notes"."""
     sections = report_sections(found)
-    summary = plain_table("Analyses", "summary", (_summary_record(one) for one in sections if one.is_analysis))
+    summary = plain_table("Analyses", "summary", (_summary_record(one) for one in sections if one.covers_one_analysis))
     named = [(["summary"], summary), (["notes"], plain_table("Notes", "notes", _note_records(sections)))]
     named += [([section.label, table.name], table) for section in sections for table in _file_tables(section)]
     return by_stem((parts, table) for parts, table in named if table.rows)
@@ -58,7 +58,7 @@ def _summary_record(section: Section) -> Record:
 
 
 def _note_records(sections: Sequence[Section]) -> Iterator[Record]:
-    for section in sorted(sections, key=lambda one: not one.is_analysis):
+    for section in sorted(sections, key=lambda one: not one.covers_one_analysis):
         named = _named(section.findings)
         for note in section.notes:
             yield named | {"note": note["text"], "code": note["code"], "severity": note["severity"]}

@@ -31,7 +31,7 @@ class Section:
 
     heading: str
     findings: Findings
-    is_analysis: bool = False
+    covers_one_analysis: bool = False
     label: str = ""
     obstacle: str = ""
     facts: Sequence[tuple[str, str]] = ()
@@ -95,7 +95,7 @@ def _analysis_section(label: str, found: Findings) -> Section:
     heading = f"{label}: {title(found)}" if label else title(found)
     notes = notes_of(found)
     if found["status"] != "finished":
-        return Section(heading, found, is_analysis=True, label=label, obstacle=_obstacle(found), notes=notes)
+        return Section(heading, found, covers_one_analysis=True, label=label, obstacle=_obstacle(found), notes=notes)
     curves = [survival_table(found, curve) for curve in found["curves"]]
     printed_curves = len(curves) if "table_one" in found else 1
     if len(curves) == 1 and "table_one" not in found:
@@ -107,7 +107,7 @@ def _analysis_section(label: str, found: Findings) -> Section:
     return Section(
         heading,
         found,
-        is_analysis=True,
+        covers_one_analysis=True,
         label=label,
         facts=[*summary(found), *_task_facts(found)],
         notes=notes,

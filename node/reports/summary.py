@@ -23,7 +23,7 @@ class Summary:
         """The tables in order, each with its cautions."""
         tables = []
         for section in self._sections:
-            if section.is_analysis and section.facts:
+            if section.covers_one_analysis and section.facts:
                 tables.append(replace(_fact_table(section), notes=cautions_for(section.notes, "summary")))
             tables += section.tables
         return tables

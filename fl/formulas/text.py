@@ -11,7 +11,13 @@ _ERRORS = {"robust": "robust standard errors", "clustered": "standard errors clu
 
 def plan_lines(plan: Plan) -> list[str]:
     """One line for each analysis, with every column and option that it uses."""
-    return [f"{analysis.name}: {analysis_text(analysis)}" for analysis in plan.analyses]
+    return [f"{analysis.name}: {request_text(analysis)}" for analysis in plan.analyses]
+
+
+def request_text(analysis: Analysis) -> str:
+    """`analysis_text` before the analysis has run, when it is unknown which sites can cluster their rows."""
+    caveat = "; sites without a person column cannot cluster" if analysis.errors == "clustered" else ""
+    return analysis_text(analysis) + caveat
 
 
 def analysis_text(analysis: Analysis) -> str:

@@ -123,5 +123,5 @@ def wait_for_block(reader: Questions, identifier: str, wait_s: float = WAIT_S) -
     why = f", {obstacle}" if obstacle else ""
     raise NotReadyError(
         f"transaction {identifier} is still pending after {wait_s:g} s{why}: check later with `bflnode tx`, or repeat "
-        "the command, which does not pay twice"
+        "the command, which does not pay twice. `bflnode health` shows whether the chain has halted"
     )

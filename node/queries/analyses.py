@@ -36,7 +36,11 @@ def stored_analysis(blobs: BlobStore, task: Task, settled: SettledRound | None) 
 
     found = analysis_json(task, settled, None if settled is None else stored_files(blobs, task, settled))
     if found["status"] == "running" and task.status in (TaskStatus.DONE, TaskStatus.CANCELLED):
-        message = f"the task ended without a result: see `bflnode task show {task.number}`, and publish it again"
+        ended = "was cancelled, and ended" if task.status is TaskStatus.CANCELLED else "ended"
+        message = (
+            f"the task {ended} without a result: see `bflnode task show {task.number}`, and publish it again under "
+            "another name"
+        )
         return {**found, "status": "failed", "failure": "ended_early", "message": message}
     return found
 

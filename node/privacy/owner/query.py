@@ -12,7 +12,7 @@ from bflnode.consensus.chain.terms import plan_id
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.formulas.terms import number_text, quoted
-from bflnode.fl.formulas.text import analysis_text, formula_text, subset_text
+from bflnode.fl.formulas.text import formula_text, request_text, subset_text
 from bflnode.fl.models.architectures import UnknownArchitecture, architecture
 from bflnode.fl.sums.site_counts.rows import analysis_rows, people_text, training_rows
 from bflnode.fl.tables.schemas.columns import TargetClass, text_of
@@ -155,7 +155,7 @@ def _analysis_part(analysis: RequestedAnalysis) -> QueryPart:
     task, planned = analysis.task, analysis.task.planned
     roles = {"outcome": analysis.outcome, "time": analysis.time}
     if planned is not None:
-        formula, subset, text = formula_text(planned), subset_text(planned), analysis_text(planned)
+        formula, subset, text = formula_text(planned), subset_text(planned), request_text(planned)
         roles |= {"entry": planned.entry, "strata": ", ".join(planned.strata), "weights": planned.weights}
         roles |= {"offset": planned.offset.column if planned.offset else "", "by": planned.by}
     else:

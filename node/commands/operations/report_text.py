@@ -179,14 +179,16 @@ def _print_worth(last: list[dict[str, Any]], options: dict[str, Any]) -> None:
 def _gain_text(post: dict[str, Any], alone: dict[str, Any], options: dict[str, Any]) -> str:
     from bflnode.node.testnets.homes import SPARE_SHARDS
 
+    is_private = bool(options.get("agreed", {}).get("epsilon"))
     nodes = "the honest nodes" if options.get("faulty") else "the nodes"
     if options.get("samples"):
         shards = options["validators"] + options.get("clients", 0) + SPARE_SHARDS
         nodes = f"with about {options['samples'] // shards} training samples each, {nodes}"
     gain = 100 * (post["accuracy"] - alone["accuracy"])
+    advice = " Small sites may need more training: try more --epochs." if gain < 0 and not is_private else ""
     return (
         f"{nodes.capitalize()} reach {percent(post['accuracy'])} together and {percent(alone['accuracy'])} alone: "
-        f"a {'loss' if gain < 0 else 'gain'} of {abs(gain):.1f} points."
+        f"a {'loss' if gain < 0 else 'gain'} of {abs(gain):.1f} points.{advice}"
     )
 
 

@@ -117,6 +117,11 @@ def test_roles_and_terms_default_to_the_schema():
     ]
 
 
+def test_a_request_for_clustered_errors_names_their_precondition():
+    (line,) = plan_lines(build_plan([{"analysis": "logistic", "columns": "rx", "errors": "clustered"}], TRIAL))
+    assert line.endswith("standard errors clustered by person; sites without a person column cannot cluster")
+
+
 def test_the_text_of_a_plan_compiles_to_the_same_plan():
     formula = 'Surv(in, differ == 3) ~ reference(rx, "Lev+5FU") * cut(`tumour ``size```, 1e-7, 2) + power(days, -2)'
     plan = build_plan([{"analysis": "cox", "formula": formula, "subset": "status not in [1] and in < 2.5"}], TRIAL)

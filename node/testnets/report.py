@@ -57,7 +57,7 @@ from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.notes import privacy_note
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
-from bflnode.storage.errors import MissingError
+from bflnode.storage.errors import InUseError, MissingError
 from bflnode.storage.home_lock import HomeLock
 
 from .earnings import earnings_of
@@ -250,7 +250,11 @@ def make_report(testnet: Testnet) -> Report:
 
 
 def _open(home: Home, stack: ExitStack) -> _Node:
-    stack.enter_context(HomeLock(home.require().root))
+    try:
+        stack.enter_context(HomeLock(home.require().root))
+    except InUseError as error:
+        remedy = f"stop the nodes with `bflnode testnet down {shlex.quote(str(home.root.parent))}`"
+        raise InUseError(home.root, f"this home is in use by {error.holder}", remedy, error.holder) from error
     account = home.load_account()
     store = stack.enter_context(open_store(home))
     return _Node(home.root.name, account, store, BlobStore(home.blobs), Journal(home.rounds))

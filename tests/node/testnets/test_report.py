@@ -277,7 +277,7 @@ def test_a_reward_that_is_not_the_tasks_is_named(finished: testnet_homes.Testnet
 
 
 def test_a_testnet_whose_nodes_run_is_refused(finished: testnet_homes.Testnet) -> None:
-    with HomeLock(finished.homes[1].root), pytest.raises(InUseError):
+    with HomeLock(finished.homes[1].root), pytest.raises(InUseError, match="bflnode testnet down"):
         make_report(finished)
 
 

@@ -13,10 +13,14 @@ from packaging.utils import canonicalize_name
 from tests.installation import PACKAGES, ROOT, USER_EXTRAS, declared_requirements, validator_requirements
 from tests.lowest_versions import FURTHER_TESTS, QUICK_TESTS, TORCH_PACKAGES, TORCH_TESTS, lowest_pin, lowest_pins
 
-OPTIONAL_MODULES = ("dicom", "dicom_header", "dicom_pixels")
+OPTIONAL_MODULES = ("dicom", "dicom_header", "dicom_pixels", "scoring.event_files")
 """Modules that need an extra as a whole. Other modules may import them only inside functions."""
 
 providers = cache(packages_distributions)
+
+
+def needs_extra(path):
+    return path.stem in OPTIONAL_MODULES or f"{path.parent.name}.{path.stem}" in OPTIONAL_MODULES
 
 
 def imports(node, *, is_deferred=False):
@@ -60,11 +64,11 @@ def test_every_import_of_the_source_is_declared():
     undeclared = {
         (path.parent, name)
         for path in files
-        for name in undeclared_imports(path.read_bytes(), path.stem in OPTIONAL_MODULES)
+        for name in undeclared_imports(path.read_bytes(), needs_extra(path))
     }
     eager = re.compile(rf"^(from|import) .*\b({'|'.join(OPTIONAL_MODULES)})\b", re.MULTILINE)
 
-    assert [path for path in files if path.stem not in OPTIONAL_MODULES and eager.search(path.read_text())] == []
+    assert [path for path in files if not needs_extra(path) and eager.search(path.read_text())] == []
 
     # The runner is executed by a recipe's own interpreter, which brings Flower, NVFlare or the recipe module.
     assert undeclared == {(ROOT / "fl/recipes/runner", name) for name in ("flwr", "nvflare", "recipe")}

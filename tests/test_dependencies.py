@@ -62,9 +62,7 @@ def undeclared_imports(source, is_optional=False):
 def test_every_import_of_the_source_is_declared():
     files = [path for name in (*PACKAGES, "package") for path in (ROOT / name).rglob("*.py")]
     undeclared = {
-        (path.parent, name)
-        for path in files
-        for name in undeclared_imports(path.read_bytes(), needs_extra(path))
+        (path.parent, name) for path in files for name in undeclared_imports(path.read_bytes(), needs_extra(path))
     }
     eager = re.compile(rf"^(from|import) .*\b({'|'.join(OPTIONAL_MODULES)})\b", re.MULTILINE)
 

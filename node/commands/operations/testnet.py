@@ -23,7 +23,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 DATASETS = ("digits", "fashion-mnist", "mnist", "cifar10", "cifar100", "svhn", "imagefolder", "npz")
 
 COMMON_OPTIONS = (
-    *("validators", "faulty", "rounds", "dataset", "dataset_path", "sites", "target"),
+    *("validators", "rounds", "dataset", "dataset_path", "sites", "target"),
     *("epsilon", "secure_aggregation", "encoder", "recipe", "task", "assignments"),
 )
 """The dozen options in `--help`, by parameter name. A new task setting needs no option: `--set` takes every one."""

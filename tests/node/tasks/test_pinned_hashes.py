@@ -77,9 +77,9 @@ def test_testnet_task_and_stored_options(tmp_path: Path, flags: str, pinned: str
 @pytest.mark.parametrize(
     ("text", "pinned"),
     [
-        ('methods = [{edition = 4\nname = "paa"}]\narchitecture = "linear/1x8x8/10"', "250fd3988ffdfa5f"),
+        ('methods = [{name = "paa"}]\narchitecture = "linear/1x8x8/10"', "250fd3988ffdfa5f"),
         (
-            'methods = [{edition = 4\nname = "prior-rows"}]\nrobust.name = "median"\nchain.rho = 3\nsample = 2',
+            'methods = [{name = "prior-rows"}]\nrobust.name = "median"\nchain.rho = 3\nsample = 2',
             "a4bedf2cf3533170",
         ),
     ],

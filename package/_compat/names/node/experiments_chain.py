@@ -89,6 +89,11 @@ class ChainOptions:
         return FIRST_EDITION if self.settings is None else TASK_EDITION
 
     @property
+    def keeps_default_terms(self) -> bool:
+        """A task with only default terms has none on these editions."""
+        return False
+
+    @property
     def inputs(self) -> TaskInputs:
         """The model, and the ids of the task's files."""
         return TaskInputs(

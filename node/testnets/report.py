@@ -282,7 +282,6 @@ class _Reporter:
     def __init__(self, testnet: Testnet, nodes: Sequence[_Node], height: int) -> None:
         self._testnet = testnet
         self._nodes = nodes
-        self._honest = [node for node in nodes if node.name not in faulty_names(testnet)]
         self._height = height
         self._first = max(nodes, key=lambda node: len(node.blobs.list()))
         self._reference = self._first.store
@@ -450,6 +449,10 @@ class _Reporter:
         return Check("chain", title, again == settled and settled > 0, detail)
 
     # Figures
+
+    @property
+    def _honest(self) -> list[_Node]:
+        return [node for node in self._nodes if node.name not in faulty_names(self._testnet)]
 
     def _model_facts(self) -> dict[str, Any]:
         first = all_tasks(self._state)[0]

@@ -304,6 +304,7 @@ def test_the_launchers_entry_writes_the_same_report(finished: testnet_homes.Test
         "sites",
         "comparison",
         "analysis",
+        "screening",
     }
 
 

@@ -267,6 +267,7 @@ class LedgerMachine(RuleBasedStateMachine):
             assert attempts < BLOCKS_UNTIL_ENDED * (1 if harness.genesis.parameters.max_step_ms > 5_000 else 20)
 
 
+@pytest.mark.slow
 class TestLedgerMachine(LedgerMachine.TestCase):  # type: ignore[misc,name-defined]  # hypothesis makes the class
     settings: Any = settings(
         max_examples=8,

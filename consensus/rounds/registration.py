@@ -153,6 +153,11 @@ def newcomers_base(reader: StateReader, task: Task) -> BlobId:
     return last.aggregation.outputs[largest_cluster(last.aggregation.labels)]
 
 
+def is_expelled(participant: Participant | None) -> bool:
+    """Whether a client of a task with terms has left it with too many faults to register again."""
+    return participant is not None and participant.is_leaving and has_broken_too_often(participant)
+
+
 def has_broken_too_often(participant: Participant | None) -> bool:
     """Whether a client of a contract has too many broken commitments or rejected updates to go on in it."""
     return participant is not None and participant.reputation <= BROKEN_TO_LEAVE

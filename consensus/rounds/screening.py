@@ -23,7 +23,7 @@ from bflnode.consensus.store.workspace import Workspace
 from .sums import previous_round
 
 MIN_SITES = 3
-"""Of two updates, either could be the faulty one."""
+"""The minimum for screening: with two updates, either could be the faulty one."""
 
 CLIP_MULTIPLE, REJECT_MULTIPLE = 2, 10
 """Multiples of the usual norm. Clipping costs an honest site little, so only rejection needs a wide margin."""

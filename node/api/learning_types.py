@@ -670,7 +670,7 @@ class ModelLine(TypedDict):
 
 
 class Memory(TypedDict):
-    """What a client trained last, and its share in what it predicts with; 1 for a stored personalised model."""
+    """A client's last trained model, and its interpolation weight; 1 for a stored personalised model."""
 
     path: str
     share: float

@@ -1,6 +1,6 @@
 """What this node measures beside the protocol: a model trained on its own data alone, and accuracy on the global test.
 
-Training alone is the control: what a client would have without the network. It trains to convergence first, then once
+Training alone is the control: what a client would have without the network. It trains for `MIN_STEPS` first, then once
 per round, after the COMMIT is sent, in a trainer process of its own with low priority: a duty that waited for it
 would make all others wait.
 """

@@ -65,7 +65,7 @@ from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.ledger import Execution, build_block, genesis_state, validate_block
 from bflnode.consensus.rounds import duties as owed
 from bflnode.consensus.rounds.duties import Duty, OfferedModel, duties
-from bflnode.consensus.rounds.registration import has_broken_too_often
+from bflnode.consensus.rounds.registration import is_expelled
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
     PARTICIPANTS,
@@ -341,7 +341,7 @@ class VirtualChain:
     def _is_expelled(self, client: int) -> bool:
         """Whether the ledger has removed a client from the task for good, as it does with persistent free riders."""
         known = PARTICIPANTS.get(self.tree, participant_key(self._task, self._accounts[client]))
-        return self.task.terms is not None and known is not None and known.is_leaving and has_broken_too_often(known)
+        return self.task.terms is not None and is_expelled(known)
 
     def _register(self, client: int) -> Transaction:
         data = self._registration(client)

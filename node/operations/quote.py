@@ -11,7 +11,7 @@ PARTS = {
     "aggregator": "aggregators, each learning round",
     "centre": "the computing centre, which evaluates contributions",
 }
-"""Who gets which part of a reward, by the names that a task's terms have for them."""
+"""The parts of a reward, by their field names in a task's terms."""
 
 BY_CLUSTERS = "participants, by cluster size; each pays a fee to the aggregator"
 
@@ -19,7 +19,7 @@ SHOWN_CANDIDATES = 10
 
 
 class Plan(learning_types.Publishing):
-    """What publishing an order comes to, as of now."""
+    """The current cost and consequences of publishing a task."""
 
     name: str
     architecture: str
@@ -28,7 +28,7 @@ class Plan(learning_types.Publishing):
     reward: int
     pay: str
     parts: dict[str, int]
-    """Of the escrow, by the names in `PARTS`."""
+    """The division of the escrow, by the names in `PARTS`."""
     escrow: int
     cost: int
     balance: int
@@ -39,7 +39,7 @@ class Plan(learning_types.Publishing):
     privacy: str
     method: NotRequired[str]
     visibility: NotRequired[str]
-    """What members see of a participant's updates."""
+    """The visibility of a participant's updates to other members."""
     waiting: NotRequired[str]
     download_bytes: NotRequired[int]
     """A validator's download volume per learning round, with the expected participants."""

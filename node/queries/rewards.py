@@ -26,7 +26,7 @@ from bflnode.consensus.economy.division import earning_positions, expected_divis
 from bflnode.consensus.economy.history import found_worths
 from bflnode.consensus.economy.reputation import POINT
 from bflnode.consensus.economy.rewards import Payout, Ratio, bfln_payout
-from bflnode.consensus.rounds.registration import has_broken_too_often
+from bflnode.consensus.rounds.registration import is_expelled
 from bflnode.consensus.rounds.screening import SCREENED_OUT
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules, settled_key
 from bflnode.consensus.store.task_tables import WORTH
@@ -395,7 +395,7 @@ def _why_absent(settled: SettledRound, task: Task, participant: Participant | No
     opened = f"when learning round {settled.slot.number} opened in block {settled.opened_height}"
     if participant is None:
         return ["The account received no client payout: it never registered for this task."]
-    if task.terms is not None and participant.is_leaving and has_broken_too_often(participant):
+    if task.terms is not None and is_expelled(participant):
         return [
             f"The account received no client payout: it was not registered {opened}. The task has expelled it for "
             "updates that were rejected as oversized, copied or not delivered: see the rounds in which it took part."

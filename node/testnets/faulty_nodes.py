@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.codec.types import AccountId, Amount
-from bflnode.consensus.rounds.registration import has_broken_too_often
+from bflnode.consensus.rounds.registration import is_expelled
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.consensus.store.tree import StateReader
@@ -88,7 +88,7 @@ def screening_lines(
             left_out=sum(not update.is_accepted for update in updates),
             disagreeing=sum(update.disagrees for update in updates),
             pay=earnings.rounds + earnings.worth,
-            is_barred=known is not None and known.is_leaving and has_broken_too_often(known),
+            is_barred=is_expelled(known),
         )
         if line.is_faulty or line.left_out or line.disagreeing:
             lines.append(line)

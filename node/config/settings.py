@@ -173,6 +173,8 @@ class Training(_Section):
     datasets with the default policy be used without noise."""
     delta: Annotated[float, Field(ge=0, le=0.01, allow_inf_nan=False)] = 0.0
     """The delta at which that limit holds; 0 for the delta of the edition with which the chain began."""
+    sandbox: bool = False
+    """Approve and check new recipes in the sandbox, unless `--no-sandbox` is given."""
     update_scale: Annotated[float, Field(ge=-1e6, le=1e6, allow_inf_nan=False)] = 1.0
     """Multiplies every model update of this node. Any value but 1 makes it a faulty site, for testing a network."""
 

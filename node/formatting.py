@@ -16,6 +16,9 @@ MAX_DIGITS = len(str(MAX_SUPPLY // TOKEN))
 SHORT_ID = 12
 """Digits of an id in tables: enough to tell thousands apart, and commands take them as they are."""
 
+MIN_PREFIX = 4
+"""Fewest digits of an abbreviated id: fewer are a typing mistake."""
+
 SHOWN_CLASSES = 20
 """Classes in one line of text; a task may have 1,000."""
 

@@ -22,6 +22,7 @@ fetched again.
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from threading import Lock
 from typing import Self, TypeVar
@@ -61,6 +62,9 @@ META_SCHEMA, META_CHAIN, META_GENESIS, META_TIP, META_BASE = b"m schema", b"m ch
 
 MAX_COMMIT_BYTES = 64 * 1024
 """A commit of 256 signatures is 18 KiB."""
+
+MAX_MATCHING_IDS = 100
+"""Bounds the search for an id prefix; two matches already make it ambiguous."""
 
 HISTORY_LIMIT = 1000
 """Most balance changes returned at once: a year of learning rounds every nine hours."""
@@ -376,6 +380,22 @@ class ChainStore:
         found = self._get(BY_ID + block_id)
         height = 0 if found is None else int.from_bytes(found)
         return self.block(height) if self.base < height <= self._tip.height else None
+
+    def block_ids(self, digits: str) -> list[bytes]:
+        """The first few block ids that start with these hex digits."""
+        return self._ids(BY_ID, digits)
+
+    def transaction_ids(self, digits: str) -> list[bytes]:
+        """The first few transaction ids that start with these hex digits."""
+        return self._ids(BY_TRANSACTION, digits)
+
+    def _ids(self, index: bytes, digits: str) -> list[bytes]:
+        first, last = (index + bytes.fromhex(digits.ljust(64, filler)) for filler in "0f")
+        with (
+            leveldb_errors(self.path, "searching for an id"),
+            self._database.iterator(start=first, stop=last, include_stop=True, verify_checksums=True) as entries,
+        ):
+            return [key.removeprefix(index) for key, _ in islice(entries, MAX_MATCHING_IDS)]
 
     def commit(self, height: int) -> BlockCommit:
         """The commit for the block at a height; for height 0 the empty one that block 1 carries.

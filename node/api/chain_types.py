@@ -621,9 +621,22 @@ class Offence(TypedDict):
     evidence: Json | None
 
 
-class Queue(TypedDict):
-    """Who aggregates now, who follows, and who votes."""
+QUEUE_ROLES = {
+    "proposes": "proposes blocks and elects this task's aggregators",
+    "alternates": "elects this task's aggregators, and proposes every second block while the task runs",
+    "elects": "only elects this task's aggregators; it does not propose blocks",
+    "unused": "none: this task draws its aggregators from all validators",
+    "ended": "none: the task has ended",
+    "no_task": "none: this chain has no tasks yet, so block proposers are drawn by stake",
+}
+"""The possible effects of a packing queue."""
 
+
+class Queue(TypedDict):
+    """A task's packing queue and aggregators, and the validators. `role` is a key of `QUEUE_ROLES`."""
+
+    task: str | None
+    role: str
     queue: list[str]
     aggregator: str | None
     line: list[str]

@@ -181,9 +181,13 @@ class Questions(Protocol):
         """All punishments."""
         return self.call("evidence")
 
-    def queue(self) -> Queue:
-        """Who aggregates now, and who follows."""
-        return self.call("queue")
+    def queue(self, task: int | str = "") -> Queue:
+        """A task's packing queue, with its current and following aggregators."""
+        return self.call("queue") if task == "" else self.call("queue", task=task)  # older nodes take no task
+
+    def names(self) -> dict[str, str]:
+        """Each name's account, from the genesis file, decisions and the node's names.toml."""
+        return self.call("names")
 
     # Tasks
 

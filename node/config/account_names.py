@@ -1,21 +1,22 @@
-"""What the owner of a home calls accounts: for people alone, since the chain knows keys only.
+"""Names of accounts: the founders' from the genesis file, later members' from decisions, and the owner's own.
 
-    HOME/config/names.toml      node3 = "370cadb559aa…"
+    HOME/config/names.toml      the owner's names, which take precedence: node3 = "370cadb559aa…"
+    HOME/data/names.json        the node's copy of the chain's names, for code that does not read the chain
 
-Founders get each other's names as they join, nodes of a testnet theirs; anybody may write more. No other node hears of
-them.
+`ChainNames.merged` builds the table, and `matching_accounts` resolves a user's input with it.
 """
 
 import logging
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 import tomli_w
-from pydantic import TypeAdapter, ValidationError
+from pydantic import BaseModel, TypeAdapter, ValidationError
 
 from bflnode.consensus.codec.keys import account_text, parse_account
-from bflnode.node.formatting import SHORT_ID
+from bflnode.node.formatting import MIN_PREFIX, SHORT_ID, short
 from bflnode.storage.durable import write_durably
 
 from .home import KEY_MODE, Home, HomeError
@@ -80,10 +81,72 @@ class Names:
         return self._accounts
 
 
+class ChainNames(BaseModel):
+    """The names from the genesis file and from decisions.
+
+    Attributes:
+        accounts: each name's account.
+        lineages: the keys of each member whose key was replaced, newest first.
+    """
+
+    accounts: dict[str, str] = {}
+    lineages: list[list[str]] = []
+
+    def merged(self, own: Mapping[str, str]) -> dict[str, str]:
+        """Each name's current account. The owner's names come last, so they win when the table is inverted."""
+        lineages = {key: keys for keys in self.lineages for key in keys}
+        shared = {name: account for name, account in self.accounts.items() if name not in own}
+        names = {}
+        for name, account in {**shared, **own}.items():
+            current, *earlier = lineages.get(account, [account])
+            names |= {f"{name} (old key {number})": key for number, key in enumerate(reversed(earlier), 1)}
+            names[name] = current
+        return names
+
+
+def stored_chain_names(home: Home) -> ChainNames:
+    """The chain's names when the node last ran. The next start rewrites a missing or damaged copy."""
+    try:
+        return ChainNames.model_validate_json(home.chain_names_file.read_bytes())
+    except (OSError, ValidationError):
+        return ChainNames()
+
+
+def store_chain_names(home: Home, names: ChainNames) -> None:
+    """Update the home's copy of the chain's names; raises `StorageError`."""
+    if names != stored_chain_names(home):
+        write_durably(home.chain_names_file, names.model_dump_json().encode(), mode=KEY_MODE)
+
+
+def known_names(home: Home) -> dict[str, str]:
+    """Each name's account, without opening the chain or asking the node."""
+    return stored_chain_names(home).merged(Names(home.names_file).accounts())
+
+
+def matching_accounts(reference: str, names: Mapping[str, str], accounts: Iterable[str] = ()) -> list[str]:
+    """The accounts that a whole id, a name, an id prefix or "name (short id)" can mean.
+
+    A whole id means only itself. Prefixes are looked up in `accounts` and among the named accounts.
+    """
+    text = reference.strip()
+    with suppress(ValueError):
+        return [account_text(parse_account(text.lower()))]
+    found = {account for name, account in names.items() if text in (name, f"{name} ({account[:SHORT_ID]})")}
+    if len(text) >= MIN_PREFIX:
+        found |= {account for account in (*accounts, *names.values()) if account.startswith(text.lower())}
+    return sorted(found)
+
+
+def account_label(account: str | None, accounts: Mapping[str, str]) -> str:
+    """An account's name, or else its short id."""
+    names = [name for name, known in accounts.items() if known == account]
+    return names[-1] if names else short(account)
+
+
 def named_account(account: str, accounts: Mapping[str, str]) -> str:
     """The first digits of an account, after its name if it has one."""
-    digits = account[:SHORT_ID]
-    return next((f"{name} ({digits})" for name, known in accounts.items() if known == account), digits)
+    label, digits = account_label(account, accounts), short(account)
+    return digits if label == digits else f"{label} ({digits})"
 
 
 def with_names(text: str, accounts: Mapping[str, str]) -> str:

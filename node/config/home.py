@@ -243,6 +243,11 @@ class Home:
         return self.root / "config" / "names.toml"
 
     @property
+    def chain_names_file(self) -> Path:
+        """A copy of the members' names from the genesis file and from decisions."""
+        return self.root / "data" / "names.json"
+
+    @property
     def network_file(self) -> Path:
         """What a founder agreed to."""
         return self.root / "config" / "network.toml"

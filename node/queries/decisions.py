@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 
 from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.transaction import MAX_TRANSACTION_BYTES, ActionKind, Decide
-from bflnode.consensus.codec.keys import account_text, parse_account
+from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
@@ -36,6 +36,7 @@ from bflnode.consensus.validators.staking import choose_validators
 from bflnode.node.api import decision_types
 from bflnode.node.api.errors import ParameterError
 from bflnode.node.formatting import listed, percent, short
+from bflnode.node.runtime.member_names import chain_names
 from bflnode.node.state.decision_file import describe, token_count
 
 from .inspector import Inspector
@@ -77,16 +78,7 @@ def decisions(inspector: Inspector) -> decision_types.Decisions:
 
 def display_names(state: StateReader, own: Mapping[str, str]) -> Mapping[str, str]:
     """Each name's account, from decisions and the owner's names, which take precedence. Names pass to heirs."""
-    if not governance(state).decisions:
-        return own
-    actions = (action for _, record in DECISIONS.scan(state) for action in record.actions)
-    named = [(action.name, action.account) for action in actions if action.name and action.name not in own]
-    names: dict[str, str] = {}
-    for name, account in (*named, *((name, parse_account(text)) for name, text in own.items())):
-        current, *earlier = lineage(state, current_key(state, account))
-        names |= {f"{name} (old key {number})": account_text(key) for number, key in enumerate(reversed(earlier), 1)}
-        names[name] = account_text(current)
-    return names
+    return chain_names(state, {}).merged(own)
 
 
 def _decision_json(inspector: Inspector, record: AppliedDecision) -> decision_types.Decision:

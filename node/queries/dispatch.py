@@ -27,6 +27,7 @@ INSPECTIONS: dict[str, Callable[..., Any]] = {
     "tx": Inspector.transaction,
     "account": Inspector.account,
     "accounts": Inspector.accounts,
+    "names": Inspector.names,
     "task": Inspector.task,
     "tasks": Inspector.tasks,
     "manifest": Inspector.manifest,

@@ -15,13 +15,14 @@ from threading import Lock
 from bflnode.consensus.chain.block import Block
 from bflnode.consensus.chain.past import past_tasks_of
 from bflnode.consensus.chain.task import Exclusion, LearningRound, SettledRound, Task, TaskStatus
-from bflnode.consensus.codec.keys import account_text, parse_account
+from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlockId, Hash, TransactionId
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.governance.votes import decision_votes
 from bflnode.consensus.lightclient.proof_file import describe_result
+from bflnode.consensus.rounds.aggregators import packing_queue
 from bflnode.consensus.rounds.duties import last_part, last_settled
 from bflnode.consensus.rounds.registration import newcomers_base
 from bflnode.consensus.store.archive import History
@@ -35,7 +36,6 @@ from bflnode.consensus.store.tables import (
     all_tasks,
     current_beacon,
     current_queue,
-    current_round,
     current_validators,
     participant_key,
     round_of,
@@ -47,7 +47,9 @@ from bflnode.consensus.validators.staking import standing
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.formatting import SHORT_ID
 from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, public_json
+from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.served_task import last_successful_round, served_task
@@ -61,11 +63,12 @@ from . import rewards as inspection_rewards
 from . import rounds as inspection_rounds
 from .contribution import prospect_json
 from .manifests import manifest_json
-from .references import by_prefix, digest, find_task
+from .references import by_prefix, completed_id, find_account, find_task
 from .tasks import (
     latest_entry,
     participation,
     publishing,
+    queue_role,
     rounds_ended,
     settled_height,
     status_reason,
@@ -123,6 +126,7 @@ class Inspector:
         self._store = sources.store
         self._state = sources.history
         self._counting, self._rounds = Lock(), TaskHistory[int]()
+        self._names = MemberNames(sources.home)
 
     @property
     def sources(self) -> Sources:
@@ -239,13 +243,16 @@ class Inspector:
             raise InspectionError("the chain has no blocks yet: start the node and wait for the first")
         if reference == "latest":
             return self._store.block(tip)
-        if reference.isascii() and reference.isdigit() and len(reference) < 20:
+        is_number = reference.isascii() and reference.isdigit() and len(reference) < 20
+        if is_number and not (len(reference) >= SHORT_ID and self._store.block_ids(reference)):
             if not 1 <= int(reference) <= tip:
                 raise InspectionError(f"there is no block {reference}: the chain has blocks 1 to {tip}")
             if int(reference) <= self._store.base:
                 raise InspectionError(f"block {reference} is not stored on this node: {self._beginning()}")
             return self._store.block(int(reference))
-        block = self._store.block_by_id(BlockId(digest(reference, 'block: give a height, a block id or "latest"')))
+        wanted = 'block: give a height, a block id or "latest"'
+        identifier = completed_id(reference, self._store.block_ids, "block", wanted)
+        block = None if identifier is None else self._store.block_by_id(BlockId(identifier))
         if block is None:
             if self._store.base:
                 raise InspectionError(f"no block here has the id {reference}: {self._beginning()}")
@@ -263,8 +270,9 @@ class Inspector:
         Raises:
             InspectionError: malformed, or in no block.
         """
-        identifier = TransactionId(digest(reference, "transaction id: 64 hex digits"))
-        stored = self._store.transaction(identifier)
+        wanted = "transaction id: give 4 to 64 hex digits"
+        identifier = completed_id(reference, self._store.transaction_ids, "transaction", wanted)
+        stored = None if identifier is None else self._store.transaction(TransactionId(identifier))
         if stored is None:
             if self._store.base:
                 raise InspectionError(f"no block here has the transaction {reference}: {self._beginning()}")
@@ -325,22 +333,19 @@ class Inspector:
         ]
 
     def resolve_account(self, reference: str) -> AccountId:
-        """An account by its text, its 64 digits without checksum, or the first digits if they are unique.
+        """An account by its name, id or id prefix; by default this node's.
 
         Raises:
             InspectionError: malformed, unknown or ambiguous.
         """
-        text = reference.strip().lower()
-        if not text:
+        if not reference.strip():
             return self.account_id
-        if len(text) > 64:
-            try:
-                return parse_account(text)
-            except ValueError as error:
-                raise InspectionError(str(error)) from error
         known = [AccountId(key) for key, _ in (*ACCOUNTS.scan(self._state), *REMOVED.scan(self._state))]
-        found = by_prefix(text, [*known, self.account_id], "account")
-        return AccountId(found)
+        return find_account(reference, self.names(), [*known, self.account_id])
+
+    def names(self) -> dict[str, str]:
+        """Each name's account, from the genesis file, decisions and the owner's names.toml."""
+        return dict(self._names.accounts(self._sources.state))
 
     def tasks(self) -> list[learning_types.TaskLine]:
         """All tasks."""
@@ -433,16 +438,23 @@ class Inspector:
         contracts = [] if reference else [task for task in all_tasks(self._state) if not task.uses_chain_queue]
         return contracts[0] if len(contracts) == 1 else self.model_task(reference)
 
-    def queue(self) -> chain_types.Queue:
-        """The packing queue, who aggregates now, who follows, and all validators."""
-        queue = current_queue(self._state)
-        current = current_round(self._state)
+    def queue(self, task: str = "") -> chain_types.Queue:
+        """A task's packing queue, its current and following aggregators, and all validators."""
+        owner = self.resolve_task(task) if task or all_tasks(self._state) else None
+        accounts = current_queue(self._state) if owner is None else packing_queue(self._state, owner)
+        queue = [account_text(account) for account in accounts]
+        current = None if owner is None else round_of(self._state, owner.id)
+        validators = self.validators()
+        for entry in validators:
+            entry["queue_position"] = queue.index(entry["account"]) if entry["account"] in queue else None
         pool, supply = ADMISSION_POOL.get(self._state), SUPPLY.get(self._state)
         return {
-            "queue": [account_text(account) for account in queue],
+            "task": None if owner is None else owner.id.hex(),
+            "role": queue_role(owner),
+            "queue": queue,
             "aggregator": None if current is None else account_text(current.aggregator),
             "line": [] if current is None else [account_text(member.account) for member in current.line],
-            "validators": self.validators(),
+            "validators": validators,
             "beacon": current_beacon(self._state).hex(),
             "admission_pool": 0 if pool is None else pool.amount,
             "supply": 0 if supply is None else supply.amount,

@@ -1,13 +1,14 @@
 """Ids as people give them: whole, or the first digits where these are enough."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from bflnode.consensus.chain.task import Task
+from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.node.api.errors import InspectionError
-
-MIN_PREFIX = 4
-"""Fewest digits of an abbreviated id: fewer are a typing mistake."""
+from bflnode.node.config.account_names import matching_accounts
+from bflnode.node.formatting import MIN_PREFIX as MIN_PREFIX
+from bflnode.node.formatting import short
 
 MAX_LISTED_TASKS = 4
 """Tasks that the one-line error about an ambiguous reference lists."""
@@ -35,6 +36,38 @@ def by_prefix(text: str, known: Sequence[bytes], what: str, other_names: str = "
     return found[0]
 
 
+def completed_id(reference: str, search: Callable[[str], Sequence[bytes]], kind: str, wanted: str) -> Hash | None:
+    """A whole id, or the only id that `search` finds for a prefix; None if it finds none.
+
+    Raises:
+        InspectionError: malformed or ambiguous; `wanted` describes a valid reference.
+    """
+    digits = reference.strip().lower()
+    if not MIN_PREFIX <= len(digits) < 64 or digits.strip("0123456789abcdef"):
+        return digest(reference, wanted)
+    found = search(digits)
+    return Hash(by_prefix(digits, found, kind)) if found else None
+
+
+def find_account(reference: str, names: Mapping[str, str], known: Sequence[AccountId]) -> AccountId:
+    """The account with this name, id or id prefix. A whole id need not be among the `known` accounts.
+
+    Raises:
+        InspectionError: malformed, unknown or ambiguous.
+    """
+    text = reference.strip()
+    found = matching_accounts(text, names, map(account_text, known))
+    if len(found) > 1:
+        some = ", ".join(map(short, found[:4]))
+        raise InspectionError(f"{_shown(text)} matches {len(found)} accounts ({some}): give more digits of the id")
+    if not found and len(text) <= 64:
+        return AccountId(by_prefix(text.lower(), known, "account", ", or a name from `bflnode account list`"))
+    try:
+        return parse_account(found[0] if found else text.lower())
+    except ValueError as error:
+        raise InspectionError(str(error)) from error
+
+
 def find_task(reference: str, tasks: Sequence[Task], account: AccountId) -> Task:
     """The task with this number, name or id prefix, among tasks in ascending order.
 
@@ -51,7 +84,8 @@ def find_task(reference: str, tasks: Sequence[Task], account: AccountId) -> Task
     found = [
         task
         for task in tasks
-        if reference in (str(task.number), task.specification.name)
+        if reference
+        in (str(task.number), task.specification.name, f"{task.specification.name} ({short(task.id.hex())})")
         or (len(digits) >= MIN_PREFIX and task.id.hex().startswith(digits))
     ]
     if not found:

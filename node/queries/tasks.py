@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import cast
 
 from bflnode.consensus.chain.task import Participant, Task, TaskStatus
-from bflnode.consensus.chain.terms import screen_of
+from bflnode.consensus.chain.terms import Election, screen_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import AccountId, Hash
@@ -114,6 +114,17 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
     if selection := selection_json(state, task):
         found["selection"] = selection
     return found
+
+
+def queue_role(task: Task | None) -> str:
+    """The effect of a task's packing queue, as a key of `chain_types.QUEUE_ROLES`."""
+    if task is None:
+        return "no_task"
+    if task.uses_chain_queue:
+        return "proposes"
+    if task.terms is not None and task.terms.election is not Election.CACC:
+        return "unused"
+    return "elects" if task.is_open else "ended"
 
 
 def status_reason(state: StateReader, task: Task) -> str:

@@ -16,7 +16,6 @@ import trio
 from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Transaction
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import BlobId, Hash, TransactionId
-from bflnode.consensus.store.membership import governance
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.api import analysis_types, chain_types, learning_types
 from bflnode.node.api.errors import InspectionError, ParameterError
@@ -25,10 +24,10 @@ from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import Names
 from bflnode.node.config.settings import shard_path
 from bflnode.node.data.datasets import DataSets
+from bflnode.node.formatting import SHORT_ID
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.owner.overview import privacy_status
 from bflnode.node.queries.analyses import locate_analysis
-from bflnode.node.queries.decisions import display_names
 from bflnode.node.queries.dispatch import INSPECTIONS, bind
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.manifests import known_model
@@ -88,7 +87,6 @@ class RpcMethods:
         self._pricing = trio.CapacityLimiter(1)
         self._looking = trio.Lock()
         self.names = Names(node.home.names_file)
-        self._named: tuple[object, Mapping[str, str]] = (None, {})
         self._rested_s = -math.inf
         self._audited: list[int] | None = None
         self._measured_s = -math.inf
@@ -121,11 +119,8 @@ class RpcMethods:
         }
 
     def named_accounts(self) -> Mapping[str, str]:
-        """The dashboard's names for accounts. Cached, because a page asks once for every account that it shows."""
-        own, state = self.names.accounts(), self._node.chain.tree
-        if self._named[0] != (basis := (own, governance(state).decisions)):
-            self._named = basis, display_names(state, own)
-        return self._named[1]
+        """Each name's account."""
+        return self._inspector.names()
 
     async def call(self, method: str, params: dict[str, Any]) -> Any:
         """Answer a method.
@@ -350,10 +345,13 @@ class RpcMethods:
         try:
             return self._inspector.transaction(reference)
         except InspectionError:
+            digits = reference.strip().lower()
             for waiting in self._node.mempool.candidates():
-                if waiting.id.hex() == reference.strip().lower():
+                if len(digits) >= SHORT_ID and waiting.id.hex().startswith(digits):
                     obstacle = self._node.mempool.obstacle(waiting)
                     return {"status": "waiting", "height": None, "obstacle": obstacle, **transaction_details(waiting)}
+            if len(digits) != 64:
+                raise
             identifier = TransactionId(digest(reference, "transaction id: 64 hex digits"))
             if reason := self._node.mempool.drop_reason(identifier):
                 raise InspectionError(f"transaction {identifier.hex()} was dropped: {reason}") from None

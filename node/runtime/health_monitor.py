@@ -20,7 +20,7 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.tables import current_validators
 from bflnode.node.bft.driver import AgreementDriver
 from bflnode.node.clock import now_ms
-from bflnode.node.config.account_names import Names
+from bflnode.node.config.account_names import Names, stored_chain_names
 from bflnode.node.config.home import Home
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.formatting import duration
@@ -184,7 +184,7 @@ class Watch:
 
     def _names(self) -> Mapping[str, str]:
         self._known_names = self._known_names or Names(self._node.home.names_file)
-        return self._known_names.accounts()
+        return stored_chain_names(self._node.home).merged(self._known_names.accounts())
 
     def _refusals(self) -> list[str]:
         """Peers' reasons for refusing this node. Any peer can claim one, so none counts while a validator serves it."""

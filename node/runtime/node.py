@@ -83,6 +83,7 @@ from bflnode.storage.signer_wal import SignerWal
 from bflnode.storage.snapshot_store import SnapshotStore
 
 from .health_monitor import Watch
+from .member_names import keep_names
 from .router import FollowerRouter
 from .standing_advice import advice
 from .unjailing import Unjailer
@@ -369,6 +370,7 @@ class Node:
             nursery.start_soon(self.participant.run)
             nursery.start_soon(self.scorer.run)
             nursery.start_soon(keep_manifests, self.chain, self.exchange, self.key.account)
+            nursery.start_soon(keep_names, self.home, self.chain)
             nursery.start_soon(fetch_archives, self.chain, self.network, self.peers)
             nursery.start_soon(fetch_queries, self.chain, self.exchange, self.key.account)
             nursery.start_soon(self.peers.run)

@@ -8,7 +8,7 @@ from bflnode.consensus.chain.transaction import ActionKind
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.api.decision_types import Decisions
 from bflnode.node.api.methods import Questions
-from bflnode.node.config.account_names import Names, with_names
+from bflnode.node.config.account_names import ChainNames, Names, stored_chain_names, with_names
 from bflnode.node.config.home import Home, HomeError, read_account, read_account_key
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.formatting import short
@@ -31,9 +31,13 @@ def consortium(reader: Questions) -> Decisions:
 
 def member_names(home: Home, chain: Decisions) -> dict[str, str]:
     """The current account of each name. The owner's names.toml takes precedence over names from decisions."""
-    current = {key: one["account"] for one in chain["members"] for key in (one["account"], *one["earlier_keys"])}
-    own = {name: current[key] for name, key in Names(home.names_file).accounts().items() if key in current}
-    return {one["name"]: one["account"] for one in chain["members"] if one["name"]} | own
+    members = chain["members"]
+    decided = {one["name"]: one["account"] for one in members if one["name"]}
+    lineages = [[one["account"], *one["earlier_keys"]] for one in members]
+    shared = ChainNames(accounts=decided | stored_chain_names(home).accounts, lineages=lineages)
+    current = {one["account"] for one in members}
+    names = shared.merged(Names(home.names_file).accounts())
+    return decided | {name: account for name, account in names.items() if account in current}
 
 
 def described(file: DecisionFile) -> dict[str, Any]:

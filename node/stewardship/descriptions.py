@@ -34,7 +34,7 @@ def next_step(found: "learning_types.Task", task: "TaskView", *, has_account: bo
 
 def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object]]:
     """A policy as lines, with its budget if the answer has it."""
-    from bflnode.node.config.account_names import Names, with_names
+    from bflnode.node.config.account_names import known_names, with_names
     from bflnode.node.privacy.guarantee import budget_text
 
     rule = {
@@ -42,7 +42,7 @@ def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object
         False: "tasks may train without noise",
         None: "the dataset is removed or unreadable",
     }[policy["requires_privacy"]]
-    names = Names(home.names_file).accounts()
+    names = known_names(home)
     requesters, peers = (
         with_names(", ".join(map(short, policy.get(key, ()))), names) for key in ("requesters", "peers")
     )

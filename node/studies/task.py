@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from bflnode.node.api.errors import UnreachableError
 from bflnode.node.api.learning_types import ENDED, Task, TaskLine
-from bflnode.node.config.account_names import Names, named_account
+from bflnode.node.config.account_names import known_names, named_account
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import printable
 from bflnode.node.operations.publishing import cancel_task
@@ -126,11 +126,11 @@ class AnalysisTask:
         if task["status"] == "proposed":
             awaited = [one["account"] for one in task["acceptance"]["awaited"]] if task["acceptance"] else []
             reason = f"; {printable(task['status_reason'])}" if task.get("status_reason") else ""
-            return f"waiting for validators to accept it{self._named(reader, awaited) if names_sites else ''}{reason}"
+            return f"waiting for validators to accept it{self._named(awaited) if names_sites else ''}{reason}"
         if task["status"] == "registration":
             joined = {one["account"] for one in task["participants"] if not one["is_leaving"]}
             sites = task["cohort"] or [one["account"] for one in reader.decisions()["members"]]
-            others = self._named(reader, [account for account in sites if account not in joined])
+            others = self._named([account for account in sites if account not in joined])
             is_private = (task["terms"] or {}).get("epsilon_milli")
             command = f"bflnode task approve {self.number}{'' if is_private else ' --exact'}"
             needed = task["specification"]["clients_start"]
@@ -138,16 +138,14 @@ class AnalysisTask:
         if task["status"] in ENDED:
             return task["status"]
         awaited = task.get("waiting_for", []) if names_sites else []
-        sites_text = f"; waiting{self._named(reader, awaited)}" if awaited else ""
+        sites_text = f"; waiting{self._named(awaited)}" if awaited else ""
         return f"round {task['round']} of at most {task['rounds']}, including disclosure checks{sites_text}"
 
-    def _named(self, reader: Reader, accounts: list[str]) -> str:
+    def _named(self, accounts: list[str]) -> str:
         """Such as " at north (3fa9…), south (77c1…)", by the owner's names or else those of decisions."""
         if not accounts:
             return ""
-        decided = {one["name"]: one["account"] for one in reader.decisions()["members"] if one["name"]}
-        own = Names(self._home.names_file).accounts()
-        names = {**own, **{name: account for name, account in decided.items() if name not in own}}
+        names = known_names(self._home)
         return printable(f" at {', '.join(sorted(named_account(account, names) for account in accounts))}")
 
     def __repr__(self) -> str:

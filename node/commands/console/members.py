@@ -22,13 +22,11 @@ def member_names(home: "Home", chain: "Decisions") -> dict[str, str]:
 def find_member(reference: str, names: "Mapping[str, str]", chain: "Decisions") -> "AccountId":
     """Resolve a name or prefix of a member, or the whole id of any account; raises `CommandError`."""
     from bflnode.consensus.codec.keys import parse_account
-    from bflnode.node.queries.references import MIN_PREFIX
+    from bflnode.node.config.account_names import matching_accounts
 
     text = reference.strip()
     found = {one["account"] for one in chain["members"] if one["name"] and one["name"] == text}
-    found |= {names[text]} if text in names else set()
-    if len(text) >= MIN_PREFIX:
-        found |= {one["account"] for one in chain["members"] if one["account"].startswith(text.lower())}
+    found.update(matching_accounts(text, names, (one["account"] for one in chain["members"])))
     if len(found) > 1:
         raise CommandError(f"{text!r} matches {len(found)} members: give the whole account id")
     try:

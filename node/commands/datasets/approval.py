@@ -235,11 +235,11 @@ def pending_facts(home: "Home", status: "chain_types.Status") -> list[tuple[str,
 
 def offer_text(home: "Home", offer: "chain_types.PendingTask") -> str:
     """A task's requester, dataset, privacy cost and pay in one line."""
-    from bflnode.node.config.account_names import Names, with_names
+    from bflnode.node.config.account_names import known_names, with_names
     from bflnode.node.formatting import tokens_text
     from bflnode.node.privacy.guarantee import cost_text
 
-    requester = with_names(short(offer["requester"]), Names(home.names_file).accounts())
+    requester = with_names(short(offer["requester"]), known_names(home))
     text = (
         f"task {short(offer['task'])} {offer['name']!r} from {requester}: "
         f"dataset {offer['dataset'] or '(none)'}, "

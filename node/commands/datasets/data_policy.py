@@ -174,11 +174,12 @@ def print_warnings(warnings: list[str]) -> None:
 
 def _account(home: "Home", text: str, option: str) -> str:
     from bflnode.consensus.codec.keys import account_text, parse_account
-    from bflnode.node.config.account_names import Names
+    from bflnode.node.config.account_names import known_names, matching_accounts
 
-    known = Names(home.names_file).accounts()
+    known = known_names(home)
+    found = matching_accounts(text, known)
     try:
-        account = known.get(text) or account_text(parse_account(text))
+        account = found[0] if len(found) == 1 else account_text(parse_account(text))
     except ValueError as error:
         names = f", or one of {', '.join(sorted(known))}" if known else ""
         raise click.BadParameter(f"{error}: give a full account id{names}", param_hint=option) from error

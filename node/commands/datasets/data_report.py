@@ -99,9 +99,9 @@ def _verified(path: Path) -> dict[str, Any]:
 
 
 def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool = True) -> None:
-    from bflnode.node.config.account_names import Names, with_names
+    from bflnode.node.config.account_names import known_names, with_names
 
-    report, names = document["report"], Names(home.names_file).accounts()
+    report, names = document["report"], known_names(home)
     advised: Callable[[str], str] = with_home if is_own else str  # a verified report is about another node
     facts([("account", report["account"]), ("chain", report["chain_id"]), ("issued", moment(report["time_ms"]))])
     for dataset in report["datasets"]:

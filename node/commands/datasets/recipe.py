@@ -376,9 +376,9 @@ def _approval_json(store: "RecipeStore", approval: "Approval") -> dict[str, Any]
 
 
 def _uses(home: "Home", approval: "Approval") -> tuple[str, str, bool]:
-    from bflnode.node.config.account_names import Names
+    from bflnode.node.config.account_names import known_names
 
-    names = {account: name for name, account in Names(home.names_file).accounts().items()}
+    names = {account: name for name, account in known_names(home).items()}
     datasets = (f"{name} ({count:,} samples)" if count else name for name, count in approval.datasets.items())
     requesters = (names.get(account, account) for account in approval.requesters)
     return ", ".join(datasets) or "none", ", ".join(requesters) or "any", approval.validates

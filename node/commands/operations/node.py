@@ -427,7 +427,7 @@ def health(home: "Home", as_json: bool) -> None:
     standard error and do not change the exit code.
     """
     from bflnode.node.api.client import RpcClient
-    from bflnode.node.config.account_names import Names, with_names
+    from bflnode.node.config.account_names import known_names, with_names
     from bflnode.node.queries.reader import find_running
 
     url = rpc_url()
@@ -438,11 +438,11 @@ def health(home: "Home", as_json: bool) -> None:
         url = running.rpc
     with RpcClient(url) as client:
         answer = client.health()
-    reasons = with_names("\n".join(answer["reasons"]), Names(home.names_file).accounts())
+    reasons = with_names("\n".join(answer["reasons"]), known_names(home))
     emit(answer, as_json, lambda found: click.echo("ready" if found["ready"] else reasons))
     for warning in () if as_json else answer.get("warnings", ()):
         text = f"warning: {warning['text']}: {warning['remedy']}"
-        click.echo(with_names(text, Names(home.names_file).accounts()), err=True)
+        click.echo(with_names(text, known_names(home)), err=True)
     if not answer["ready"]:
         raise CommandError("the node is not ready", NOT_READY)
 

@@ -121,14 +121,14 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
     """
     from bflnode.node.commands.console.task_report import NO_FILE, render_task
     from bflnode.node.commands.datasets.approval import local_queries
-    from bflnode.node.config.account_names import Names
+    from bflnode.node.config.account_names import known_names
     from bflnode.node.stewardship.query_report import query_facts
 
     with reading(home) as reader:
         answer = reader.task(reference=reference)
         has_query = not answer["has_model"] or (answer["terms"] or {}).get("schema", NO_FILE) != NO_FILE
         query = local_queries(home, reader, {answer["id"]: ""} if has_query else {}).get(answer["id"])
-    names, lines = Names(home.names_file).accounts(), query_facts(query) if query else []
+    names, lines = known_names(home), query_facts(query) if query else []
     emit({**answer, **({"query": query} if query else {})}, as_json, lambda _: render_task(answer, names, lines))
 
 

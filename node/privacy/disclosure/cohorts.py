@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.config.account_names import Names
+from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import SHORT_ID
 from bflnode.node.privacy.context import TaskView
@@ -97,7 +97,7 @@ def relies_on_peers(policy: Policy, task: TaskView, cohort: Iterable[str]) -> bo
 
 def member_names(home: Home, accounts: Iterable[str]) -> list[str]:
     """Accounts by the names that this home has for them, or else by their short ids."""
-    names = {account: name for name, account in Names(home.names_file).accounts().items()}
+    names = {account: name for name, account in known_names(home).items()}
     return sorted(names.get(account, account[:SHORT_ID]) for account in accounts)
 
 

@@ -201,6 +201,8 @@ class ChainStatus(RoundProgress):
     """Validators that have been in no block's commit for a minute."""
     base: int
     """The height that the chain starts from here; 0 for the genesis."""
+    task_notes: list[str]
+    """Why open tasks have no work for this account."""
     missing_archives: int
     """Tasks archived before that height whose records no peer has sent yet."""
     running_rounds: list[RunningRoundLine]

@@ -115,8 +115,8 @@ class Controls:
         tools, specification = self._tools, trained.specification
         job = training_job(specification, tools, base=model, output=model, slot=trained.slot, data=trained.shard)
         if not is_of_table(trained.terms):
-            allows_shifts = trained.terms is None or trained.terms.image_shifts is not ImageShifts.OFF
-            job = regularised_job(job, allows_shifts=allows_shifts, is_private=trained.is_private)
+            shifts = ImageShifts.AUTO if trained.terms is None else trained.terms.image_shifts
+            job = regularised_job(job, image_shifts=shifts.name.lower(), is_private=trained.is_private)
         elif trained.is_private:
             job = replace(job, noise=Noise(0.0, b""))
         if await trio.Path(model).exists():
@@ -126,14 +126,14 @@ class Controls:
         return await trio.to_thread.run_sync(first_job, job, initial)
 
 
-def regularised_job(job: TrainJob, *, allows_shifts: bool = True, is_private: bool = False) -> TrainJob:
+def regularised_job(job: TrainJob, *, image_shifts: str = "auto", is_private: bool = False) -> TrainJob:
     """A baseline's job with the local techniques of the default method, which are no gain of federation."""
     model = Path(job.output_path)
     average = model.with_suffix(".average")
     files = PersonalFiles(str(model.with_suffix(".personal")), str(average), str(average) if average.exists() else "")
     if is_private:  # the task's learning rate is meant for DP-SGD, not for Adam
         job = replace(job, learning_rate=DEFAULTS.training.learning_rate)
-    return replace(job, has_prior=True, personal=files, image_shifts="auto" if allows_shifts else "off")
+    return replace(job, has_prior=True, personal=files, image_shifts=image_shifts)
 
 
 def first_job(job: TrainJob, initial: Path) -> TrainJob:

@@ -52,6 +52,7 @@ from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, pu
 from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state.journal import Journal
+from bflnode.node.state.participation import task_notes
 from bflnode.node.state.served_task import last_successful_round, served_task
 from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.task_profile import profile_of
@@ -164,6 +165,7 @@ class Inspector:
             "has_vote": self.account_id in decision_votes(self._state),
             "away": [account_text(account) for account in validators_away(self._state)],
             "base": self._store.base,
+            "task_notes": task_notes(self._state, self.account_id),
             "missing_archives": len(self._store.archives.missing()),
             **inspection_rounds.running_json(self._state),
             "running_rounds": inspection_rounds.all_running_json(self._state),

@@ -13,7 +13,7 @@ from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.scheduling import open_tasks
-from bflnode.consensus.rounds.duties import Train
+from bflnode.consensus.rounds.duties import Train, last_settled
 from bflnode.consensus.rounds.registration import has_broken_too_often
 from bflnode.consensus.store.membership import admission_obstacle, is_removed
 from bflnode.consensus.store.tables import (
@@ -33,7 +33,7 @@ from bflnode.node.config.account_names import named_account
 from bflnode.node.duties.failures import PERSISTENT_FAILURES, Failure, is_enrolled, is_learning
 from bflnode.node.duties.runner import late_training_remedy
 from bflnode.node.formatting import duration, moment
-from bflnode.node.state.participation import awaited_sites
+from bflnode.node.state.participation import awaited_sites, expulsion_text, has_expelled, task_label
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.task_profile import profile_of
@@ -90,7 +90,7 @@ class Rated:
 def failure_finding(state: StateReader, failure: Failure, *, is_owner: bool) -> Rated:
     """Describe any duty's failure. Only the owner learns anything about the error."""
     task = None if failure.task is None else TASKS.get(state, failure.task)
-    subject = _ACTIVITIES.get(failure.duty, failure.duty) + (f" for {_label(task)}" if task else "")
+    subject = _ACTIVITIES.get(failure.duty, failure.duty) + (f" for {task_label(task)}" if task else "")
     times = "once" if failure.count == 1 else f"{failure.count} times in a row"
     cause, text = Cause.DUTY, f"{subject} failed {times}"
     if not failure.error_type:
@@ -169,24 +169,20 @@ def task_findings(
     """Rounds that left this client out, and recently cancelled tasks that it requested, joined or was founded with."""
     for task in recent_tasks(state):
         yield from map(Rated, screening_findings(state, task, account, since_ms=time_ms - REPORTED_MS))
+        yield from _expulsion(state, task, account, time_ms)
         if task.status is TaskStatus.DONE and not task.is_cancelled:
             continue
         is_client = is_enrolled(state, task.id, account)
         if is_learning(task):
             if is_client:
                 yield from _left_out(state, task, account, started_ms)
-            elif was_expelled(state, task, account):
-                text = f"{_label(task)} has expelled this node, because it did not deliver updates that it committed to"
-                text += ", or screening rejected them as oversized" * bool(task.recent_norms)
-                remedy = "see `bflnode reward explain`, and run `bflnode doctor` before the next task"
-                yield Rated(Finding(Cause.LEFT_OUT, "this node", text, remedy))
         elif task.status is TaskStatus.CANCELLED or task.is_cancelled:
             last = SETTLED.get(state, settled_key(task.id, task.round))
             ended_ms = task.header_ms if last is None else last.settled_header_ms
             is_concerned = is_client or task.requester == account or task.number < len(genesis.tasks)
             if is_concerned and time_ms < ended_ms + REPORTED_MS:
                 reason, remedy = _cancellation(task, last)
-                text = f"{_label(task)} was cancelled {reason}"
+                text = f"{task_label(task)} was cancelled {reason}"
                 yield Rated(Finding(Cause.TASK_CANCELLED, "the task's requester", text, remedy))
 
 
@@ -209,9 +205,21 @@ def missing_site_findings(
             else:
                 continue
             name = named_account(account_text(site), names)
-            text = f"{_label(task)} waits for site {name}, which {why}"
+            text = f"{task_label(task)} waits for site {name}, which {why}"
             goes_on = "the task goes on if the site returns in time, and is cancelled otherwise" if task.cohort else ""
             yield Rated(Finding(Cause.SITE_MISSING, f"the operator of {name}", text, remedy, goes_on))
+
+
+def _expulsion(state: StateReader, task: Task, account: AccountId, time_ms: int) -> Iterator[Rated]:
+    """An expulsion from a task that is running, or has ended recently."""
+    if is_learning(task):
+        is_reported = not is_enrolled(state, task.id, account) and was_expelled(state, task, account)
+    elif is_reported := has_expelled(state, task, account):
+        last = SETTLED.get(state, settled_key(task.id, last_settled(state, task)))
+        is_reported = last is not None and time_ms < last.settled_header_ms + REPORTED_MS
+    if is_reported:
+        remedy = f"see `bflnode reward explain --task {task.number}`, and run `bflnode doctor` before the next task"
+        yield Rated(Finding(Cause.LEFT_OUT, "this node", expulsion_text(task), remedy))
 
 
 def was_expelled(state: StateReader, task: Task, account: AccountId) -> bool:
@@ -235,7 +243,7 @@ def _left_out(state: StateReader, task: Task, account: AccountId, started_ms: in
         missed.append((settled, own.exclusion))
     if missed:
         reason, remedy = _EXCLUSIONS[missed[0][1]]
-        text = f"learning round {task.round - 1} of {_label(task)} left this node out, because {reason}"
+        text = f"learning round {task.round - 1} of {task_label(task)} left this node out, because {reason}"
         # A missing COMMIT is a problem only while the Train duty fails, and a restart may have removed any cause.
         current = sum(why is not Exclusion.NO_COMMIT and one.opened_header_ms > started_ms for one, why in missed)
         if missed[0][1] is not Exclusion.OVERSIZED or current == PERSISTENT_FAILURES:  # else `screened` says it
@@ -264,7 +272,3 @@ def _cancellation(task: Task, last: SettledRound | None) -> tuple[str, str]:
         if not task.is_extended and not task.clients and task.clock_ms >= task.opened_ms + proposed_ms:
             return "before any client registered, probably because too few validators accepted it", remedy
     return "by its requester or by a decision", "publish it again if it is still needed"
-
-
-def _label(task: Task) -> str:
-    return f"task {task.number} ({task.specification.name!r})"

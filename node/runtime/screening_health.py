@@ -11,6 +11,7 @@ from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
+from bflnode.node.state.participation import expulsion_text, has_expelled
 from bflnode.node.state.screening_text import screening_text
 
 from .health import Cause, Finding
@@ -49,12 +50,16 @@ class ScreeningLog:
         for identifier, known in logged.items():
             if self._logged.get(identifier) == known or (task := TASKS.get(state, identifier)) is None:
                 continue
+            was_rejected = False
             for number in range(known + 1, last_settled(state, task) + 1)[-MAX_LOGGED_ROUNDS:]:
                 for settled, update in _own_updates(state, task, account, number):
+                    was_rejected |= update.is_oversized
                     if update.is_oversized or update.disagrees:
                         _log.warning("%s", _finding(task, settled, update))
                     elif update.is_clipped:
                         _log.info("%s", _finding(task, settled, update).text)
+            if was_rejected and has_expelled(state, task, account):
+                _log.warning("%s", expulsion_text(task))
 
 
 def _own_updates(

@@ -3,7 +3,8 @@
 from bflnode.consensus.chain.task import Exclusion, Phase, Task, TaskStatus
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.reputation import is_barred
-from bflnode.consensus.rounds.registration import has_broken_too_often
+from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.rounds.registration import has_broken_too_often, is_expelled
 from bflnode.consensus.store.membership import is_removed
 from bflnode.consensus.store.tables import PARTICIPANTS, participant_key, round_of
 from bflnode.consensus.store.tree import StateReader
@@ -47,6 +48,34 @@ def registration_refusal(state: StateReader, task: Task, account: AccountId) -> 
         ),
     )
     return next((reason for applies, reason in reasons if applies), "")
+
+
+def has_expelled(state: StateReader, task: Task, account: AccountId) -> bool:
+    """Whether a task has expelled an account for good."""
+    return task.terms is not None and is_expelled(PARTICIPANTS.get(state, participant_key(task.id, account)))
+
+
+def expulsion_text(task: Task) -> str:
+    """What an expelled node tells its operator."""
+    text = f"{task_label(task)} has expelled this node, because it did not deliver updates that it committed to"
+    return text + ", or screening rejected them as oversized" * bool(task.recent_norms)
+
+
+def task_notes(state: StateReader, account: AccountId) -> list[str]:
+    """Why open tasks have no work for an account: they wait for sites, or have expelled it."""
+    notes = []
+    for task in open_tasks(state):
+        if has_expelled(state, task, account):
+            notes.append(f"{expulsion_text(task)}: see `bflnode reward explain --task {task.number}`")
+        elif task.status is TaskStatus.REGISTRATION:
+            expected = task.specification.clients_start
+            notes.append(f"{task_label(task)} waits for sites: {task.clients} of {expected} have registered")
+    return notes
+
+
+def task_label(task: Task) -> str:
+    """A task in a message."""
+    return f"task {task.number} ({task.specification.name!r})"
 
 
 def awaited_sites(state: StateReader, task: Task) -> tuple[AccountId, ...]:

@@ -355,6 +355,7 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
         ("head", answer["head"]),
         ("state root", answer["state_root"]),
         *(("learning round", text) for text in _round_texts(answer)),
+        *(("note", text) for text in answer.get("task_notes", ())),
         ("verification", answer["verification"]),
     ]
     if missing := answer.get("missing_archives"):

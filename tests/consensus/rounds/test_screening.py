@@ -16,9 +16,13 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.economy.audit import due_round, first_wrong, stated_round
 from bflnode.consensus.economy.reputation import present_entry
 from bflnode.consensus.rounds.screening import context_for, judge
+from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.consensus.store.task_tables import WORTH
 from bflnode.node.queries.rounds import clusters_json, round_json
 from bflnode.node.runtime.duty_health import task_findings
+from bflnode.node.runtime.screening_health import ScreeningLog
+from bflnode.node.state.participation import task_notes
+from bflnode.storage.chain_store import ChainStore
 from tests.consensus.economy.contract_harness import (
     ORDER,
     TERMS,
@@ -30,6 +34,8 @@ from tests.consensus.economy.contract_harness import (
     value_answers,
 )
 from tests.consensus.harness import opened
+from tests.consensus.old_tasks import archive_all, push_out
+from tests.node.stored_homes import store_chain
 
 from .test_convergence import explained, reveal
 
@@ -127,8 +133,9 @@ def findings(harness, actor):
 
 
 @pytest.mark.parametrize("terms", [TERMS, VALUED_TERMS])
-def test_oversized_updates_earn_nothing_and_three_expel_their_site(terms):
-    harness = ordered(terms, FOUR, rounds=4)
+def test_oversized_updates_earn_nothing_and_three_expel_their_site(terms, caplog):
+    harness, log = ordered(terms, FOUR, rounds=4), ScreeningLog()
+    log.follow(harness.tree, harness.account(0))
     for health in ([("screened", False)], [("screened", False), ("left-out", True)], None):
         settled = play(harness, FAULTY)
         assert (settled.included, settled.clients[0].exclusion) == ((1, 2, 3), Exclusion.OVERSIZED)
@@ -138,12 +145,30 @@ def test_oversized_updates_earn_nothing_and_three_expel_their_site(terms):
     assert findings(harness, 1) == []
     assert "costs a reputation point" in " ".join(explained(harness, settled, 0)["explanation"])
     assert harness.refusal(harness.register(0, task=harness.task_id)) == (Rejection, Reason.BARRED)
+    assert "has expelled this node" in task_notes(harness.tree, harness.account(0))[0]
+    assert task_notes(harness.tree, harness.account(1)) == []
+    log.follow(harness.tree, harness.account(0))
     play(harness, FAULTY[1:])
+    log.follow(harness.tree, harness.account(0))
+    assert caplog.text.count("has expelled this node") == 1
     while harness.task.status is TaskStatus.VALUING:
         harness.offer(*value_answers(harness))
     assert WORTH.get(harness.tree, harness.task_id + harness.account(0)) is None
     entries = [present_entry(harness.tree, harness.task.requester, harness.account(actor)) for actor in (0, 1)]
     assert [(entry.good, entry.bad) for entry in entries] == [(0, 1), (1, 0)]
+    assert findings(harness, 0) == [("left-out", False)]
+    assert not list(task_findings(harness.genesis, harness.tree, harness.account(0), started_ms=0, time_ms=2**60))
+
+
+def test_verdicts_survive_archiving(tmp_path):
+    harness = ordered(TERMS, FOUR, rounds=1)
+    settled = play(harness, FAULTY)
+    push_out(harness)
+    archive_all(harness)
+    assert SETTLED.get(harness.tree, settled_key(settled.slot.task, 1)) is None
+    store_chain(harness, tmp_path / "chain")
+    with ChainStore.open(tmp_path / "chain") as store:
+        assert SETTLED.get(store.history(harness.tree), settled_key(settled.slot.task, 1)) == settled
 
 
 def test_a_rejected_site_stays_if_the_task_would_stop_without_it():

@@ -145,8 +145,9 @@ def test_oversized_updates_earn_nothing_and_three_expel_their_site(terms, caplog
     assert findings(harness, 1) == []
     assert "costs a reputation point" in " ".join(explained(harness, settled, 0)["explanation"])
     assert harness.refusal(harness.register(0, task=harness.task_id)) == (Rejection, Reason.BARRED)
-    assert "has expelled this node" in task_notes(harness.tree, harness.account(0))[0]
-    assert task_notes(harness.tree, harness.account(1)) == []
+    waiting, expelled = task_notes(harness.tree, harness.account(0))
+    assert ("0 of 20 have registered" in waiting, "has expelled this node" in expelled) == (True, True)
+    assert task_notes(harness.tree, harness.account(1)) == [waiting]
     log.follow(harness.tree, harness.account(0))
     play(harness, FAULTY[1:])
     log.follow(harness.tree, harness.account(0))

@@ -7,7 +7,7 @@ from typing import Any
 
 from .calls import Request, call
 from .installation import Installation, RecipeConfig
-from .runner.channel import WARNING_PREFIX, Arrays, Failure, Fault
+from .runner.channel import ALERT_PREFIX, WARNING_PREFIX, Arrays, Failure, Fault
 
 KEYS = frozenset(
     {"rounds", "secure_aggregation", "combination", "weighting", "hostile", "malicious", "selected"}
@@ -52,8 +52,17 @@ def declare(installation: Installation, config: RecipeConfig, data: Path | None 
 
 def logged_warnings(installation: Installation) -> tuple[str, ...]:
     """The distinct warnings in a recipe's log."""
-    lines = Path(installation.log).read_text(errors="replace").splitlines()
-    warnings = (_text(line.partition(WARNING_PREFIX)[2]) for line in lines if WARNING_PREFIX in line)
+    return _marked_lines(Path(installation.log), WARNING_PREFIX)
+
+
+def logged_alerts(log: Path) -> tuple[str, ...]:
+    """The distinct warnings in a recipe's log that affect a task's result; none if there is no log."""
+    return _marked_lines(log, ALERT_PREFIX) if log.is_file() else ()
+
+
+def _marked_lines(log: Path, prefix: str) -> tuple[str, ...]:
+    lines = log.read_text(errors="replace").splitlines()
+    warnings = (_text(line.partition(prefix)[2]) for line in lines if prefix in line)
     return tuple(dict.fromkeys(warnings))[:MAX_NOTES]
 
 

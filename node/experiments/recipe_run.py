@@ -17,7 +17,7 @@ from bflnode.fl.methods.controls import LocalOnly
 from bflnode.fl.methods.method import Given, Method, Sent, by_cluster
 from bflnode.fl.methods.paa import Paa
 from bflnode.fl.models.task_model import RecipeModel
-from bflnode.fl.recipes.declaration import Declaration, declare
+from bflnode.fl.recipes.declaration import Declaration, declare, logged_alerts
 from bflnode.fl.recipes.installation import Installation, RecipeConfig
 from bflnode.fl.recipes.learner import count_samples, describe, stop_processes
 from bflnode.fl.simulation.population import Population, PopulationOptions, require_one_client_per_site
@@ -69,15 +69,22 @@ def recipe_cohort(
                 global_test = _saved(Path(scratch, "global.npz"), Shard(data.held.global_test, data.held.global_test))
             else:
                 datasets, global_test = _site_datasets(folder, Path(scratch)), None
-                samples = tuple(count_samples(installations[client], datasets[client], config) for client in clients)
+                counting = (replace(installations[client], state=f"{scratch}/count-{client}") for client in clients)
+                samples = tuple(count_samples(own, path, config) for own, path in zip(counting, datasets, strict=True))
             spec, tensors = describe(installations[0], config, datasets[0])
-            _note_strategy(declare(installations[0], config, datasets[0]))
+            declaration = declare(installations[0], config, datasets[0])
+            _note_strategy(declaration)
             yield RecipeCohort(options, installations, spec, serialize(tensors), datasets, samples, global_test)
+            for text in logged_alerts(Path(log)):
+                if text not in declaration.notes:
+                    _log.warning("%s", text)
         finally:
             stop_processes(log)
 
 
 def _note_strategy(declaration: Declaration) -> None:
+    for note in declaration.notes:
+        _log.warning("%s", note)
     if declaration.refusal or declaration.settings.keys() - {"rounds"}:
         _log.warning("the experiment's methods replace the aggregation of %s", declaration.strategy)
 

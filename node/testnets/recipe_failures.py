@@ -1,8 +1,10 @@
-"""Shows a recipe's failures during `testnet run`, and ends a run that could only wait for its deadlines."""
+"""Shows a recipe's failures and warnings in `testnet run`, and ends a run that could only wait for its deadlines."""
 
 import logging
 from collections.abc import Sequence
+from pathlib import Path
 
+from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.data.recipes import RecipeStore
@@ -20,6 +22,8 @@ class RecipeFailures:
         self._testnet = testnet
         self._task = testnet.homes[0].load_genesis().tasks[0].specification
         self._shown: set[tuple[str, str]] = set()
+        self._alerts: set[str] = set()
+        self._read_bytes: dict[Path, int] = {}
 
     def check(self, statuses: Sequence[NodeStatus]) -> None:
         """Log each new failure with the recipe's traceback, since the testnet's folder may be temporary.
@@ -27,6 +31,8 @@ class RecipeFailures:
         Raises:
             TestnetError: too few nodes are left to complete the round.
         """
+        for node in statuses:
+            self._show_alerts(node.name)
         failures = [(node.name, reason) for node in statuses if (reason := _training_obstacle(node))]
         if failures and len(statuses) - len(failures) < self._task.clients_min:
             name, reason = failures[0]
@@ -39,8 +45,22 @@ class RecipeFailures:
             self._shown.add((name, reason))
             _log.warning("%s", "\n  | ".join([f"{name}: {reason}", *self._output(name)]))
 
+    def _show_alerts(self, name: str) -> None:
+        """Log each warning once, for the first node that has it."""
+        for log in self._logs(name):
+            if (size_bytes := log.stat().st_size) == self._read_bytes.get(log):
+                continue
+            self._read_bytes[log] = size_bytes
+            for text in logged_alerts(log):
+                if text not in self._alerts:
+                    self._alerts.add(text)
+                    _log.warning("Warning from %s: %s.", name, text)
+
+    def _logs(self, name: str) -> list[Path]:
+        return list(RecipeStore(self._testnet.home(name)).place(self._task.architecture).glob("logs/*.log"))
+
     def _output(self, name: str) -> list[str]:
-        logs = RecipeStore(self._testnet.home(name)).place(self._task.architecture).glob("logs/*.log")
+        logs = self._logs(name)
         return [line for log in logs for line in log.read_text("utf-8", "replace").splitlines()[-LOG_TAIL_LINES:]]
 
 

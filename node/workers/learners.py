@@ -10,6 +10,7 @@ import secrets
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, Literal, Protocol, cast
@@ -21,6 +22,7 @@ from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.models.task_model import TaskModel, task_model
+from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, RecipeLearner, recipe_learner
 from bflnode.fl.recipes.runner.apps import split_received
 from bflnode.fl.recipes.validation import unpack_validation, validation_arrays
@@ -159,6 +161,11 @@ def _recipe_score(job: ScoreJob, model: TaskModel, threads: int) -> ScoreResult:
     if not samples:
         return ScoreResult(obstacle="the recipe does not tell its number of test samples")
     return ScoreResult(samples, metrics[job.metric])
+
+
+@lru_cache
+def _warn_once(text: str) -> None:
+    _log.warning("%s", text)
 
 
 def site_model_for(job: CompareJob) -> SiteModel:
@@ -321,6 +328,8 @@ class ExternalLearner:
             received, training = split_received(training)
         report(0.9, "evaluating")
         post = evaluate(tensors, data, config)
+        for text in logged_alerts(Path(self.run.installation.log)):
+            _warn_once(f"{self.model.label}: {text} (see {self.run.installation.log})")
         write_models(
             [Path(job.output_path)],
             self.model.table,

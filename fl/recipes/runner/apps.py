@@ -3,12 +3,15 @@
 import os
 import re
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from .adapter import Config
 from .channel import RECEIVED_PREFIX, warn
+
+MAX_NAMES = 2
+"""Listed in a warning, which has to fit on a few lines."""
 
 _STANDARD_METRIC = re.compile(r"(?:(?:train|eval|val|test)[-_])?(loss|acc|accuracy)")
 
@@ -57,6 +60,11 @@ def note_weight(file: Path, weight: float | None) -> None:
         replace_file(file, str(weight).encode())
     elif (first := file.read_text()) != str(weight):
         warn(f"the client reported the weight {first}, and now {weight}: the task keeps the registered one")
+
+
+def name_list(names: Sequence[str]) -> str:
+    """The first names, and the number of the others."""
+    return ", ".join(names[:MAX_NAMES]) + (f" and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else "")
 
 
 def replace_file(path: Path, content: bytes) -> None:

@@ -38,6 +38,9 @@ RECEIVED_PREFIX = "received/"
 WARNING_PREFIX = "bflnode warning: "
 """Marks the lines of a recipe's log that `recipe check` shows."""
 
+ALERT_PREFIX = f"! {WARNING_PREFIX}"
+"""Marks the warnings that nodes, testnets and experiments show too."""
+
 _ITEM_BYTES = {"<f4": 4, "<i8": 8}
 
 
@@ -78,6 +81,11 @@ class NoEvaluation(Failure):
 def warn(text: str) -> None:
     """Write a warning for the data owner to the recipe's log."""
     print(f"{WARNING_PREFIX}{text}", file=sys.stderr)
+
+
+def alert(text: str) -> None:
+    """Warn that a running task's result is affected. The text reaches the node's log, so it must not quote data."""
+    print(f"{ALERT_PREFIX}{text}", file=sys.stderr)
 
 
 class Channel:

@@ -1,4 +1,4 @@
-"""Runs a recipe.py: builds its model once, and moves tensors into and out of it."""
+"""Runs a recipe.py: keeps one model and dataset for a site, and moves tensors into and out of the model."""
 
 import inspect
 import sys
@@ -12,6 +12,8 @@ import numpy as np
 from .adapter import Config, exchanged, placeholders, seed_all, seed_call
 from .channel import Arrays, Failure, Fault, OwnedArrays, require_like
 from .generators import warn_of_reseeding
+from .local_tensors import LocalTensors
+from .splits import Split, Splits
 
 _FUNCTIONS = ("build_model", "load_data", "train")
 
@@ -25,6 +27,9 @@ class NativeRecipe:
         self._code = code
         self._model: Any = None
         self._names: list[str] = []
+        self._site: object = None
+        self._local: LocalTensors | None = None
+        self._splits = Splits()
         missing = [name for name in _FUNCTIONS if not callable(getattr(self._code, name, None))]
         if missing:
             raise Failure(Fault.INTERFACE, f"recipe.py must define {', '.join(missing)}: see `bflnode recipe new`.")
@@ -46,27 +51,33 @@ class NativeRecipe:
 
     def count(self, data: Path, config: Config) -> int:
         """The length of the training split, or of a DataLoader's dataset."""
-        return _length(self._samples(data, "train", config))
+        self._enter_site(data, config)
+        return _length(self._split(data, "train", config).samples)
 
     def train(self, tensors: OwnedArrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
         """Call the recipe's `train`."""
+        self._enter_site(data, config)
         self._load(tensors, config, is_training=True)
-        samples = self._samples(data, "train", config)
-        with warn_of_reseeding():
+        with self._split(data, "train", config).training(config.state) as samples, warn_of_reseeding():
             metrics = self._code.train(self._model, samples, config)
-        del samples
         trained = exchanged(self._weights())
         if self._is_module:
             self._model.zero_grad()  # frees a model's worth of memory before the next request arrives
+        assert self._local is not None, "_load sets it"
+        self._local.keep(trained)
         return trained, _numbers(metrics)
 
     def evaluate(self, tensors: OwnedArrays, data: Path, config: Config) -> dict[str, float]:
         """Call the recipe's `evaluate`, without gradients."""
         if not self.evaluates(data, config):
             raise Failure(Fault.INTERFACE, "recipe.py must define evaluate: see `bflnode recipe new`.")
+        self._enter_site(data, config)
         self._load(tensors, config, is_training=False)
-        with sys.modules["torch"].no_grad() if self._is_module else nullcontext():
-            samples, self.test_samples = self._samples(data, "test", config), 0
+        with (
+            sys.modules["torch"].no_grad() if self._is_module else nullcontext(),
+            self._split(data, "test", config).evaluation() as samples,
+        ):
+            self.test_samples = 0
             with suppress(TypeError):  # a stream has no length
                 self.test_samples = _length(samples)
             return _numbers(self._code.evaluate(self._model, samples, config))
@@ -75,7 +86,14 @@ class NativeRecipe:
     def _is_module(self) -> bool:
         return "torch" in sys.modules and isinstance(self._model, sys.modules["torch"].nn.Module)
 
+    def _enter_site(self, data: Path, config: Config) -> None:
+        """Drop another site's model and data: an experiment's clients take turns in one process."""
+        site = (config.state, config.node_config, data, data.stat().st_mtime_ns if data.is_file() else None)
+        if site != self._site:
+            self._site, self._model, self._local, self._splits = site, None, None, Splits()
+
     def _build(self, seed: int, config: Config) -> None:
+        self._model = self._local = None  # frees their memory first
         seed_all(seed)
         self._model = _with_settings(self._code.build_model, config)
         self._names = _exchanged_names(self._model) if self._is_module else []
@@ -93,7 +111,9 @@ class NativeRecipe:
 
     def _load(self, tensors: OwnedArrays, config: Config, *, is_training: bool) -> None:
         if self._model is None:
-            self._build(0, config)  # tensors that are not exchanged must be equal at all sites
+            self._build(0, config)  # tensors that are not exchanged must start equal at all sites
+            self._local = LocalTensors(self._model, self._weights(), config.state)
+            self._local.restore()
         if self._is_module:
             self._model.to(config.device)
             self._model.train(is_training)
@@ -117,11 +137,18 @@ class NativeRecipe:
         else:
             raise Failure(Fault.INTERFACE, "get_weights uses its own names: define set_weights(model, weights) too.")
 
-    def _samples(self, data: Path, split: str, config: Config) -> Any:
-        seed_all(0)  # a random train/test split must be the same in every call
-        samples = _with_settings(self._code.load_data, config, data, split)
+    def _split(self, data: Path, name: str, config: Config) -> Split:
+        """The site's split. Afterwards the global generators are seeded for the call."""
+
+        def load() -> Any:
+            seed_all(0)  # a random train/test split must be the same in every process
+            return _with_settings(self._code.load_data, config, data, name)
+
+        # Validators must agree on the loss of a validation set, whichever models each has evaluated before.
+        is_validation_set = data.parent == config.state
+        split = Split(load()) if is_validation_set else self._splits.get(name, load)
         seed_call(config)
-        return samples
+        return split
 
 
 def _with_settings(function: Any, config: Config, *arguments: object) -> Any:

@@ -1,0 +1,119 @@
+"""Finds the tensors that training changes but a recipe does not exchange, and keeps them in the site's state folder.
+
+They are part of the site's model: personal layers, or the batch statistics of a frozen backbone. Without them, a
+restarted node, `model eval` and an experiment would each score another model than the one that was trained.
+"""
+
+import io
+import sys
+import zipfile
+import zlib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from .adapter import exchanged
+from .apps import name_list, replace_file
+from .channel import Arrays, Failure, Fault, alert
+
+LOCAL_FILE = "bflnode-local.npz"
+
+
+class LocalTensors:
+    """The local tensors of one site's model, which is a `torch.nn.Module` or a dict of arrays."""
+
+    def __init__(self, model: Any, weights: Mapping[str, Any], state: Path) -> None:
+        """Note a newly built model's values; `weights` are its exchanged tensors."""
+        self._model, self._file = model, state / LOCAL_FILE
+        tensors = _tensors(model)
+        shared = {id(tensors[name]) for name in weights if name in tensors}  # includes tied tensors
+        self._exchanged = {name for name, one in tensors.items() if id(one) in shared}
+        self._built = {name: checksum(one) for name, one in self._others().items()}
+
+    def restore(self) -> None:
+        """Give the model the values that `keep` has saved, if any."""
+        if not self._file.exists():
+            return
+        tensors = _tensors(self._model)
+        try:
+            with self._file.open("rb") as file, np.load(file) as saved:
+                for name in saved:
+                    if hasattr(like := tensors.get(name), "detach"):
+                        tensors[name].data = sys.modules["torch"].from_numpy(saved[name]).to(like)
+                    elif isinstance(self._model, dict):
+                        self._model[name] = saved[name]
+        except (ValueError, EOFError, zipfile.BadZipFile) as error:
+            remedy = "delete it, and the site's local tensors start anew"
+            raise Failure(Fault.MODEL, f"{self._file} is damaged: {remedy}.") from error
+
+    def keep(self, trained: Arrays) -> None:
+        """Save and report the changed tensors that are not among the trained, exchanged ones."""
+        changed = {name: _array(one) for name, one in self._others().items() if checksum(one) != self._built.get(name)}
+        if not changed:
+            self._file.unlink(missing_ok=True)
+            return
+        renamed = [one for name, one in trained.items() if name not in self._exchanged]
+        if names := self._unexchanged(changed, renamed):
+            alert(
+                f"training changes tensors that are not exchanged: {name_list(names)}. Each site keeps its own, and "
+                "its metrics use them, but the task's model file lacks them: unless they are personal, return them "
+                "from get_weights, or call eval() on frozen layers in train"
+            )
+        is_finite = all(np.isfinite(one).all() for one in trained.values())
+        if is_finite and not any(np.isnan(one).any() for one in changed.values()):  # divergence costs only one round
+            replace_file(self._file, _npz(changed))
+
+    def _others(self) -> dict[str, Any]:
+        return {name: one for name, one in _tensors(self._model).items() if name not in self._exchanged}
+
+    def _unexchanged(self, changed: Arrays, renamed: list[NDArray[Any]]) -> list[str]:
+        """The changed tensors that `get_weights` does not return under another name, or packed into another shape."""
+        if not renamed:
+            return list(changed)
+        sent = [(checksum(one), one.size) for one in renamed]
+        own = {name: checksum(one) for name, one in exchanged(changed).items()}
+        sent_values, known = dict(sent), {*own.values(), *self._built.values()}
+        names = [name for name in changed if own[name] not in sent_values]
+        packed_size = sum(size for value, size in sent if value not in known)
+        return names if sum(changed[name].size for name in names) > packed_size else []
+
+
+def is_dense(value: Any) -> bool:
+    """Whether a value is an ordinary array or tensor of real numbers, as opposed to a sparse or quantised one."""
+    if isinstance(value, np.ndarray | np.generic):
+        return value.dtype.kind in "biuf"
+    torch = sys.modules.get("torch")
+    if torch is None or type(value) not in (torch.Tensor, torch.nn.Parameter):
+        return False
+    is_special = value.is_quantized or value.is_meta or value.is_nested or value.is_complex()
+    return value.layout == torch.strided and not is_special
+
+
+def checksum(value: Any) -> int:
+    """The CRC-32 of a dense array or tensor, which shows a change without keeping a copy."""
+    return zlib.crc32(np.ascontiguousarray(_array(value)).reshape(-1).view(np.uint8).data)
+
+
+def _array(value: Any) -> NDArray[Any]:
+    if not hasattr(value, "detach"):
+        return np.asarray(value)
+    tensor = value.detach().cpu()
+    is_short = tensor.is_floating_point() and tensor.element_size() < 4  # NumPy has no bfloat16
+    return np.asarray((tensor.float() if is_short else tensor).numpy())
+
+
+def _tensors(model: Any) -> dict[str, Any]:
+    if "torch" in sys.modules and isinstance(model, sys.modules["torch"].nn.Module):
+        model = model.state_dict(keep_vars=True)
+    if not isinstance(model, dict):
+        return {}
+    return {name: one for name, one in model.items() if isinstance(name, str) and is_dense(one)}
+
+
+def _npz(arrays: Mapping[str, Any]) -> bytes:
+    content = io.BytesIO()
+    np.savez(content, **arrays)
+    return content.getvalue()

@@ -1,6 +1,7 @@
 """Compare a default task with other methods in twelve settings, and measure its screen with faulty and honest sites.
 
     python -m benchmarks.default_method settings OUTPUT --cifar10 FOLDER
+    python -m benchmarks.default_method small OUTPUT --cifar10 FOLDER
     python -m benchmarks.default_method faults OUTPUT --fashion-mnist FOLDER
     python -m benchmarks.default_method honest OUTPUT --fashion-mnist FOLDER
 
@@ -9,8 +10,10 @@ Each run is an experiment of ten rounds with `mlp` and the default training sett
 and standard deviation of differences that are paired by seed. Faulty sites never count in an accuracy.
 
 settings  Ten sites have label skew (alpha 0.1), IID data, four rotations or four permutations of the labels (both at
-          alpha 0.5). They take about 10 steps per round on digits, and 20 or 80 on CIFAR-10. The baselines are FedAvg
+          alpha 0.5). Five epochs are about 10 steps on digits, and 20 or 80 on CIFAR-10. The baselines are FedAvg
           with local fine-tuning, local-only training, PAA and a default task of edition 5.
+small     Five sites have 50 or 200 images on average (alpha 1), also of Debian's Fashion-MNIST. Local-only takes about
+          350 steps.
 faults    Two of ten sites, or one of four, are faulty (alpha 0.5, 250 images per site on average). Ten sites are
           compared with a run in which all are honest, and four with a run without the faulty site.
 honest    No site is faulty. With unequal sizes, the sites have 50 to 1,000 images.
@@ -219,6 +222,22 @@ def settings_table(runner: Runner, cifar10: Shard) -> str:
     return table(("POST, %", *BASELINES, "default", "lead over the best"), rows)
 
 
+def small_sites_table(runner: Runner, cifar10: Shard) -> str:
+    datasets = {
+        "digits": load_data("digits", None),
+        "Fashion-MNIST": halved(load_data("fashion-mnist", None)),
+        "CIFAR-10": cifar10,
+    }
+    rows = []
+    for (name, data), (size, epochs) in product(datasets.items(), ((50, 35), (200, 10))):
+        setting = Setting(name=f"{name}, {size}", data=data, samples=5 * size, sites=5, alpha=1.0)
+        found = runner.results(setting, "default", DEFAULT)
+        short = runner.results(setting, "five epochs", {"task": {"min_steps": 0}})
+        alone = runner.results(setting, "local-only", {**BASELINES["local-only"], "training": {"epochs": epochs}})
+        rows.append((setting.name, *(difference(found, other, "post", setting.sites) for other in (short, alone))))
+    return table(("data, images per site", "over `min_steps = 0`", "over local-only"), rows)
+
+
 def faults_table(runner: Runner, fashion: Shard) -> str:
     rows = []
     for sites, faulty, absent in ((10, 2, 0), (4, 1, 1)):
@@ -253,6 +272,7 @@ def main() -> None:
     commands = parser.add_subparsers(required=True)
     for name, flag, kind, make_table in (
         ("settings", "--cifar10", "imagefolder", settings_table),
+        ("small", "--cifar10", "imagefolder", small_sites_table),
         ("faults", "--fashion-mnist", "fashion-mnist", faults_table),
         ("honest", "--fashion-mnist", "fashion-mnist", honest_table),
     ):

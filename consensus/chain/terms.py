@@ -205,6 +205,8 @@ class Terms(Record):
     local_training: LocalTraining = LocalTraining.UNSET
     image_shifts: ImageShifts = ImageShifts.AUTO
     screen: Screen = Screen.UNSET
+    min_steps: Annotated[int, Between(0, 1000)] = 0
+    """A client whose epochs have fewer optimiser steps adds epochs. Consensus never reads it."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -274,6 +276,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "selection": rules.has_selection,
         "screen": rules.screens_updates,
         "local_training": rules.has_regularised_training,
+        "min_steps": rules.has_regularised_training,
         "image_shifts": rules.has_regularised_training,
     }
     unknown = (name for name, is_known in supported.items() if not is_known)

@@ -78,6 +78,7 @@ class PriorRows(Method):
         local_training: "regularised" smooths labels, and replaces `memory` and `interpolation` by the personalised
             model of `fl.train.personal`. Tasks and experiment files default to it from edition 6 on.
         image_shifts: "on", "off" or "auto"; see `fl.train.augmentation`. With plain training, "auto" is off.
+        min_steps: a client whose epochs have fewer optimiser steps adds epochs.
     """
 
     name = "prior-rows"
@@ -95,6 +96,7 @@ class PriorRows(Method):
     interpolation: float = INTERPOLATION
     local_training: str = PLAIN
     image_shifts: str = "auto"
+    min_steps: int = 0
 
     def __post_init__(self) -> None:
         if not self.server_step > 0:
@@ -104,6 +106,8 @@ class PriorRows(Method):
                 raise MethodError(f"{name} is {getattr(self, name)}: give 0 to 1")
         if self.clusters < 1:
             raise MethodError(f"clusters is {self.clusters}: give at least 1")
+        if not 0 <= self.min_steps <= 1000:
+            raise MethodError(f"min_steps is {self.min_steps}: give 0 to 1,000")
         refuse_unknown_expectation(self.expects)
         check_similarity(self.similarity)
         check_choice("local_training", self.local_training, LOCAL_TRAININGS)
@@ -121,7 +125,14 @@ class PriorRows(Method):
         data, start = local.shard.train, starting_weights(local, self.momentum)
         is_plain = self.local_training == PLAIN
         shifts = "off" if is_plain and self.image_shifts == "auto" else self.image_shifts
-        config = regularised(local.config, local.architecture, data, image_shifts=shifts, smooths_labels=not is_plain)
+        config = regularised(
+            local.config,
+            local.architecture,
+            data,
+            image_shifts=shifts,
+            smooths_labels=not is_plain,
+            min_steps=self.min_steps,
+        )
         model = self._with_prior(local, start)
         losses = yield from learning(model, data, config)
         sent = get_tensors(model.classifier)

@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial, wraps
-from math import prod
+from math import ceil, prod
 from time import perf_counter
 from typing import Literal
 
@@ -93,12 +93,18 @@ class TrainingResult:
 
 
 def regularised(
-    config: TrainingConfig, architecture: Architecture, data: LabelledData, *, image_shifts: str, smooths_labels: bool
+    config: TrainingConfig,
+    architecture: Architecture,
+    data: LabelledData,
+    *,
+    image_shifts: str,
+    smooths_labels: bool,
+    min_steps: int = 0,
 ) -> TrainingConfig:
     """A site's training settings with image shifts (one of `augmentation.SHIFT_MODES`) and label smoothing.
 
     Both are for images only. Smoothing makes an encoder's head less accurate, and would bias a table's predicted risks
-    towards the base rate.
+    towards the base rate. Epochs are added until they have `min_steps`; the added ones do not turn shifts on.
 
     Raises:
         TrainingError: shifts are requested for inputs that are not images.
@@ -108,6 +114,8 @@ def regularised(
         if not has_images:
             raise TrainingError("image_shifts is on, but the inputs are table rows or embeddings: leave it out")
         config = replace(config, shifts_images=True)
+    batches = max(1, ceil(len(data) / config.batch_size))
+    config = replace(config, epochs=max(config.epochs, ceil(min_steps / batches)))
     return replace(config, label_smoothing=LABEL_SMOOTHING) if smooths_labels and has_images else config
 
 

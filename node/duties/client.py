@@ -322,6 +322,7 @@ class ClientWork(Work):
     async def _with_prior(self, job: TrainJob, duty: Train, last: SettledClient | None, plan: Plan) -> TrainJob:
         """Complete the job of a task whose clients train with their label prior."""
         slot, shifts = duty.slot, ImageShifts.AUTO if duty.terms is None else duty.terms.image_shifts
+        job = replace(job, min_steps=0 if duty.terms is None else duty.terms.min_steps)
         if not task_profile(duty.specification, duty.terms).keeps_personal_model:
             return replace(
                 job,

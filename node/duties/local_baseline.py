@@ -117,6 +117,7 @@ class Controls:
         if not is_of_table(trained.terms):
             shifts = ImageShifts.AUTO if trained.terms is None else trained.terms.image_shifts
             job = regularised_job(job, image_shifts=shifts.name.lower(), is_private=trained.is_private)
+            job = replace(job, min_steps=0 if trained.terms is None else trained.terms.min_steps)
         elif trained.is_private:
             job = replace(job, noise=Noise(0.0, b""))
         if await trio.Path(model).exists():

@@ -31,6 +31,7 @@ from .results import (
     read_table,
     spread,
 )
+from .run_task import min_steps
 from .store import ExperimentFolder, describe
 
 TITLES = {
@@ -150,6 +151,11 @@ def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
         attack = experiment.attack
         parts.append(f"{attack.share:.0%} of the clients attack with {attack.name}, strength {attack.strength:g}.")
     for entry in experiment.methods:
+        if entry.name == "prior-rows" and (steps := min_steps(experiment, entry)):
+            parts.append(
+                f"With {entry.title}, clients with few images add epochs to reach {steps} steps per round; "
+                "set training.epochs instead to compare methods at equal steps."
+            )
         if entry.name == "private":
             is_fixed = entry.settings.get("edition", 3) >= 4
             delta = "min(1e-5, n^-1.1)" if is_fixed else "max(n, 100)^-1.1 (up to 0.0063)"

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.models.task_model import TaskModel
+from bflnode.node.tasks.assembly import with_default_steps
 from bflnode.node.tasks.conflicts import check_settings
 from bflnode.node.tasks.task_file import MICRO, STANDARD_TASK, TaskSettings, Training
 from bflnode.node.tasks.venues import EXPERIMENT
@@ -15,6 +16,8 @@ from .task import TASK_EDITION
 
 if TYPE_CHECKING:
     from bflnode.fl.methods.method import Method
+
+_PLAIN_SETTINGS = frozenset({"memory", "interpolation"})
 
 
 def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSettings:
@@ -34,6 +37,22 @@ def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSet
     return settings
 
 
+def min_steps(experiment: Experiment, entry: MethodEntry) -> int:
+    """The `min_steps` of the default strategy: its entry's, or that of a task with the experiment's settings."""
+    if "min_steps" in entry.settings:
+        return int(entry.settings["min_steps"])
+    given = experiment.training.model_dump(include=set(Training.model_fields), exclude_unset=True)
+    is_plain = entry.settings.get("local_training") == "plain" or entry.settings.keys() & _PLAIN_SETTINGS
+    settings = TaskSettings.model_construct(
+        architecture=experiment.architecture,
+        encoder=experiment.encoder,
+        recipe=experiment.recipe,
+        training=Training.model_construct(**given),
+        local_training="plain" if is_plain else None,
+    )
+    return with_default_steps(settings, rules_of(experiment.edition)).min_steps
+
+
 def with_task_defaults(method: "Method", experiment: Experiment, entry: MethodEntry, *, is_tabular: bool) -> "Method":
     """The default strategy with a task's defaults for all that its entry leaves open. Other methods are unchanged."""
     from bflnode.fl.methods.prior_rows import REGULARISED, PriorRows
@@ -43,9 +62,10 @@ def with_task_defaults(method: "Method", experiment: Experiment, entry: MethodEn
     defaults: dict[str, Any] = {"clusters": STANDARD_TASK.clusters}
     if experiment.robust.name != "mean":
         defaults["shared"] = 1.0
-    needs_plain_training = is_tabular or entry.settings.keys() & {"memory", "interpolation"}
+    needs_plain_training = is_tabular or entry.settings.keys() & _PLAIN_SETTINGS
     if rules_of(experiment.edition).has_regularised_training and not needs_plain_training:
         defaults["local_training"] = REGULARISED
+        defaults["min_steps"] = min_steps(experiment, entry)
     return replace(method, **{key: value for key, value in defaults.items() if key not in entry.settings})
 
 

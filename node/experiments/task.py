@@ -109,4 +109,5 @@ def _method_entry(settings: TaskSettings) -> dict[str, Any]:
     entry |= {key: value for key, value in values.items() if key in STRATEGIES[settings.rule].method_settings}
     if STRATEGIES[settings.rule].has_prior:
         entry |= settings.model_dump(include={"local_training", "image_shifts"}, exclude_defaults=True)
+        entry |= {"min_steps": settings.min_steps} if settings.is_given("min_steps") else {}
     return entry if settings.rule == "paa" else entry | {"similarity": choice_name(fields["similarity"].name)}

@@ -25,12 +25,12 @@ from .builder import (
     toml_spelling,
 )
 from .conditions import refuse
-from .conflicts import check_model_settings, check_settings, unused_settings
+from .conflicts import check_model_settings, check_settings, trains_on_images_with_prior, unused_settings
 from .plans import plan_of, with_used_columns
 from .roles import with_task_schema
 from .sizing import with_valuation_time
 from .sums import resolve_method, with_sum_terms
-from .task_file import STANDARD_TASK, TaskSettings
+from .task_file import DEFAULT_MIN_STEPS, STANDARD_TASK, TaskSettings, Training
 from .venues import Venue
 
 
@@ -53,7 +53,17 @@ def resolve_settings(
     check_model_settings(settings, spell)
     settings = resolve_method(settings, rules.has_sums, spell, has_class_means=rules.has_class_means)
     check_for_venue(settings, venue, spell)
-    return with_used_columns(settings)
+    return with_used_columns(with_default_steps(settings, rules))
+
+
+def with_default_steps(settings: TaskSettings, rules: Rules) -> TaskSettings:
+    """Give an image task `DEFAULT_MIN_STEPS`, unless its requester has chosen how long or how fast sites train."""
+    is_chosen = any(map(settings.is_given, ("min_steps", *(f"training.{key}" for key in Training.model_fields))))
+    is_regularised = rules.has_regularised_training and settings.local_training != "plain"
+    has_terms = settings.probe_mode == "public"
+    if is_chosen or not (is_regularised and has_terms and trains_on_images_with_prior(settings)):
+        return settings
+    return settings.model_copy(update={"min_steps": DEFAULT_MIN_STEPS}).with_default("min_steps")
 
 
 def check_for_venue(settings: TaskSettings, venue: Venue, spell: Spelling = toml_spelling) -> None:

@@ -125,7 +125,12 @@ _SHAPLEY = equals("pay", "shapley")
 _STRICT = equals("screen", "strict")
 _SCREENED = (equals("screen", "on"), _STRICT)
 _SHIFTS = equals("image_shifts", "on")
-_REGULARISED = (equals("local_training", "regularised"), _SHIFTS)
+_REGULARISED = (equals("local_training", "regularised"), _SHIFTS, *used("min_steps"))
+_NO_IMAGES = (_SCHEMA, _ENCODER, Condition("an <architecture> for rows", lambda s: "/1x1x" in s.architecture))
+_NO_PRIOR = (
+    *(_EPSILON, _RECIPE, _ANALYSIS, _MASKED, _OPTIMISER, equals("solver", "newton")),
+    *(equals("rule", name) for name, strategy in STRATEGIES.items() if not strategy.has_prior),
+)
 _TERMS = Condition(
     "--pay, --election or classes", lambda s: optional_terms(s) is not None, "other <pay> or <election>, <classes>"
 )
@@ -497,19 +502,8 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         _needs_sites(equals("screen", "on"), MIN_SITES),
         _needs_sites(_STRICT, MIN_AGREEMENT_SITES),
         Conflict((_STRICT,), (_EPSILON,), "noise hides the direction of an update"),
-        Conflict(
-            (_SHIFTS,),
-            (_SCHEMA, _ENCODER, Condition("an <architecture> for rows", lambda s: "/1x1x" in s.architecture)),
-            "the model's inputs are not images",
-        ),
-        Conflict(
-            _REGULARISED,
-            (
-                *(_EPSILON, _RECIPE, _ANALYSIS, _MASKED, _OPTIMISER, equals("solver", "newton")),
-                *(equals("rule", name) for name, strategy in STRATEGIES.items() if not strategy.has_prior),
-            ),
-            "it is part of training with a label prior",
-        ),
+        Conflict((_SHIFTS,), _NO_IMAGES, "the model's inputs are not images"),
+        Conflict(_REGULARISED, _NO_PRIOR, "it is part of training with a label prior"),
         Conflict(
             (
                 Condition("<clusters>", lambda s: s.clusters not in (None, 1), "several <clusters>"),
@@ -751,7 +745,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_convnet": (Condition("<architecture=convnet>", lambda s: s.model_kind == CONVNET),),
     "has_selection": (_SELECT,),
     "has_class_means": (equals("solver", "class-means"),),
-    "has_regularised_training": (*used("local_training"), changed("image_shifts")),
+    "has_regularised_training": (*used("local_training", "min_steps"), changed("image_shifts")),
     "screens_updates": tuple(used("screen")),
     "has_contracts": (_TERMS,),
 }
@@ -811,6 +805,11 @@ def missing_rule(
             if condition.holds(settings):
                 return MissingRule(spelled(condition.label, settings), flag, condition.advice)
     return None
+
+
+def trains_on_images_with_prior(settings: TaskSettings) -> bool:
+    """Whether sites train a network on images with their label prior, as the default strategy does."""
+    return not any(condition.holds(settings) for condition in (*_NO_IMAGES, *_NO_PRIOR))
 
 
 def check_edition(settings: TaskSettings, edition: int) -> None:

@@ -147,6 +147,9 @@ class Training(Section):
     learning_rate: Annotated[float, Field(ge=1e-6, le=1000)] = STANDARD_TASK.learning_rate_micro / MICRO
 
 
+DEFAULT_MIN_STEPS = 20
+"""The default epochs give a site with one batch five steps per round, which leaves it no better than training alone."""
+
 DEFAULT_LINK_MBIT = 100
 
 LinkRate = Annotated[int, Field(ge=5, le=100_000)]
@@ -312,6 +315,8 @@ class TaskSettings(Section):
     """Label smoothing, image shifts and a separate personalised model, or none of them. The chain sets the default."""
     image_shifts: Literal["auto", "on", "off"] = "auto"
     """Data augmentation by small random translations."""
+    min_steps: Annotated[int, Field(ge=0, le=1000)] = 0
+    """Small sites add epochs until a round has this many optimiser steps; see `assembly.with_default_steps`."""
     screen: Annotated[Literal["on", "off", "strict"] | None, _ANY_CASE] = None
     """Clip long updates and reject oversized ones; `strict` also omits disagreeing ones. The chain sets the default."""
     solver: Annotated[Literal["newton", "gradient", "class-means"] | None, _ANY_CASE] = None
@@ -548,6 +553,7 @@ class TaskSettings(Section):
 TERM_FIELDS: Mapping[str, tuple[str, int]] = {
     "epsilon": ("epsilon_milli", MILLI),
     "times.approval": ("approval_ms", MILLI),
+    "min_steps": ("min_steps", 1),
 }
 """The numbers that a task's terms only store: for each dotted key, the field of `Terms` and its units per unit."""
 

@@ -221,7 +221,12 @@ class BuiltInLearner:
             else:
                 personalises = job.personal is not None
                 config = regularised(
-                    config, chosen.network, shard.train, image_shifts=job.image_shifts, smooths_labels=personalises
+                    config,
+                    chosen.network,
+                    shard.train,
+                    image_shifts=job.image_shifts,
+                    smooths_labels=personalises,
+                    min_steps=job.min_steps,
                 )
                 trained = train_tensors(
                     chosen.network,

@@ -133,6 +133,7 @@ class TrainJob:
         noise: trains privately, with a step an epoch; then nothing above but `ahead` and the learning rate counts.
         personal: with `has_prior`, selects label smoothing, and a personalised model in place of `share`.
         image_shifts: "on", "off" or "auto". Private training has neither this nor `personal`.
+        min_steps: epochs are added until they have this many optimiser steps; not in private training.
         update_scale: multiplies the update after training and measuring, to imitate a faulty site.
     """
 
@@ -154,6 +155,7 @@ class TrainJob:
     recipe: RecipeRun | None = None
     personal: PersonalFiles | None = None
     image_shifts: str = "off"
+    min_steps: int = 0
     update_scale: float = 1.0
 
 

@@ -107,6 +107,8 @@ def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     terms, strategy = answer["terms"] or {}, STRATEGIES.get(answer["specification"].get("rule", "").replace("_", "-"))
     if strategy is not None and strategy.has_prior and terms.get("local_training") == "regularised":
         found.append(("local training", f"regularised; image shifts {terms.get('image_shifts', 'auto')}"))
+    if steps := terms.get("min_steps"):
+        found.append(("min_steps", f"{steps} per round; small sites add epochs"))
     if (compression := (answer["terms"] or {}).get("compression", "none")) != "none" and answer["terms"]:
         found.append(("compression", f"{compression}, {size_text(answer['terms']['compressed_bytes'])} per update"))
     found.append(("update screening", answer.get("screen", "off")))

@@ -69,14 +69,14 @@ def stored_model(home):
 
 
 async def test_every_command_serves_the_measured_model_after_a_restart_and_pruning(tmp_path):
-    homes = network(tmp_path, {"image_shifts": "on"})
+    homes = network(tmp_path, {"image_shifts": "on", "min_steps": 7})
     async with running(homes) as nodes:
         await until(nodes[0], lambda: settled_rounds(nodes[0]))
     home, place = homes[0], ("--home", homes[0].root)
     async with running(homes) as nodes:
         await until_done(nodes)
         await eventually(lambda: not list(home.own_models.glob("*.average")))
-        model = replayed(nodes[0], replace(REGULARISED, image_shifts="on")).model
+        model = replayed(nodes[0], replace(REGULARISED, image_shifts="on", min_steps=7)).model
         measured = nodes[0].journal.entries()[-1].post
         first = client_of(settled_rounds(nodes[0])[0], nodes[0].key.account).revealed.model
     async with running(homes, storage={"keep_rounds": 1}) as nodes:

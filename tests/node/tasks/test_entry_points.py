@@ -92,6 +92,7 @@ CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
     "screening": {"screen": ("Strict", "terms.screen", Screen.STRICT)},
     "local training": {
         "local_training": ("Plain", "terms.local_training", LocalTraining.PLAIN),
+        "min_steps": (33, "terms.min_steps", 33),
         "image_shifts": ("on", "terms.image_shifts", ImageShifts.ON),
     },
     "selection": {

@@ -1,0 +1,54 @@
+"""Small sites take more steps by default, unless the requester has chosen how they train."""
+
+import numpy as np
+import pytest
+import tomli_w
+
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.methods.prior_rows import PriorRows
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.local import regularised
+from bflnode.node.config.home import Home
+from bflnode.node.experiments.file import parse_experiment
+from bflnode.node.experiments.run_task import with_task_defaults
+from bflnode.node.tasks.assembly import resolve_settings
+from bflnode.node.tasks.task_file import parse_settings
+from bflnode.node.tasks.venues import TESTNET
+from tests.node.command_line import run
+
+
+@pytest.mark.parametrize(
+    ("given", "edition", "steps"),
+    [
+        ({}, 6, 20),
+        ({}, 5, 0),
+        ({"min_steps": 0}, 6, 0),
+        ({"local_training": "plain"}, 6, 0),
+        ({"training": {"epochs": 5}}, 6, 0),
+        ({"training": {"learning_rate": 0.01}}, 6, 0),
+        ({"training": {"epochs": 1}, "min_steps": 9}, 6, 9),
+    ],
+)
+def test_tasks_and_experiments_have_the_same_default(tmp_path, given, edition, steps):
+    settings = parse_settings({"name": "a", "architecture": "mlp/1x8x8/10", "reward": 1, "participants": 4, **given})
+    assert resolve_settings(settings, TESTNET, rules_of(edition)).min_steps == steps
+
+    experiment = parse_experiment(tomli_w.dumps({"name": "a", "edition": edition, "task": given}).encode(), tmp_path)
+    (entry,) = experiment.methods
+    assert with_task_defaults(PriorRows(**entry.settings), experiment, entry, is_tabular=False).min_steps == steps
+
+
+@pytest.mark.parametrize(("flags", "steps"), [((), 20), (("--epochs", 5), 0), (("--rule", "paa"), 0)])
+def test_a_flag_keeps_its_meaning_even_with_the_default_value(tmp_path, flags, steps):
+    assert run("testnet", "init", "-o", tmp_path / "net", "-v", 2, *flags).exit_code == 0
+    assert Home(tmp_path / "net" / "node0").load_genesis().tasks[0].terms.min_steps == steps
+
+
+@pytest.mark.parametrize(("samples", "epochs", "shifts"), [(10, 20, False), (129, 7, False), (400, 5, True)])
+def test_only_small_sites_add_epochs(samples, epochs, shifts):
+    data = LabelledData(np.zeros((samples, 1, 16, 16), np.uint8), np.zeros(samples, np.int64), ("a", "b"))
+    network = architecture("cnn/1x16x16/2")
+    config = regularised(TrainingConfig(), network, data, image_shifts="auto", smooths_labels=True, min_steps=20)
+    assert (config.epochs, config.shifts_images) == (epochs, shifts)

@@ -28,6 +28,8 @@ MAX_LOG_BYTES = 8 * 2**20
 TAIL_BYTES = 64 * 2**10
 """Enough for a chain of long tracebacks."""
 
+_SANDBOX_HINT = b"The recipe ran in the sandbox, without a network. --sandbox-read PATH lets it read further files.\n"
+
 Result = TypeVar("Result")
 
 _processes: dict[tuple[object, ...], RecipeProcess] = {}
@@ -80,6 +82,8 @@ def call(installation: Installation, request: Request, parse: Callable[[dict[str
             except Failure as failure:
                 if str(failure):
                     log.write(f"{failure}\n".encode(errors="replace"))
+                if installation.sandbox is not None:
+                    log.write(_SANDBOX_HINT)
                 raise RecipeError(
                     f"the recipe {failure.fault.value} in {request.action}: see {installation.log}",
                     _tail(log, start).decode(errors="replace"),
@@ -116,8 +120,9 @@ def _exchange(
     }
     inode = os.fstat(log.fileno()).st_ino  # a process whose log was deleted would lose its tracebacks
     code = (installation.digest, installation.python, installation.settings)  # a process keeps the model that it built
-    key = (installation.log, inode, *code, installation.data_version, config.device, config.threads)
-    process = _take(key) or RecipeProcess(installation, config, log)
+    mounted = installation.sandbox and (installation.sandbox, header["data"], header["state"])
+    key = (installation.log, inode, mounted, *code, installation.data_version, config.device, config.threads)
+    process = _take(key) or RecipeProcess(installation, config, log, request.data)
     try:
         response, arrays = process.request(header, request.tensors, config.timeout_s)
         _last_gpu_test = str(response.pop("gpu", ""))

@@ -21,6 +21,21 @@ class RecipeError(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
+class Sandbox:
+    """The absolute paths that define a sandbox. A running process is kept when only the protected paths change.
+
+    Attributes:
+        readable: files and folders that the owner has named.
+        hidden: the home and other secrets, which stay invisible inside any readable folder.
+        datasets: those of the home, which are invisible too, except for the data of the call.
+    """
+
+    readable: tuple[str, ...] = ()
+    hidden: tuple[str, ...] = field(default=(), compare=False)
+    datasets: tuple[str, ...] = field(default=(), compare=False)
+
+
+@dataclass(frozen=True, slots=True)
 class Installation:
     """A recipe at one site. Installations that differ only in `state` and `node_config` share a process.
 
@@ -34,6 +49,7 @@ class Installation:
         settings: a JSON object with the task's values for the recipe's declared settings, which every call checks.
         data_version: identifies the dataset's content. Another version gets a new process and an empty state, because
             both can hold records, and a sandbox keeps a replaced file mounted. Empty for data that never changes.
+        sandbox: None if the recipe runs with the rights of its caller.
     """
 
     folder: str
@@ -44,6 +60,7 @@ class Installation:
     node_config: str = "{}"
     settings: str = "{}"
     data_version: str = ""
+    sandbox: Sandbox | None = None
 
 
 @dataclass(frozen=True, slots=True)

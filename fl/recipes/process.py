@@ -15,6 +15,7 @@ from typing import Any, BinaryIO
 from .folder import recipe_digest
 from .installation import Installation, RecipeConfig, RecipeError
 from .runner.channel import Arrays, Channel
+from .sandbox import sandboxed_python
 
 STOP_S = 10.0
 """How long to wait for the supervisor, which needs about a second at most."""
@@ -37,15 +38,18 @@ def interpreter(python: str | Path | None) -> str:
     if not python:
         return sys.executable
     found = shutil.which(Path(python) / "bin" / "python") or shutil.which(python)
+    found = found or shutil.which(Path(python).absolute())  # a Path drops the "./" of a file in this directory
     if found is None:
         raise RecipeError(f"{python} is not an executable: give the Python that has the recipe's packages")
     return str(Path(found).absolute())  # resolving the link would leave the virtual environment
 
 
 class RecipeProcess:
-    """One running recipe. Construction raises `RecipeError` or `OSError`."""
+    """One running recipe, whose sandbox mounts `data`. Construction raises `RecipeError` or `OSError`."""
 
-    def __init__(self, installation: Installation, config: RecipeConfig, log: BinaryIO) -> None:
+    def __init__(
+        self, installation: Installation, config: RecipeConfig, log: BinaryIO, data: Path | None = None
+    ) -> None:
         python, here = interpreter(installation.python), Path(__file__).parent
         with ExitStack() as cleanup:
             work = Path(tempfile.mkdtemp(prefix="bflnode-recipe-"))
@@ -58,17 +62,23 @@ class RecipeProcess:
             (work / _RUNNER).mkdir()
             for source in (here / "runner").glob("*.py"):
                 shutil.copyfile(source, work / _RUNNER / source.name)
+            command, variables = [python], _environment(installation, config)
+            if installation.sandbox is not None:
+                state, has_gpu = Path(installation.state), config.device != "cpu"
+                command = sandboxed_python(
+                    installation.sandbox, python, variables, work=work, state=state, data=data, has_gpu=has_gpu
+                )
             ours, theirs = socket.socketpair()
             self._channel = Channel(cleanup.enter_context(ours))
             supervisor = [sys.executable, "-I", "-S", str(here / "supervisor.py"), str(os.getpid()), str(work)]
             with theirs:
                 self._supervisor = subprocess.Popen(
-                    [*supervisor, python, "-u", "-m", _RUNNER, str(1.1 * IDLE_S)],
+                    [*supervisor, *command, "-u", "-m", _RUNNER, str(1.1 * IDLE_S)],
                     stdin=theirs.fileno(),
                     stdout=log,
                     stderr=log,
                     cwd=work,
-                    env=_environment(installation, config),
+                    env=variables,
                     start_new_session=True,
                 )
             self._cleanup = cleanup.pop_all()

@@ -10,8 +10,9 @@ import json
 import re
 import shutil
 import tempfile
-from collections.abc import Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
@@ -22,9 +23,10 @@ from bflnode.fl.data.manifest import ID_DIGITS, RECIPE_PREFIX, recipe_architectu
 from bflnode.fl.data.recipe_settings import Values
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.folder import is_flower, recipe_digest, recipe_name
-from bflnode.fl.recipes.installation import Installation, RecipeConfig, RecipeError
+from bflnode.fl.recipes.installation import Installation, RecipeConfig, RecipeError, Sandbox
 from bflnode.fl.recipes.learner import count_samples, trial
 from bflnode.fl.recipes.process import interpreter
+from bflnode.fl.recipes.sandbox import require_sandbox
 from bflnode.fl.recipes.settings import declared_settings, resolve_settings
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
@@ -34,6 +36,7 @@ from bflnode.storage.durable import sync_folder, sync_tree, write_durably
 from bflnode.storage.errors import disk_errors
 
 from .datasets import SUFFIX, recipe_input, summary
+from .recipe_sandbox import home_sandbox
 
 NodeConfig = Mapping[str, bool | int | float | str]
 
@@ -52,6 +55,8 @@ class Approval(BaseModel):
         requesters: accounts whose tasks may run it; empty for any. The founding task always may.
         validates: whether it may evaluate other clients' models for Shapley pay.
         node_config: the site's settings for it.
+        sandbox: whether it runs in the sandbox.
+        readable: further paths that it can read there.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -63,11 +68,22 @@ class Approval(BaseModel):
     requesters: tuple[str, ...]
     validates: bool
     node_config: NodeConfig
+    sandbox: bool = False
+    readable: tuple[str, ...] = ()
 
     @property
     def architecture_id(self) -> str:
         """The architecture id of its tasks."""
         return recipe_architecture(self.digest)
+
+    @property
+    def reach(self) -> str:
+        """The recipe's access to the machine, for its owner."""
+        if self.sandbox:
+            paths = ", ".join(("its Python environment", "its state", *self.readable))
+            return f"runs in the sandbox, without a network: it can read {paths} and one dataset at a time"
+        wrapper = f", unless {self.python} confines it" if self.python else ""
+        return f"runs with the node's rights: it can read the keys and all datasets, and use the network{wrapper}"
 
 
 class RecipeStore:
@@ -88,11 +104,14 @@ class RecipeStore:
         node_config: NodeConfig | None = None,
         samples: int | None = None,
         expected: str = "",
+        sandbox: bool | None = None,
+        readable: Sequence[Path] = (),
     ) -> Approval:
         """Copy a recipe into the home and approve it.
 
         An earlier approval of the same files keeps its uses, and the settings that are not given. So adding a dataset
-        never drops a sandbox or a restriction to some requesters.
+        never drops a sandbox or a restriction to some requesters. A new version, which has the same name, keeps the
+        interpreter, the requesters and the sandbox, but no uses.
 
         Args:
             folder: the recipe.
@@ -104,9 +123,11 @@ class RecipeStore:
             samples: training samples per dataset. Without it, the recipe runs to count those of a folder dataset,
                 and a Flower client always does.
             expected: the start of the hash that the files must have.
+            sandbox: see `Approval`; by default as earlier approvals and `training.sandbox` say.
+            readable: see `Approval`. These replace the earlier paths, and imply the sandbox.
 
         Raises:
-            RecipeError: the folder is not the expected recipe, or counting failed.
+            RecipeError: the folder is not the expected recipe, the sandbox is not available, or counting failed.
         """
         python = interpreter(python) if python else ""
         inputs = {name: recipe_input(self.dataset_file(name)) for name in datasets}
@@ -118,10 +139,11 @@ class RecipeStore:
                 if not digest.startswith(expected):
                     raise RecipeError(f"{folder} has the hash {digest}, not {expected}: get the task's exact files")
                 declared_settings(folder)  # a faulty declaration would fail every task
-                earlier = self._earlier(digest)
+                earlier = _with_sandbox(self._earlier(recipe_name(folder), digest), sandbox, readable)
                 python, node_config = python or earlier.python, {**earlier.node_config, **(node_config or {})}
                 accounts = earlier.requesters if requesters is None else map(account_text, requesters)
-                counts = dict.fromkeys(inputs, samples) if samples else self._count(code, python, node_config, inputs)
+                confined = self.sandbox(earlier)
+                counts = {name: samples or self._count(code, python, node_config, confined, name) for name in inputs}
                 approval = Approval(
                     name=recipe_name(folder),
                     digest=digest,
@@ -130,9 +152,36 @@ class RecipeStore:
                     requesters=tuple(sorted(set(accounts))),
                     validates=validates or earlier.validates,
                     node_config=node_config,
+                    sandbox=earlier.sandbox,
+                    readable=earlier.readable,
                 )
                 self._install(code, approval)
         return approval
+
+    @contextmanager
+    def trial(
+        self,
+        folder: Path,
+        python: str | Path | None = None,
+        node_config: Mapping[str, object] | None = None,
+        *,
+        sandbox: bool | None = None,
+        readable: Sequence[Path] = (),
+    ) -> Iterator[Installation]:
+        """A temporary installation of any folder, in the sandbox that `add` would give it. Raises `RecipeError`."""
+        with trial(folder, python, node_config) as plain:
+            earlier = self._earlier(recipe_name(folder), plain.digest)
+            chosen = _with_sandbox(earlier, sandbox, readable)
+            inherited = earlier.python if earlier.sandbox or chosen.sandbox else ""
+            yield replace(plain, python=plain.python or inherited, sandbox=self.sandbox(chosen))
+
+    def sandbox(self, approval: Approval) -> Sandbox | None:
+        """The sandbox of an approval, if it has one; raises `RecipeError` if that cannot start."""
+        if not approval.sandbox:
+            return None
+        sandbox = home_sandbox(self._home, approval.readable)
+        require_sandbox(sandbox)
+        return sandbox
 
     def approvals(self) -> list[Approval]:
         """All approved recipes, by name."""
@@ -182,6 +231,10 @@ class RecipeStore:
             resolve_settings(place / "code", settings)
         except RecipeError as error:
             raise DatasetError(f"its settings are outside the approval, so ask its requester: {error}") from error
+        try:
+            sandbox = self.sandbox(approval)
+        except RecipeError as error:
+            raise DatasetError(str(error)) from error
         return Installation(
             str(place / "code"),
             approval.digest,
@@ -190,6 +243,7 @@ class RecipeStore:
             str(place / "logs" / f"{run}.log"),
             json.dumps(dict(approval.node_config)),
             json.dumps(dict(settings)),
+            sandbox=sandbox,
         )
 
     def samples(self, architecture_id: str, dataset: str) -> int:
@@ -219,21 +273,37 @@ class RecipeStore:
             raise DatasetError(f"there is no dataset {name!r}: register it with `bflnode data add`, and give its name")
         return path
 
-    def _earlier(self, digest: str) -> Approval:
+    def _earlier(self, name: str, digest: str) -> Approval:
+        """The approval of these files, or else one without uses that has the restrictions for new code.
+
+        The author chooses the name. So a known name never lifts `training.sandbox`, and an unknown one, which may be a
+        renamed version, gets the sandbox if any recipe has it.
+        """
         if (self.place(recipe_architecture(digest)) / _APPROVAL).exists():
             return self._approval(recipe_architecture(digest))
-        return Approval(name="", digest=digest, python="", datasets={}, requesters=(), validates=False, node_config={})
+        versions = self.earlier_versions(name, digest)[:1]
+        is_inherited = any(one.sandbox for one in versions or self.approvals())
+        return Approval(
+            name=name,
+            digest=digest,
+            python=versions[0].python if versions else "",
+            datasets={},
+            requesters=versions[0].requesters if versions else (),
+            validates=False,
+            node_config={},
+            sandbox=is_inherited or load_configuration(self._home).training.sandbox,
+            readable=versions[0].readable if versions else (),
+        )
 
     def _count(
-        self, code: Path, python: str, node_config: NodeConfig | None, inputs: Mapping[str, Path]
-    ) -> dict[str, int | None]:
-        counts: dict[str, int | None] = dict.fromkeys(inputs)
-        for name, path in inputs.items():
-            if path != self.dataset_file(name) or is_flower(code):
-                config = RecipeConfig(device=load_configuration(self._home).training.device)
-                with trial(code, python, node_config) as installation:
-                    counts[name] = count_samples(installation, path, config)
-        return counts
+        self, code: Path, python: str, node_config: NodeConfig, sandbox: Sandbox | None, dataset: str
+    ) -> int | None:
+        file = self.dataset_file(dataset)
+        if (path := recipe_input(file)) == file and not is_flower(code):
+            return None
+        config = RecipeConfig(device=load_configuration(self._home).training.device)
+        with trial(code, python, node_config) as plain:
+            return count_samples(replace(plain, sandbox=sandbox), path, config)
 
     def _install(self, code: Path, approval: Approval) -> None:
         place = self.place(approval.architecture_id)
@@ -254,6 +324,16 @@ class RecipeStore:
             raise _not_approved(architecture_id, option, hint * any(self._root.glob(f"*/{_APPROVAL}"))) from None
         except (OSError, ValidationError) as error:
             raise DatasetError(f"{path} is damaged: delete it, then repeat `bflnode recipe add`") from error
+
+
+def _with_sandbox(approval: Approval, sandbox: bool | None, readable: Sequence[Path]) -> Approval:
+    """An approval with the owner's choices, where there are any."""
+    if sandbox is False:
+        if readable:
+            raise RecipeError("--sandbox-read needs the sandbox: leave out --no-sandbox")
+        return approval.model_copy(update={"sandbox": False, "readable": ()})
+    paths = tuple(str(path.absolute()) for path in readable) or approval.readable
+    return approval.model_copy(update={"sandbox": bool(sandbox or paths or approval.sandbox), "readable": paths})
 
 
 def _not_approved(architecture_id: str, option: str, use: str) -> DatasetError:

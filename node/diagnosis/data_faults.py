@@ -39,6 +39,14 @@ def data_faults(home: Home) -> list[DataFault]:
     return [*faults, *_recipe_faults(RecipeStore(home), store.names()), *_privacy_faults(store)]
 
 
+def recipe_access(home: Home) -> list[str]:
+    """One sentence for each approved recipe on what it can reach; `data_faults` reports a damaged approval."""
+    try:
+        return [f"recipe {one.name} ({one.digest[:12]}) {one.reach}" for one in RecipeStore(home).approvals()]
+    except DatasetError:
+        return []
+
+
 def _privacy_faults(store: DatasetStore) -> list[DataFault]:
     """The chain is not opened, since the node may be stuck; the journal shows which tasks had a recipe."""
     home = store.home
@@ -93,6 +101,10 @@ def _recipe_faults(recipes: RecipeStore, datasets: tuple[str, ...]) -> Iterator[
                 yield DataFault("recipe", f"{recipe} was changed after its approval, and will not run", add_again)
             if approval.python and shutil.which(approval.python) is None:
                 yield DataFault("recipe", f"{recipe} lacks its interpreter {approval.python}", add_again)
+            try:
+                recipes.sandbox(approval)
+            except RecipeError as error:
+                yield DataFault("recipe", f"{recipe} will not run", str(error))
             for name in sorted(approval.datasets.keys() - datasets):
                 yield DataFault("recipe", f"{recipe} lacks its dataset {name}", f"`bflnode data add {name} SOURCE`")
     except (DatasetError, RecipeError) as error:

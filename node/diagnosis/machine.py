@@ -21,7 +21,7 @@ from bflnode.storage.errors import StorageError
 from bflnode.storage.home_lock import find_holder, running_pid
 
 from .checks import THIS_NODE, Check, CheckResult, Patient, failed, ok, warning
-from .data_faults import data_faults
+from .data_faults import data_faults, recipe_access
 from .devices import device_checks
 from .packages import torch_checks
 
@@ -48,6 +48,7 @@ def machine_checks(patient: Patient) -> list[Check]:
         *torch_checks(patient),
         *device_checks(patient),
         *(warning(fault.kind, THIS_NODE, fault.text, fault.advice) for fault in data_faults(patient.home)),
+        *(ok("sandbox", THIS_NODE, text) for text in recipe_access(patient.home)),
         *(_signer_checks(patient.home) if patient.running is None else ()),
     ]
 

@@ -81,6 +81,7 @@ def draft_task(
             model = _initial_file(home, settings, folder, Path(scratch), notify)
             settings = settings.model_copy(update={"initial": str(model)})
         version = LATEST_VERSION if rules.has_input_versions else FIRST_VERSION
+        site = replace(site or RecipeSite(), home=home)
         draft = build_draft(settings, folder, rules, progress, site=site, input_version=version, validators=validators)
     if not rules.has_manifests and settings.columns is not None and (keys := settings.columns.format_4_keys):
         draft = replace(draft, warnings=(*draft.warnings, NEW_SCHEMA.format(keys=", ".join(keys))))

@@ -23,8 +23,9 @@ from bflnode.fl.recipes.learner import describe, trial
 from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.recipes.validation import pack_validation
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, parse, serialize
-from bflnode.node.config.home import expanded
+from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
+from bflnode.node.data.recipes import RecipeStore
 
 from .builder import OrderError
 from .declared import AGGREGATION_KEYS
@@ -90,11 +91,13 @@ class RecipeSite:
         python: its interpreter; by default the one that runs bflnode.
         data: a dataset, for a client that reads one before it returns its parameters.
         node_config: the site's own settings, such as a script's command line.
+        home: the home whose sandbox applies, if there is one.
     """
 
     python: str | Path | None = None
     data: Path | None = None
     node_config: Mapping[str, object] = field(default_factory=dict)
+    home: Home | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +129,8 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
     with recipe_errors():
         resolve_settings(code, values)
         _log.warning("running the recipe %s (%s) to build its model", code, recipe_digest(code)[:12])
-        with trial(code, site.python or None, site.node_config) as plain:
+        install = trial if site.home is None else RecipeStore(site.home).trial
+        with install(code, site.python or None, site.node_config) as plain:
             installation = replace(plain, settings=json.dumps(dict(values)))
             config = RecipeConfig(seed=settings.seed, device="cpu")
             spec, tensors = describe(installation, config, site.data)

@@ -23,13 +23,22 @@ return dict(user=os.getuid(), network=os.stat("/proc/self/ns/net").st_ino, sees_
 """
 
 
+def bubblewrap_obstacle():
+    if shutil.which("bwrap") is None:
+        return "bubblewrap is not installed"
+    probe = ["bwrap", "--unshare-all", "--unshare-user", "--ro-bind", "/", "/", "--proc", "/proc", "true"]
+    refusal = subprocess.run(probe, capture_output=True, text=True, check=False).stderr
+    return refusal and f"this system forbids the sandbox: {refusal}"
+
+
+def skip_without_bubblewrap():
+    if obstacle := bubblewrap_obstacle():
+        pytest.skip(obstacle)
+
+
 def sandbox_for(data, folder):
     """A copy of the script that may read this dataset. Skips the test where it cannot run."""
-    if shutil.which("bwrap") is None:
-        pytest.skip("bubblewrap is not installed")
-    probe = ["bwrap", "--unshare-all", "--unshare-user", "--ro-bind", "/", "/", "--proc", "/proc", "true"]
-    if refusal := subprocess.run(probe, capture_output=True, text=True, check=False).stderr:
-        pytest.skip(f"this system forbids the sandbox: {refusal}")
+    skip_without_bubblewrap()
     script = Path(shutil.copy(SCRIPT, folder))
     readable = shlex.join([sys.prefix, sys.base_prefix, str(Path(np.__file__).resolve().parents[1]), str(data)])
     text = re.sub("(?m)^python=.*", f"python={shlex.quote(sys.executable)}", script.read_text())

@@ -46,13 +46,35 @@ def recipe() -> None:
     """
 
 
+class _InterpreterPath(OwnPath):
+    """A program's path or name. `./python` stays the file in this directory, and is not looked up in PATH."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        path = super().convert(value, param, ctx)
+        return path.absolute() if str(value).startswith("./") else path
+
+
 def _site_options(function: Function) -> Function:
     python = click.option(
         "--python",
-        type=OwnPath(),
+        type=_InterpreterPath(),
         help="The interpreter or virtual environment that has the recipe's packages; default: bflnode's own.",
     )
-    return python(node_config_option(function))
+    sandbox = click.option(
+        "--sandbox/--no-sandbox",
+        default=None,
+        help="Run the recipe under bubblewrap, without the network, the keys or other datasets; default: as earlier "
+        "approvals and the setting training.sandbox say.",
+    )
+    readable = click.option(
+        "--sandbox-read",
+        "readable",
+        type=OwnPath(exists=True),
+        multiple=True,
+        help="A further file or folder that the recipe can read in the sandbox, such as a base model. Repeatable; "
+        "implies --sandbox, and replaces the earlier paths.",
+    )
+    return python(sandbox(readable(node_config_option(function))))
 
 
 @recipe.command("new", epilog=examples("bflnode recipe new my-recipe"))
@@ -111,6 +133,8 @@ def recipe_check(
     python: Path | None,
     node_config: "NodeConfig",
     recipe_settings: Mapping[str, Any] | None = None,
+    sandbox: bool | None = None,
+    readable: tuple[Path, ...] = (),
     verbose: bool,
     home: "Home",
     as_json: bool,
@@ -118,16 +142,19 @@ def recipe_check(
 ) -> None:
     """Train a recipe for one round on local data, and show its metrics or its traceback.
 
-    This runs the folder's code with your rights, so review it first. It needs no node and approves nothing.
+    This runs the folder's code, in the sandbox if `recipe add` would use it, and otherwise with your rights: review it
+    first. It needs no node and approves nothing.
     """
     from bflnode.fl.data.recipe_settings import values_text
     from bflnode.fl.recipes.check import check_recipe
-    from bflnode.fl.recipes.learner import RecipeConfig, trial
+    from bflnode.fl.recipes.learner import RecipeConfig
     from bflnode.fl.support.devices import current_device_setting
+    from bflnode.node.data.recipes import RecipeStore
 
     if click.get_current_context().get_parameter_source("device") is click.core.ParameterSource.DEFAULT:
         settings["device"] = current_device_setting()
-    with recipe_errors(), _trial_data(home, source) as data, trial(folder, python, node_config) as plain:
+    trial = RecipeStore(home).trial(folder, python, node_config, sandbox=sandbox, readable=readable)
+    with recipe_errors(), _trial_data(home, source) as data, trial as plain:
         installation = replace(plain, settings=json.dumps(recipe_settings or {}))
         report = check_recipe(installation, data, RecipeConfig(**settings), lambda step: click.echo(step, err=True))
         if verbose:
@@ -135,6 +162,7 @@ def recipe_check(
     lines = [
         ("recipe", report.name),
         ("hash", report.digest),
+        ("sandbox", plain.sandbox is not None),
         ("model", f"{report.parameters:,} values in {report.tensors} tensors"),
         ("upload", f"{size_text(report.size_bytes)} per round"),
         ("training", f"{report.samples:,} samples, {report.training_s:.1f} s per round"),
@@ -144,13 +172,13 @@ def recipe_check(
         ("after", _metrics_text(report.after)),
         *(("warning", warning) for warning in report.warnings),
     ]
-    emit(asdict(report), as_json, lambda _: facts(lines))
+    emit(asdict(report) | {"sandbox": plain.sandbox is not None}, as_json, lambda _: facts(lines))
 
 
 @recipe.command(
     "add",
     epilog=examples(
-        "bflnode recipe add my-recipe --data scans --requesters north",
+        "bflnode recipe add my-recipe --data scans --requesters north --sandbox",
         "bflnode recipe add my-app --data shard --python flower-env",
         "bflnode recipe add my-recipe --validate",
     ),
@@ -183,11 +211,11 @@ def recipe_add(
 ) -> None:
     """Install a copy of a recipe, and approve it for datasets or for validation.
 
-    Approval is trust, not isolation: the code runs as the node's user, can read the node's keys, and can hide records
-    in the weights. Review it first.
+    Review the code first: it can hide records in the weights. Without the sandbox it can also read the node's keys and
+    other datasets, and use the network.
 
-    Adding the same files again extends their approval, and keeps the settings that you do not repeat. A running node
-    needs no restart.
+    Adding the same files again extends their approval, and keeps the settings that you do not repeat. A new version
+    with the same name keeps the interpreter, the requesters and the sandbox. A running node needs no restart.
     """
     from bflnode.consensus.codec.keys import parse_account
     from bflnode.fl.recipes.settings import declared_settings, settings_summary
@@ -220,7 +248,9 @@ def recipe_add(
             for one in earlier
         ),
         ("logs", answer["logs"]),
-        ("note", "the recipe runs with the node's rights and without differential privacy"),
+        *([("python", approval.python)] if approval.python else []),
+        ("access", f"the recipe {approval.reach}" + ("" if approval.sandbox else "; --sandbox prevents that")),
+        ("note", "the recipe trains without differential privacy"),
     ]
     emit(answer, as_json, lambda _: facts(lines))
 
@@ -236,10 +266,16 @@ def recipe_list(home: "Home", as_json: bool) -> None:
         approvals = store.approvals()
     answer = [_approval_json(store, approval) for approval in approvals]
     rows = [
-        (one.name, one.digest[:12], *_uses(home, one), "intact" if listed["is_intact"] else "changed: add it again")
+        (
+            one.name,
+            one.digest[:12],
+            *_uses(home, one),
+            "intact" if listed["is_intact"] else "changed: add it again",
+            one.sandbox,
+        )
         for one, listed in zip(approvals, answer, strict=True)
     ]
-    headings = ("name", "hash", "datasets", "requesters", "validates", "files")
+    headings = ("name", "hash", "datasets", "requesters", "validates", "files", "sandbox")
     emit(answer, as_json, lambda _: table(headings, rows, "no recipes: approve one with `bflnode recipe add`"))
 
 

@@ -21,6 +21,7 @@ from bflnode.node.duties.models import check_model
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.tasks.task_file import STANDARD_TASK
+from tests.contrib.test_recipe_sandbox import bubblewrap_obstacle
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
 from tests.node.networks import eventually
 from tests.node.nodes import (
@@ -120,7 +121,8 @@ async def test_shapley_pay_waits_for_approvals_and_gives_a_harmful_client_nothin
     source = (folder / "recipe.py").read_text()
     (folder / "recipe.py").write_text(source.replace("0.5 *", 'config.node_config["rate"] *'))
     for home, rate in zip(homes, (0.5, 0.5, -0.005), strict=True):
-        RecipeStore(home).add(folder, ["shard"], validates=rate > 0, node_config={"rate": rate})
+        sandbox = home is not homes[0] and not bubblewrap_obstacle()  # validators must agree with and without it
+        RecipeStore(home).add(folder, ["shard"], validates=rate > 0, node_config={"rate": rate}, sandbox=sandbox)
     async with running(homes) as nodes, trio.open_nursery() as nursery:
         await until_done(nodes)
         nursery.start_soon(

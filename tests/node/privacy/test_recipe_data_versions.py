@@ -14,7 +14,7 @@ from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_proces
 from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties.models import approved_recipe
-from tests.contrib.test_recipe_sandbox import sandbox_for
+from tests.contrib.test_recipe_sandbox import sandbox_for, skip_without_bubblewrap
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
 
 from .sites import Site, patients
@@ -30,10 +30,10 @@ ZEROS = {"bias": np.zeros(2, np.float32), "weight": np.zeros((2, 2), np.float32)
 
 
 class CachingSite(Site):
-    def approve(self, name, python=None):
+    def approve(self, name, python=None, sandbox=None):
         code = tiny_recipe(self.folder / "tiny", features=2, classes=2, in_train=CACHES)
         self.name, self.spec = name, tiny_spec(code, features=2, classes=2)
-        RecipeStore(self.home).add(code, [name], python=python, samples=42)
+        RecipeStore(self.home).add(code, [name], python=python, samples=42, sandbox=sandbox)
 
     async def seen(self):
         """Train once: the row counts in the file and in both caches, and the calls that the process has had."""
@@ -59,9 +59,13 @@ def site(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_sandboxed", [False, True])
-async def test_a_changed_dataset_gets_a_new_process_and_state(site, is_sandboxed):
-    site.approve("shard", sandbox_for(site.home.shard, site.folder) if is_sandboxed else None)
+@pytest.mark.parametrize("sandbox", ["none", "script", "built-in"])
+async def test_a_changed_dataset_gets_a_new_process_and_state(site, sandbox):
+    if sandbox == "built-in":
+        skip_without_bubblewrap()
+    site.approve(
+        "shard", sandbox_for(site.home.shard, site.folder) if sandbox == "script" else None, sandbox == "built-in"
+    )
     assert [await site.seen(), await site.seen()] == [({site.rows}, 1), ({site.rows}, 2)]
     fewer = patients(site.folder, "north", 100)
     for change in (site.withdraw, lambda: site.command("data", "add", "shard", fewer, "--force")):

@@ -1,0 +1,59 @@
+"""The files that make up a Python environment, which a sandbox has to mount."""
+
+import json
+import os
+import subprocess
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from .installation import RecipeError
+
+QUERY_S = 60.0
+"""Time for an interpreter to start, also from a network file system."""
+
+_QUERY = """
+import json, os, sys
+paths = [sys.executable, sys.prefix, sys.base_prefix]
+for name, module in list(sys.modules.items()):
+    if name.startswith("__editable__"):
+        paths += [path + suffix for path in getattr(module, "MAPPING", {}).values() for suffix in ("", ".py")]
+print("\\n" + json.dumps([paths, sys.path]))
+"""
+"""Editable installs by setuptools are found by an import hook, and not through `sys.path`."""
+
+
+def environment_paths(python: str, variables: Mapping[str, str], work: Path) -> list[Path]:
+    """Ask an interpreter for its installation, its packages and their link targets. No recipe code runs.
+
+    Raises:
+        RecipeError: the interpreter does not answer.
+    """
+    try:
+        answer = subprocess.check_output(
+            [python, "-c", _QUERY],
+            stdin=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            cwd=work,
+            env=variables,
+            timeout=QUERY_S,
+        )
+        installed, search_path = json.loads(answer.splitlines()[-1])
+    except (OSError, subprocess.SubprocessError, ValueError, IndexError, TypeError) as error:
+        raise RecipeError(
+            f"{python} does not start as a Python interpreter: give the recipe's environment with --python"
+        ) from error
+    libraries = variables.get("LD_LIBRARY_PATH", "").split(os.pathsep)
+    paths = [Path(name) for name in (python, *installed, *search_path, *libraries)]
+    paths += [path for folder in filter(None, search_path) for path in _linked_packages(Path(folder))]
+    return [path for path in dict.fromkeys(paths) if path.is_absolute()]
+
+
+def _linked_packages(folder: Path) -> Iterator[Path]:
+    """Packages that are links into another environment bring that whole folder, which saves hundreds of mounts."""
+    if folder.name != "site-packages":
+        return
+    with suppress(OSError):
+        for link in filter(Path.is_symlink, folder.iterdir()):
+            target = folder / link.readlink()
+            yield target.parent if target.parent.name == folder.name and not target.is_symlink() else link

@@ -1,0 +1,183 @@
+"""Runs a Python interpreter under bubblewrap: as `nobody`, without a network, and with only the files that it needs.
+
+Every file is mounted at its real path, and the links that lead to it are recreated. So a file has one place in the
+sandbox, and covering that place hides it. Where mounts are nested, the innermost one decides.
+"""
+
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Iterable, Iterator, Mapping
+from enum import Enum
+from functools import cache
+from pathlib import Path
+
+from .environment import QUERY_S, environment_paths
+from .installation import RecipeError, Sandbox
+
+NOBODY = 65534
+"""The user and group in the sandbox. The host maps them to the node's, so file permissions hide nothing."""
+
+_SYSTEM = (
+    *("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/alternatives", "/etc/ld.so.cache", "/etc/fonts"),
+    *("/etc/passwd", "/etc/group", "/etc/hosts", "/etc/nsswitch.conf", "/etc/localtime", "/sys/devices/system"),
+)
+
+_GPU_DEVICES = ("nvidia*", "kfd", "dri/renderD*", "dxg")
+"""Patterns in /dev for Nvidia, AMD and WSL."""
+
+_GPU_FILES = ("/sys", "/opt/rocm")
+
+_WAY_OUT = "To trust a recipe with the node's rights instead, give `recipe add` or `recipe check` --no-sandbox"
+
+
+class _Mount(Enum):
+    """The kinds of mount, by bubblewrap's option."""
+
+    READ = "--ro-bind"
+    WRITE = "--bind"
+    DEVICE = "--dev-bind"
+    EMPTY = "--tmpfs"
+    OWN_PROC = "--proc"
+    OWN_DEV = "--dev"
+
+
+_BINDS = (_Mount.READ, _Mount.WRITE, _Mount.DEVICE)
+
+_PRIVATE = {Path("/proc"): _Mount.OWN_PROC, Path("/dev"): _Mount.OWN_DEV, Path("/tmp"): _Mount.EMPTY}
+
+
+def sandboxed_python(
+    sandbox: Sandbox,
+    python: str,
+    variables: Mapping[str, str],
+    *,
+    work: Path,
+    state: Path,
+    data: Path | None,
+    has_gpu: bool,
+) -> list[str]:
+    """The command that starts an interpreter in the sandbox; its arguments follow.
+
+    Args:
+        sandbox: the owner's paths.
+        python: the interpreter's absolute path.
+        variables: the environment with which the command will start.
+        work: the working directory, which is writable.
+        state: the other writable folder.
+        data: the dataset's file or folder, which is read-only.
+        has_gpu: whether the machine's GPUs are available.
+
+    Raises:
+        RecipeError: as `require_sandbox`, or the interpreter does not start.
+    """
+    require_sandbox(sandbox)
+    devices = [path for pattern in _GPU_DEVICES for path in Path("/dev").glob(pattern)] if has_gpu else []
+    readable = [*map(Path, (*_SYSTEM, *sandbox.readable)), *environment_paths(python, variables, work)]
+    readable += map(Path, _GPU_FILES if devices else ())
+    # A validation set is in the state folder, where the recipe could replace it by a link to any file.
+    dataset = [] if data is None or data.absolute().is_relative_to(state.absolute()) else [data]
+    own_data = _mounts(dataset, _Mount.READ)
+    other_data = [path for path in map(_real, sandbox.datasets) if _enclosing(path, own_data) is None]
+    mounts = {
+        **_mounts(readable, _Mount.READ),
+        **_mounts(devices, _Mount.DEVICE),
+        **_PRIVATE,
+        **_mounts(other_data, _Mount.EMPTY),
+        **own_data,
+        **_mounts(map(Path, sandbox.hidden), _Mount.EMPTY),
+        **_mounts([work, state], _Mount.WRITE),
+    }
+    options = _file_options(mounts, [*readable, *dataset, work, state])
+    if (home := variables.get("HOME")) and _enclosing(_real(home), mounts) not in _BINDS:
+        options += ["--dir", str(_real(home))]
+    options += ["--setenv", "TMPDIR", "/tmp", "--setenv", "HF_HUB_OFFLINE", "1", "--unsetenv", "SSL_CERT_FILE"]
+    return [*_launcher(_bubblewrap()), *options, "--chdir", str(work), python]
+
+
+def require_sandbox(sandbox: Sandbox) -> None:
+    """Raise `RecipeError` if this process cannot start a sandbox, or a readable path is missing or protected."""
+    _try_out(_bubblewrap())
+    advice = "give --sandbox-read only the files that the recipe needs besides its dataset"
+    for name in sandbox.readable:
+        path = _real(name)
+        if not os.access(path, os.R_OK):
+            raise RecipeError(f"{name} is missing or unreadable: {advice}")
+        if path == path.parent or path in _PRIVATE or path.is_relative_to("/proc"):
+            raise RecipeError(f"the sandbox has its own {name}: {advice}")
+        if any(path.is_relative_to(_real(other)) for other in (*sandbox.hidden, *sandbox.datasets)):
+            raise RecipeError(f"{name} belongs to the node's home, secrets or datasets: {advice}")
+
+
+def _bubblewrap() -> str:
+    program = shutil.which("bwrap")
+    if program is None:
+        raise RecipeError(f"the recipe sandbox needs bubblewrap: install it (`apt install bubblewrap`). {_WAY_OUT}")
+    return program
+
+
+@cache
+def _try_out(program: str) -> None:
+    """Start an empty sandbox. Only success is cached, so a repair needs no restart."""
+    system = [Path(name) for name in _SYSTEM]
+    options = _file_options(_mounts(system, _Mount.READ) | _PRIVATE, system)
+    command = [*_launcher(program), *options, "/bin/sh", "-c", ":"]
+    try:
+        subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=QUERY_S, check=True)
+    except (OSError, subprocess.SubprocessError) as error:
+        output = (getattr(error, "stderr", None) or b"").decode(errors="replace")
+        reason = " ".join(output.split()) or "bubblewrap did not start"
+        raise RecipeError(
+            f"this system forbids the recipe sandbox ({reason}): allow unprivileged user namespaces, under systemd "
+            f"with the drop-in contrib/recipes/sandbox.conf. {_WAY_OUT}"
+        ) from error
+
+
+def _launcher(program: str) -> list[str]:
+    # SIGUSR1 asks a hanging recipe for its traceback, so bubblewrap has to survive it.
+    command = ["/bin/sh", "-c", 'trap "" USR1; exec "$@"', "sandbox"]
+    if re.search(r"CapAmb:\s0*[1-9a-f]", Path("/proc/self/status").read_text(errors="replace")):
+        command += ["setpriv", "--ambient-caps=-all"]  # bubblewrap refuses the capability of a node on port 443
+    user = ["--unshare-user", "--uid", str(NOBODY), "--gid", str(NOBODY), "--cap-drop", "ALL"]
+    return [*command, program, "--unshare-all", *user, "--die-with-parent"]
+
+
+def _mounts(paths: Iterable[Path], kind: _Mount) -> dict[Path, _Mount]:
+    """The real paths that exist. An interpreter's prefix can be the root, which is never mounted."""
+    return {path: kind for path in map(_real, paths) if os.access(path, os.F_OK) and path != path.parent}
+
+
+def _file_options(mounts: Mapping[Path, _Mount], entries: Iterable[Path]) -> list[str]:
+    """Bubblewrap's options for the mounts, and for the links by which the entries lead to them."""
+    options = []
+    for path, kind in sorted(mounts.items()):
+        outer = _enclosing(path, mounts)
+        if kind in _BINDS:
+            options += [] if kind is outer else [kind.value, str(path), str(path)]
+        elif outer in _BINDS or path in _PRIVATE:
+            options += [kind.value, str(path)] if path.is_dir() else [_Mount.READ.value, os.devnull, str(path)]
+    detours = {step for entry in entries if os.access(entry, os.F_OK) for step in _detours(entry.absolute())}
+    for step in sorted(detours):
+        if _enclosing(step, mounts) not in _BINDS:
+            options += ["--symlink", str(_real(step)), str(step)] if step.is_symlink() else ["--dir", str(step)]
+    return options
+
+
+def _enclosing(path: Path, mounts: Mapping[Path, _Mount]) -> _Mount | None:
+    return next((mounts[parent] for parent in path.parents if parent in mounts), None)
+
+
+def _detours(path: Path) -> Iterator[Path]:
+    """The links on the way to an existing path, and the folders that it leaves again by `..`."""
+    for step in (path, *path.parents):
+        if step.name == os.pardir:
+            yield _real(step.parent)
+        elif step.is_symlink():
+            folder = _real(step.parent)
+            yield folder / step.name
+            yield from _detours(folder / step.readlink())
+
+
+def _real(path: str | Path) -> Path:
+    return Path(os.path.realpath(path))

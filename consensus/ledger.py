@@ -123,7 +123,8 @@ def genesis_state(genesis: Genesis) -> StateTree:
             time_ms=genesis.time_ms,
             approval_ms=approval_time_ms(entry.specification, entry.terms, rules_of(genesis.edition)),
         )
-        TASKS.put(view, task.id, replace(task, proposes_blocks=entry.proposes_blocks))
+        task = replace(task, proposes_blocks=entry.proposes_blocks, alternates_proposers=entry.alternates_proposers)
+        TASKS.put(view, task.id, task)
     if rules_of(genesis.edition).has_contracts:
         index_tasks(view)
     tree = StateTree((key, value) for key, value in view.changes.items() if value is not None)

@@ -183,6 +183,9 @@ class Rules:
     has_proposing_tasks: bool = False
     """The packing queue of a genesis task with terms may propose blocks. Else this needs a task without terms."""
 
+    has_closed_founding: bool = False
+    """A genesis may have no admission key, so that only decisions add members. Else one founder holds that key."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -246,6 +249,7 @@ _SIXTH = replace(
     has_regularised_training=True,
     screens_updates=True,
     has_proposing_tasks=True,
+    has_closed_founding=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

@@ -69,6 +69,8 @@ MAX_GENESIS_TASKS = 16
 MAX_GENESIS_TEXT = 8 * 1024 * 1024
 """Most characters of a genesis file: the largest genesis takes about a megabyte, indented."""
 
+NO_ADMISSION_KEY = AccountId(bytes(32))
+"""The `admission_key` of a chain whose admission is retired from the start, with `Rules.has_closed_founding`."""
 
 DEFAULT_HOSTILE_PERMILLE = 200
 """A fifth: of five clients one may be hostile."""
@@ -149,6 +151,8 @@ class GenesisTask(Record):
     """What makes it a contract, where `Rules.has_contracts` holds."""
     proposes_blocks: bool = False
     """Whether its packing queue proposes blocks although it has terms. A published task cannot ask for this."""
+    alternates_proposers: bool = False
+    """Whether it keeps its own packing queue, which proposes blocks only at even heights and while the task runs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,6 +234,12 @@ class Genesis(Record):
     def first_edition(self) -> int:
         """The edition that the consortium was founded with, before any continuation."""
         return self.edition if self.origin is None else self.origin.first_edition
+
+    @property
+    def has_admission_key(self) -> bool:
+        """Whether ADMIT is possible at the start. A continued network has retired its key."""
+        is_closed = self.admission_key == NO_ADMISSION_KEY and rules_of(self.edition).has_closed_founding
+        return self.origin is None and not is_closed
 
     @property
     def founding_tasks(self) -> tuple[GenesisTask | PastTask, ...]:
@@ -329,6 +339,11 @@ def validate_genesis(genesis: Genesis) -> None:
         _require(not choice, f"tasks[{index}].specification.{choice}", fault, "change it, or name a later edition")
         is_allowed = not task.proposes_blocks or rules.has_proposing_tasks
         _require(is_allowed, f"tasks[{index}].proposes_blocks", fault, "remove it, or name a later edition")
+        path = f"tasks[{index}].alternates_proposers"
+        if task.alternates_proposers:
+            _require(rules.has_proposing_tasks, path, fault, "remove it, or name a later edition")
+            has_own_queue = task.terms is not None and not task.proposes_blocks
+            _require(has_own_queue, path, "is set, but the task's queue proposes all blocks", "remove it")
         for broken in name_faults(task.specification, task.terms, rules_of(genesis.edition)):
             _require(False, f"tasks[{index}].{broken.field}", broken.text, broken.remedy)
         _validate_task(f"tasks[{index}]", task)

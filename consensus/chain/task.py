@@ -147,7 +147,8 @@ class Task(Record):
     peak_norm: Norm = 0
     """The largest median update norm so far."""
     proposes_blocks: bool = False
-    """As in its `GenesisTask`."""
+    """As in its `GenesisTask`, as is the next."""
+    alternates_proposers: bool = False
 
     @classmethod
     def begin(
@@ -189,7 +190,7 @@ class Task(Record):
 
     @property
     def uses_chain_queue(self) -> bool:
-        """Whether its packing queue is the chain's, which proposes blocks. Other queues elect only aggregators."""
+        """Whether its packing queue is the chain's, which proposes blocks at every height."""
         return self.terms is None or self.proposes_blocks
 
     @property

@@ -20,6 +20,7 @@ from bflnode.consensus.store.tables import (
     present_validators,
     running_rounds,
 )
+from bflnode.consensus.store.task_tables import TASK_QUEUES
 from bflnode.consensus.store.tree import StateReader
 
 GOLDEN_RATIO = 0x9E37_79B9_7F4A_7C15
@@ -69,21 +70,36 @@ def in_turn(validators: ValidatorSet, turn: int) -> AccountId:
 def current_leader(reader: StateReader, height: int, round_: int) -> AccountId:
     """Who may propose in a round of agreement on the block that follows a state.
 
-    While only tasks with their own queues run, blocks are led by stake: else a few could lead them by a task. Of
-    aggregators that may act the last one leads: those before it have had their chance. One that isn't in the last
-    commit is probably gone, and would cost a time-out.
+    While only tasks with their own queues run, blocks are led by stake: else a few could lead them by a task. The
+    exception is a founding task, whose queue leads even heights. Odd heights go by stake, so that it cannot censor.
     """
-    running = running_rounds(reader)
-    learning = next((current for current in running if _task_of(reader, current).uses_chain_queue), None)
-    if running and learning is None:
-        return leader((), current_validators(reader), None, height=height, round_=round_)
-    acting = None
-    if learning is not None and learning.phase is Phase.AGGREGATE:
-        rules = current_rules(reader)
-        acting = acting_aggregators(rules, _task_of(reader, learning), learning)[-1]
-        if rules.gives_head_starts and acting not in present_validators(reader):
-            acting = None
-    return leader(current_queue(reader), current_validators(reader), acting, height=height, round_=round_)
+    validators = current_validators(reader)
+    running = [(_task_of(reader, current), current) for current in running_rounds(reader)]
+    for task, current in running:
+        if task.uses_chain_queue:
+            acting = _leading_aggregator(reader, task, current)
+            return leader(current_queue(reader), validators, acting, height=height, round_=round_)
+    for task, current in running:
+        if task.alternates_proposers:
+            # Each half of the heights counts its own turns. Otherwise half of an even-sized queue would never lead.
+            turn, is_odd = divmod(height, 2)
+            if is_odd:
+                return in_turn(validators, turn + round_)
+            queue, acting = TASK_QUEUES.get(reader, task.id), _leading_aggregator(reader, task, current)
+            return leader(() if queue is None else queue.accounts, validators, acting, height=turn, round_=round_)
+    return leader(() if running else current_queue(reader), validators, None, height=height, round_=round_)
+
+
+def _leading_aggregator(reader: StateReader, task: Task, current: LearningRound) -> AccountId | None:
+    """The last of the aggregators that may act: the earlier ones have had their chance.
+
+    None if it is missing from the last commit, because it is probably offline and would cost a time-out.
+    """
+    if current.phase is not Phase.AGGREGATE:
+        return None
+    rules = current_rules(reader)
+    acting = acting_aggregators(rules, task, current)[-1]
+    return None if rules.gives_head_starts and acting not in present_validators(reader) else acting
 
 
 def _task_of(reader: StateReader, current: LearningRound) -> Task:

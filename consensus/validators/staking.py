@@ -96,7 +96,7 @@ def standing(reader: StateReader, account: AccountId) -> Standing:
 
 def genesis_stakes(view: StateView, genesis: Genesis) -> None:
     """Put the first validators' stake into a state. A continued network begins with bonding retired."""
-    if genesis.origin is not None:
+    if not genesis.has_admission_key:
         GOVERNANCE.put(view, Governance(is_retired=True))
     for validator in genesis.validators:
         STAKES.put(view, validator.account, Stake(validator.stake, (), None, False))

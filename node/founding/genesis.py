@@ -13,10 +13,12 @@ from dataclasses import dataclass, replace
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.genesis import Genesis, GenesisAccount, GenesisTask, Mode, default_parameters
+from bflnode.consensus.chain.terms import Election
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, AccountId, Hash
 from bflnode.consensus.economy.treasury import treasury_account
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import duration, listed
 from bflnode.node.p2p.transport.hosts import is_loopback
@@ -52,6 +54,7 @@ class Founded:
         probe_set: the serialised probe set; empty if the task has none.
         manifest: the task's manifest; empty if it has none.
         plan: the task's analysis plan; empty if it has none.
+        dictionary: the network's data dictionary, if it has one.
     """
 
     genesis: Genesis
@@ -61,6 +64,7 @@ class Founded:
     probe_set: bytes = b""
     manifest: bytes = b""
     plan: bytes = b""
+    dictionary: Schema | None = None
 
 
 def found(agreement: Agreement, given: Iterable[SignedMember], edition: int = LATEST_EDITION) -> Founded:
@@ -118,6 +122,7 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     stake = STAKE_FACTOR * (escrow + pool + len(accounts) * POCKET)
     admitting = next(signed.member.account for signed in members if signed.member.name == network.admitting)
     treasury = treasury_account(beacon)
+    alternates = rules.has_proposing_tasks and task.body.terms.election is Election.CACC
     genesis = Genesis(
         name=network.name,
         time_ms=max(signed.member.time_ms for signed in members),
@@ -128,7 +133,7 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
         queue=(),
         admission_key=admitting,
         admission_pool=pool,
-        tasks=(GenesisTask(specification, treasury, escrow, task.body.terms),),
+        tasks=(GenesisTask(specification, treasury, escrow, task.body.terms, alternates_proposers=alternates),),
         beacon=beacon,
         edition=edition,
         members=tuple(accounts) if network.validators else (),
@@ -140,7 +145,8 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
             "lower the reward in the network file"
         )
     probe = task.files[1] if network.probe else b""
-    return Founded(genesis, members, task.files[0], task.schema, probe, task.manifest, task.plan)
+    dictionary = network.columns if network.columns is not None and network.columns.is_dictionary else None
+    return Founded(genesis, members, task.files[0], task.schema, probe, task.manifest, task.plan, dictionary)
 
 
 def _check(agreement: Agreement, members: Sequence[Member]) -> None:

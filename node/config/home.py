@@ -8,6 +8,7 @@ HOME/config/admission.json     a credential that opens the account, where there 
 HOME/config/network.key        the key of a private network, where there is one, mode 0600
 HOME/config/names.toml         what its owner calls accounts (see `names`)
 HOME/config/network.toml       what this founder agreed to, where it founded the network (see `founding`)
+HOME/config/schema.toml        the network's data dictionary, if it has one
 HOME/config/datasets.toml      the policies of the datasets (see `privacy.policy`)
 HOME/config/data.key           secret for train/test splits and data commitments, mode 0600
 HOME/config/withdrawals.json   keyed hashes of the people who have withdrawn (see `privacy.withdrawal_list`), mode 0600
@@ -253,6 +254,11 @@ class Home:
         return self.root / "config" / "network.toml"
 
     @property
+    def dictionary_file(self) -> Path:
+        """The network's data dictionary, which is the default schema of imported tables."""
+        return self.root / "config" / "schema.toml"
+
+    @property
     def run(self) -> Path:
         """Sockets and logs of the running node."""
         return self.root / "run"
@@ -310,7 +316,8 @@ class Home:
                 )
             raise HomeError(
                 f"{self.root} is not the home of a node ({self.genesis_file} is missing): "
-                "make one with `bflnode init --home DIR --genesis FILE`, or a whole network with `bflnode testnet init`"
+                "give --home with a node's or a testnet's folder, or make a home with `bflnode testnet up` and "
+                "`bflnode start --join testnet`, or with `bflnode init --home DIR --genesis FILE`"
             )
         return self
 

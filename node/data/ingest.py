@@ -182,8 +182,8 @@ def read_own_data(
     Raises:
         HomeError: it can't be read, or fits no task.
     """
-    if tasks and own_folder(source, tasks) is not None:
-        return None, next(task.task for task in tasks if task.model is None), ()
+    if own_folder(source, tasks) is not None:
+        return None, next((task.task for task in tasks if task.model is None), None), ()
     if source.shard is not None:
         shard, place = read_shard(source.shard), str(source.shard)
     elif source.data is not None:
@@ -203,6 +203,8 @@ def read_own_data(
             raise HomeError(str(error)) from error
     else:
         return None, None, ()
+    if not tasks:
+        return shard, None, () if shard.is_table else own_names(shard, shard)
     if shard.is_table:
         return shard, fitting_task(shard, tasks, place, hint), ()
     classes = [(task.model, task.class_names) for task in tasks if task.model is not None]

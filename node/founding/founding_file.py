@@ -2,7 +2,8 @@
 
     {…the genesis…, "founding": {"members": [signed members], "network_keys": [the key, sealed for each of them],
                                  "schema": of tables, whose hash the genesis has,
-                                 "manifest": text of the task's manifest, likewise}}
+                                 "manifest": text of the task's manifest, likewise,
+                                 "dictionary": the data dictionary}}
 
 Members are in the order of their accounts. The chain doesn't know this part: nodes find their first peers in it,
 founders what they have signed, and newcomers how to read their tables.
@@ -15,14 +16,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.genesis import NO_ADMISSION_KEY, Genesis
 from bflnode.consensus.chain.terms import Terms, manifest_id
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.hashing import tagged_hash
-from bflnode.consensus.codec.keys import AccountKey
+from bflnode.consensus.codec.keys import AccountKey, account_text
 from bflnode.consensus.codec.record_json import record_to_json
-from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.views.derivation import NotDerivableError, derivation
 from bflnode.node.config.home import FOUNDING, HomeError, read_founded_genesis
 from bflnode.node.p2p.transport.network_key import opened_network_key, sealed_network_key
 
@@ -40,6 +42,7 @@ class FoundingFile:
         network_keys: the network's key, sealed for each of them; empty for an open network.
         schema: of the tables that the network learns from; None where it learns from something else.
         manifest: the founding task's manifest; empty if it has none.
+        dictionary: the network's data dictionary, if it has one.
     """
 
     genesis: Genesis
@@ -47,13 +50,17 @@ class FoundingFile:
     network_keys: tuple[bytes, ...]
     schema: Schema | None = None
     manifest: bytes = b""
+    dictionary: Schema | None = None
+
+    @property
+    def names(self) -> dict[str, str]:
+        """The founders' account texts, by the names that they signed."""
+        return {signed.member.name: account_text(signed.member.account) for signed in self.members}
 
     @property
     def admitting(self) -> str:
-        """Name of the founder that lets newcomers in."""
-        return next(
-            signed.member.name for signed in self.members if signed.member.account == self.genesis.admission_key
-        )
+        """Name of the founder that lets newcomers in; empty without an admission key."""
+        return next((one.member.name for one in self.members if one.member.account == self.genesis.admission_key), "")
 
     def peers_of(self, account: AccountId) -> tuple[str, ...]:
         """The addresses of the founders that an account's node dials: the validators, where they are reachable.
@@ -86,6 +93,11 @@ def comparison_code(genesis: Genesis, network_key: bytes | None) -> str:
     return " ".join(digits[start : start + 4] for start in range(0, 16, 4))
 
 
+def dictionary_hash(dictionary: Schema | None) -> Hash:
+    """The `Member.agreed` of a founder without a network file, which ties the dictionary to the chain id."""
+    return tagged_hash("network-file", b"" if dictionary is None else dictionary.to_bytes())
+
+
 def founding_text(founded: Founded, network_key: bytes | None) -> str:
     """The file.
 
@@ -104,6 +116,8 @@ def founding_text(founded: Founded, network_key: bytes | None) -> str:
         founding["schema"] = json.loads(founded.schema)
     if founded.manifest:
         founding["manifest"] = founded.manifest.decode("ascii")
+    if founded.dictionary is not None:
+        founding["dictionary"] = json.loads(founded.dictionary.to_bytes())
     return json.dumps({**record_to_json(founded.genesis), FOUNDING: founding}, indent=2) + "\n"
 
 
@@ -130,25 +144,47 @@ def _parsed(genesis: Genesis, content: Any) -> FoundingFile:
     if keys and len(keys) != len(members):
         raise ValueError(f"{len(keys)} keys for {len(members)} members")
     if (
-        genesis.admission_key not in [signed.member.account for signed in members]
+        genesis.admission_key not in [NO_ADMISSION_KEY, *(signed.member.account for signed in members)]
         or beacon_of(members) != genesis.beacon
     ):
         raise ValueError("these members didn't found this network")
     manifest = content.get("manifest", "").encode("ascii")
     if manifest and manifest_of([manifest]).id != manifest_id(_first_terms(genesis)):
         raise ValueError("the manifest is not the network's")
-    return FoundingFile(genesis, members, keys, _schema(genesis, content.get("schema")), manifest)
+    schema, document = _schema(genesis, content.get("schema")), content.get("dictionary")
+    dictionary = None if document is None else Schema.from_bytes(_canonical(document))
+    file = FoundingFile(genesis, members, keys, schema, manifest, dictionary)
+    if not _has_own_dictionary(file):
+        raise ValueError("the data dictionary is not the network's")
+    return file
+
+
+def _has_own_dictionary(file: FoundingFile) -> bool:
+    """Whether the only founder has signed the dictionary, or else the founding task's schema follows from it."""
+    if file.genesis.admission_key == NO_ADMISSION_KEY:
+        return all(signed.member.agreed == dictionary_hash(file.dictionary) for signed in file.members)
+    if file.dictionary is None or file.schema is None:
+        return file.dictionary is None
+    try:
+        derivation(file.dictionary, file.schema)
+    except NotDerivableError:
+        return False
+    return file.dictionary.is_dictionary
 
 
 def _first_terms(genesis: Genesis) -> Terms | None:
     return next((task.terms for task in genesis.founding_tasks), None)
 
 
+def _canonical(document: object) -> bytes:
+    return json.dumps(document, ensure_ascii=False, separators=(",", ":")).encode()
+
+
 def _schema(genesis: Genesis, document: object) -> Schema | None:
     """The schema that the first task names."""
     if document is None:
         return None
-    content = json.dumps(document, ensure_ascii=False, separators=(",", ":")).encode()
+    content = _canonical(document)
     terms = _first_terms(genesis)
     if terms is None or terms.schema != manifest_of([content]).id:
         raise ValueError("the schema is not the network's")

@@ -4,10 +4,11 @@ Everything that is given is checked before anything is written. Homes of a whole
 """
 
 import re
+import shlex
 import shutil
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -26,8 +27,9 @@ from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
 from bflnode.fl.tables.views.derivation import NotDerivableError, derivation
 from bflnode.node.config.dataset_names import FIRST
-from bflnode.node.config.home import KEY_MODE, Home, HomeError, make_home, read_account_key, read_genesis, write_seed
+from bflnode.node.config.home import KEY_MODE, Home, HomeError, make_home, read_account_key, read_genesis
 from bflnode.node.config.settings import initialise_settings
+from bflnode.node.data.datasets import TABLE
 from bflnode.node.data.ingest import (
     FOR_LATER_TASKS,
     Learnt,
@@ -45,19 +47,24 @@ from bflnode.node.p2p.transport.network_key import read_network_key
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.owner.importing import store_dataset
-from bflnode.node.privacy.owner.setup import approve_founding_tasks, genesis_context, set_approval
+from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.storage.blob_store import BlobStore
-from bflnode.storage.durable import sync_tree, write_durably
 from bflnode.storage.errors import MissingError
 
 from .admission import check_credential, sign_credential, take_network_key, write_credential
 from .founding_file import FoundingFile, read_founding_file
+from .home_setup import HomeSetup, set_up_home
 
 _PEER = re.compile(
     r"/(ip4|ip6|dns|dns4|dns6)/[^/\s]+/tcp/\d{1,5}(/[^/\s]+)*/p2p/([1-9A-HJ-NP-Za-km-z]{40,64}|b[a-z2-7]{50,80})"
 )
 """A peer's id is in base58, or as a CID in base32."""
+
+_ONLY_FIRST_TASK = (
+    "the table does not fit the network's data dictionary, so only the first task's columns are stored. For later "
+    "tasks, run `bflnode data check FILE --schema {dictionary}`, then `bflnode data add NAME FILE`"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,6 +97,7 @@ class NewHome:
         labels: the labels table of images, and its columns.
         columns: the columns of a data dictionary that tasks may use; empty for all.
         exclude: the columns of a data dictionary that are neither stored nor offered.
+        setup: further names and choices; `peers`, `network_key` and `approval` override its fields.
     """
 
     root: Path
@@ -117,6 +125,7 @@ class NewHome:
     labels: LabelOptions = NO_LABELS
     columns: tuple[str, ...] = ()
     exclude: tuple[str, ...] = ()
+    setup: HomeSetup = field(default_factory=HomeSetup)
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +173,7 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
     founding = read_founding_file(wanted.genesis)
     _check_network(wanted)
     key = None if wanted.account_key is None else read_account_key(wanted.account_key)
-    network_key = _founders_network_key(wanted, founding, key)
+    setup = _setup(wanted, _founders_network_key(wanted, founding, key))
     _check_admission(wanted, genesis, key)
     manifests = tuple(_manifests(wanted, genesis, founding))
     schemas = () if founding is None or founding.schema is None else (founding.schema.to_bytes(),)
@@ -172,7 +181,15 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
     folder = own_folder(source, tasks)
     if folder is not None:
         DatasetStore(Home(wanted.root)).check_folder(folder)
-    shard, task, names = _own_data(wanted, genesis, source, tasks, progress)
+    warnings: tuple[str, ...] = ()
+    try:
+        shard, task, names = _own_data(wanted, genesis, source, tasks, progress)
+    except HomeError:
+        if founding is None or not _may_use_task_schema(wanted, founding):
+            raise
+        source = _source(wanted, replace(founding, dictionary=None))
+        shard, task, names = _own_data(wanted, genesis, source, tasks, progress)
+        warnings = (_ONLY_FIRST_TASK.format(dictionary=shlex.quote(str(Home(wanted.root).dictionary_file))),)
     blobs = () if wanted.blobs is None else tuple(_needed_blobs(genesis, wanted.blobs))
 
     home = (
@@ -181,27 +198,18 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
         else make_home(wanted.root, account_seed=None if key is None else key.seed)
     )
     own = home.load_account_key()
-    warnings: tuple[str, ...] = ()
     try:
         if key is not None and _may_fork(wanted, genesis, founding, own.account):
             home.first_start_file.unlink(missing_ok=True)
             home.signer_wal.touch(mode=KEY_MODE)
         _write(wanted, home, own, genesis, blobs, (*manifests, *schemas))
-        if network_key is not None:
-            write_seed(home.network_key_file, network_key)
-        settings = _settings(wanted, home, own.account, founding)
-        initialise_settings(home, settings)
+        initialise_settings(home, _settings(wanted))
         if (dataset := folder or shard) is not None:
             is_private = any(one.specification.name == task and epsilon_asked(one.terms) for one in genesis.tasks)
             context = genesis_context(home, genesis)
             stored = store_dataset(DatasetStore(home), context, FIRST, dataset, is_private=is_private)
-            shard, warnings = stored.shard, stored.warnings
-        if wanted.approval is not None:
-            set_approval(home, Approval(wanted.approval))
-        if wanted.approval == Approval.MANUAL:
-            approve_founding_tasks(home, genesis)
-        sync_tree(home.root)
-        write_durably(home.genesis_file, wanted.genesis.read_bytes())  # last: until then `init` can be run again
+            shard, warnings = stored.shard, warnings + stored.warnings
+        set_up_home(home, wanted.genesis, setup)
     except OSError as error:
         raise HomeError(f"cannot initialise the home {wanted.root}: {error.strerror}: {error.filename}") from error
     accounts = {entry.account for entry in genesis.accounts} | {entry.account for entry in genesis.validators}
@@ -217,6 +225,22 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
         admits="" if founding is None else founding.admitting,
         warnings=warnings,
     )
+
+
+def _setup(wanted: NewHome, founders_key: bytes | None) -> HomeSetup:
+    given_key = None if wanted.network_key is None else bytes.fromhex(read_network_key(wanted.network_key))
+    return replace(
+        wanted.setup,
+        peers=wanted.peers or wanted.setup.peers,
+        network_key=given_key or founders_key or wanted.setup.network_key,
+        approval=wanted.setup.approval if wanted.approval is None else Approval(wanted.approval),
+    )
+
+
+def _may_use_task_schema(wanted: NewHome, founding: FoundingFile) -> bool:
+    """Whether the dictionary was only a default, so that a table with just the first task's columns is enough."""
+    has_chosen = wanted.table.schema is not None or bool(wanted.columns or wanted.exclude)
+    return not has_chosen and founding.dictionary is not None and founding.schema is not None
 
 
 def _may_fork(wanted: NewHome, genesis: Genesis, founding: FoundingFile | None, account: AccountId) -> bool:
@@ -269,6 +293,9 @@ def _manifests(wanted: NewHome, genesis: Genesis, founding: FoundingFile | None)
 
 def _source(wanted: NewHome, founding: FoundingFile | None) -> Source:
     table = wanted.table
+    is_table = wanted.data is not None and wanted.data[0] == TABLE and not wanted.text
+    if founding is not None and is_table and table.schema is None:
+        table = replace(table, schema=founding.dictionary)
     if founding is not None and founding.schema is not None:
         if table.schema is None or not table.schema.is_dictionary:
             table = replace(table, schema=founding.schema)
@@ -339,23 +366,18 @@ def _write(
         store.put_file(path)
     for content in manifests:
         store.put(content)
-    if wanted.network_key is not None:
-        write_seed(home.network_key_file, bytes.fromhex(read_network_key(wanted.network_key)))
 
 
-def _settings(wanted: NewHome, home: Home, account: AccountId, founding: FoundingFile | None) -> dict[str, Any]:
-    """What `config.toml` says; who founded the network is called where no other peer is named."""
+def _settings(wanted: NewHome) -> dict[str, Any]:
+    """The node's name, ports and peer discovery."""
     address = None if wanted.address == NOBODY else wanted.address
     host = host_to_listen_on(address) if address and wanted.host is None else wanted.host
     listening = {"host": host, "port": wanted.port, "external_host": address}
     p2p: dict[str, Any] = {name: value for name, value in listening.items() if value is not None}
-    p2p["persistent_peers"] = list(wanted.peers or (() if founding is None else founding.peers_of(account)))
     if wanted.bootstrap:
         p2p["bootstrap"] = list(wanted.bootstrap)
     if wanted.mdns:
         p2p["mdns"] = True
-    if wanted.network_key is not None or (founding is not None and founding.network_keys):
-        p2p["private_key_file"] = home.network_key_file.name
     settings: dict[str, Any] = {"name": wanted.name, "p2p": p2p}
     if wanted.rpc_port is not None:
         settings["rpc"] = {"port": wanted.rpc_port}

@@ -250,6 +250,7 @@ def _begin_again(home: Home) -> None:
     """Take back a founder's joining as long as its node has no chain, since founders may have to change something."""
     if home.network_file.is_file() and not home.chain.exists():
         home.genesis_file.unlink(missing_ok=True)
+        home.dictionary_file.unlink(missing_ok=True)
 
 
 def _check_classes(network: Path, learnt: Learnt, shard: Shard | None) -> None:

@@ -9,21 +9,16 @@ What belongs here: `join`.
 import shlex
 from dataclasses import dataclass, fields
 from pathlib import Path
-from typing import Any
 
 from bflnode.consensus.chain.genesis import Genesis
-from bflnode.consensus.codec.keys import account_text
-from bflnode.node.config.account_names import add_names
-from bflnode.node.config.home import Home, HomeError, write_seed
-from bflnode.node.config.settings import change_settings
-from bflnode.node.privacy.guarantee import limit_agreed
+from bflnode.node.config.home import Home, HomeError
 from bflnode.node.privacy.owner.setup import consent_to_sums
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
-from bflnode.storage.durable import write_durably
 
 from .founding_file import FoundingFile, read_founding_file
 from .genesis import Founded, found
+from .home_setup import HomeSetup, set_up_home
 from .introducing import member_file
 from .member import Member, read_members
 from .network_file import Agreement, NetworkFile, read_agreement
@@ -77,6 +72,8 @@ def check_genesis(home: Home, path: Path) -> Joining:
             f"{', '.join(_differences(founded.genesis, file.genesis))}: have it regenerated with `bflnode found`, "
             "using the version of bflnode that all founders have"
         )
+    if file.dictionary not in (None, founded.dictionary):
+        raise HomeError(f"{path} has another data dictionary than your network file: have it regenerated")
     return Joining(home, path, file, agreement, founded, own, _network_key(home, path, file, agreement.network))
 
 
@@ -94,15 +91,7 @@ def join(joining: Joining) -> None:
             None, (founded.initial_model, founded.schema, founded.probe_set, founded.manifest, founded.plan)
         ):
             blobs.put(file)
-        p2p: dict[str, Any] = {"persistent_peers": list(joining.file.peers_of(joining.own.account))}
-        if joining.network_key is not None:
-            home.network_key_file.unlink(missing_ok=True)
-            write_seed(home.network_key_file, joining.network_key)
-            p2p["private_key_file"] = home.network_key_file.name
-        limit = limit_agreed(joining.founded.genesis.tasks[0].terms)
-        change_settings(home, {"p2p": p2p} | ({} if limit is None else {"training": {"epsilon": limit}}))
-        add_names(home, {signed.member.name: account_text(signed.member.account) for signed in joining.file.members})
-        write_durably(home.genesis_file, joining.path.read_bytes())
+        set_up_home(home, joining.path, HomeSetup(network_key=joining.network_key, accepts_task_epsilon=True))
     except OSError as error:
         raise HomeError(f"cannot initialise the home {home.root}: {error.strerror}: {error.filename}") from error
 

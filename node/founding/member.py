@@ -132,6 +132,11 @@ class SignedMember(Record):
         return signed
 
 
+def is_host(text: str) -> bool:
+    """Whether a member file can hold this IP address or host name."""
+    return 0 < len(text) <= MAX_HOST and _HOST.fullmatch(text) is not None
+
+
 def read_members(path: Path) -> tuple[SignedMember, ...]:
     """Read all members in a file: a mail may have several.
 

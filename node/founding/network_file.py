@@ -31,8 +31,9 @@ from bflnode.fl.models import architectures
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.sums.newton import DEFAULT_ROUNDS
 from bflnode.fl.support.text_file import read_text
+from bflnode.fl.tables.schemas.columns import SchemaError
 from bflnode.fl.tables.schemas.schema import MAX_BYTES
-from bflnode.fl.tables.schemas.schema_text import read_schema
+from bflnode.fl.tables.schemas.schema_text import read_schema, toml_value
 from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes, shown
@@ -393,15 +394,20 @@ _ANALYSIS_ROLES = """\
 """
 
 
-def draft_for_tables(path: Path, founders: Sequence[str] = SOME_FOUNDERS, analysis: str = "") -> str:
+def draft_for_tables(path: Path, founders: Sequence[str] = SOME_FOUNDERS, analysis: str = "", target: str = "") -> str:
     """A network's file to begin with, for tables whose schema is in a file of its own.
 
     Raises:
-        SchemaError: it isn't a schema.
+        SchemaError: it isn't a schema, or cannot predict `target`.
     """
-    roles = _ROLES if read_schema(path).is_dictionary else ""
+    schema = read_schema(path)
+    roles = (_ANALYSIS_ROLES if analysis else _ROLES) if schema.is_dictionary else ""
+    if target:
+        choices = [column.name for column in schema.columns] if schema.is_dictionary else [schema.target]
+        if target not in choices:
+            raise SchemaError(f"{path} cannot predict {target!r}: give --target one of {', '.join(choices)}")
+        roles = re.sub(r'(?m)^(# )?outcome = "\w*"', lambda _: f"outcome = {toml_value(target)}", roles)
     if analysis:
-        roles = roles and _ANALYSIS_ROLES
         head = DRAFT.partition("{learnt}")[0] + _ANALYSIS_SETTINGS
         return f"{head.format(analysis=analysis, **_named(founders))}{roles}\n{read_text(path, MAX_BYTES)}"
     template = DRAFT.replace("\n# [training]\n", _TABLE_SETTINGS + "# [training]\n")

@@ -176,6 +176,27 @@ class Testnet:
         return self.directory / RUN_FOLDER
 
     @property
+    def genesis_file(self) -> Path:
+        """The chain's genesis."""
+        return self.directory / "genesis.json"
+
+    @property
+    def guest_folder(self) -> Path:
+        """Has a file per guest, with the path of its home."""
+        return self.directory / "guests"
+
+    @property
+    def guests(self) -> dict[str, Home]:
+        """The nodes from `start --join` by name, without those whose homes are gone or have joined another chain."""
+        found = {}
+        for file in sorted(self.guest_folder.glob("*")):
+            with suppress(OSError):
+                home = Home(Path(os.fsdecode(file.read_bytes())))
+                if home.genesis_file.read_bytes() == self.genesis_file.read_bytes():
+                    found[file.name] = home
+        return found
+
+    @property
     def private(self) -> tuple[Path, ...]:
         """What is for the owner only besides the homes': the admission key, data for newcomers, samples for tests."""
         return tuple(self.directory / name for name in ("admission.key", *PRIVATE_FOLDERS, "test.npz"))
@@ -200,7 +221,8 @@ def load_testnet(directory: Path) -> Testnet:
     except OSError as error:
         raise HomeError(
             f"{directory} is not a testnet ({path}: {error.strerror}): "
-            f"make one with `bflnode testnet init -o {shlex.quote(str(directory))}`"
+            f"make one with `bflnode testnet init -o {shlex.quote(str(directory))}`, or start the default testnet "
+            "with `bflnode testnet up`"
         ) from error
     except (ValueError, KeyError, TypeError) as error:
         raise HomeError(f"{path} is damaged ({error}): make a new testnet in another folder") from error

@@ -5,6 +5,7 @@
     DIR/testnet.json            what was asked for, and the names of the nodes
     DIR/node0 … node{N-1}       homes (see `home`)
     DIR/spare/shard0.npz …      data for nodes that come later
+    DIR/guests/                 the paths of homes that joined from outside (see `guests`)
     DIR/test.npz                the global test set
     DIR/blobs/                  files of the task, to give to newcomers: samples only where its rules need some
     DIR/run/                    socket and log of the launcher (see `processes`)
@@ -13,6 +14,7 @@ Starting and stopping processes is `processes`'s business.
 """
 
 import secrets
+import shlex
 import shutil
 import time
 from collections.abc import Callable, Sequence
@@ -54,10 +56,10 @@ from bflnode.node.config.home import Home, HomeError, expanded, make_home, read_
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.duties.requester import SealKeys
 from bflnode.node.founding.admission import sign_credential, write_credential
+from bflnode.node.founding.home_setup import HomeSetup, set_up_home
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.sealing import seal
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
-from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.node.privacy.owner.setup import consent_to_sums, give_named_consents
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.assembly import assemble, check_for_venue, task_inputs
@@ -181,7 +183,7 @@ def _write(directory: Path, options: TestnetOptions, data: "_Data") -> Testnet:
     for index, shard in enumerate(data.shards[options.nodes :]):
         datasets.save_shard(directory / "spare" / f"shard{index}.npz", shard)
     testnet = Testnet(directory, options, tuple(home.root.name for home in homes))
-    _introduce(homes)
+    share_names(testnet)
     save_testnet(testnet)
     return testnet
 
@@ -193,31 +195,24 @@ def add_node(testnet: Testnet) -> tuple[Testnet, Home]:
         HomeError: no spare shard is left, or the folder can't be written.
     """
     directory = testnet.directory
-    spare = sorted((directory / "spare").glob("shard*.npz"))
-    if not spare:
-        raise HomeError(
-            f"{directory}/spare holds no more data: give a node its own with "
-            f"`bflnode init --genesis {directory}/genesis.json --data KIND:PATH`"
-        )
+    spare = spare_shard(testnet)
     taken = [int(name.removeprefix("node")) for name in testnet.nodes]
     root = directory / f"node{max(taken) + 1}"
     try:
         with nothing_half_made(root):
             home = make_home(root)
             ports = free_ports(0, 2)
-            peers = _validating(testnet.homes) if testnet.options.clients else testnet.homes
-            addresses = [peer_address(other, load_configuration(other).p2p.port) for other in peers]
-            _fill_home(directory, home, addresses, (ports[0], ports[1]), testnet.options)
+            _fill_home(directory, home, peer_addresses(testnet), (ports[0], ports[1]), testnet.options)
             account = home.load_account()
             credential = sign_credential(directory / "admission.key", home.load_genesis(), account)
             write_credential(home, account, credential)
-            shutil.copy(spare[0], home.shard)
+            shutil.copy(spare, home.shard)
             approve_recipe(home, testnet.options, len(taken), len(taken) + 1)
-            spare[0].unlink()
+            spare.unlink()
     except OSError as error:
         raise HomeError(f"cannot add a node to {directory}: {error.strerror}: {error.filename}") from error
     grown = replace(testnet, nodes=(*testnet.nodes, home.root.name))
-    _introduce(grown.homes)
+    share_names(grown)
     save_testnet(grown)
     return grown, home
 
@@ -228,10 +223,29 @@ def _validating(homes: Sequence[Home]) -> list[Home]:
     return [home for home in homes if home.load_account() in accounts]
 
 
-def _introduce(homes: Sequence[Home]) -> None:
-    """Tell each node what all of them are called."""
-    names = {home.root.name: account_text(home.load_account()) for home in homes}
-    for home in homes:
+def spare_shard(testnet: Testnet) -> Path:
+    """The next unused shard; raises `HomeError` if there is none."""
+    spare = min((testnet.directory / "spare").glob("shard*.npz"), default=None)
+    if spare is None:
+        data = "digits" if testnet.options.dataset == "digits" and not testnet.options.sites else "PATH"
+        raise HomeError(
+            f"{testnet.directory}/spare holds no more data: give a node its own with "
+            f"`bflnode start --join {shlex.quote(str(testnet.directory))} --data {data}`"
+        )
+    return spare
+
+
+def peer_addresses(testnet: Testnet) -> tuple[str, ...]:
+    """The multiaddrs that a later node dials."""
+    peers = _validating(testnet.homes) if testnet.options.clients else testnet.homes
+    return tuple(peer_address(home, load_configuration(home).p2p.port) for home in peers)
+
+
+def share_names(testnet: Testnet) -> None:
+    """Give each node and guest the names of all."""
+    homes = testnet.guests | dict(zip(testnet.nodes, testnet.homes, strict=True))
+    names = {name: account_text(home.load_account()) for name, home in homes.items()}
+    for home in homes.values():
         add_names(home, names)
 
 
@@ -479,17 +493,14 @@ def _fill_home(
     directory: Path, home: Home, peers: Sequence[str], ports: tuple[int, int], options: TestnetOptions
 ) -> None:
     """Give a home the genesis, the task's files, the test set and its settings."""
-    shutil.copy(directory / "genesis.json", home.genesis_file)
     shutil.copy(directory / "test.npz", home.test_set)
     shutil.copytree(directory / "blobs", home.blobs)
     limits = connection_limits(options.nodes)
     settings: dict[str, Any] = {
         "name": home.root.name,
-        "p2p": {"host": "127.0.0.1", "port": ports[0], "persistent_peers": list(peers), **limits},
+        "p2p": {"host": "127.0.0.1", "port": ports[0], **limits},
         "rpc": {"host": "127.0.0.1", "port": ports[1]},
         **settings_to_look_at(options),
     }
-    limit = limit_agreed(home.load_genesis().tasks[0].terms)
-    if limit is not None:
-        settings["training"]["epsilon"] = limit
     home.configuration_file.write_text(tomli_w.dumps(settings), encoding="utf-8")
+    set_up_home(home, directory / "genesis.json", HomeSetup(peers=tuple(peers), accepts_task_epsilon=True))

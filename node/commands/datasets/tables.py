@@ -352,7 +352,7 @@ def _settled(genesis: Path) -> "Schema | None":
     from bflnode.node.founding.founding_file import read_founding_file  # loads much that most checks don't need
 
     founding = read_founding_file(genesis)
-    return None if founding is None else founding.schema
+    return None if founding is None else founding.schema or founding.dictionary
 
 
 def _is_right(finding: "Finding") -> bool:

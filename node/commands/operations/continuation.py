@@ -28,12 +28,12 @@ if TYPE_CHECKING:
 
 def continue_options(function: Function) -> Function:
     """The options of `found` that continue a network."""
-    yes = click.option("--yes", is_flag=True, help="Sign without asking, for --continue.")
+    yes = click.option("--yes", is_flag=True, help="Skip the prompt of --name or --continue.")
     home = click.option(  # no default: plain `found` must work for a user without a home directory
         "--home",
         type=OwnPath(),
         envvar="BFLNODE_HOME",
-        help=f"The node's home folder, for --continue; default: BFLNODE_HOME, or {DEFAULT_HOME}.",
+        help=f"The node's home folder, for --name or --continue; default: BFLNODE_HOME, or {DEFAULT_HOME}.",
     )
     return click.option(
         "--continue",

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from bflnode.fl.sums.analysis_registry import analyses_with
 from bflnode.node.commands.console.node_config import node_config_option
@@ -24,6 +25,8 @@ from bflnode.node.commands.datasets.approval import approval_facts, approval_jso
 from bflnode.node.formatting import listed, short
 
 from .continuation import continue_options, found_continued, join_continued
+from .found_alone import FOUNDER_OPTIONS, found_as_first_member, founder_options
+from .new_home import flag
 
 if TYPE_CHECKING:
     from bflnode.fl.images.labels import LabelOptions
@@ -35,9 +38,15 @@ FILE = OwnPath()
 
 INITIAL_FILE = "initial.safetensors"
 
+_FOR_FILES = frozenset(
+    {"output", "force", "draft", "founders", "analysis", "encoder", "recipe", "python", "node_config", "is_continued"}
+)
+"""The options that have no meaning with --name."""
+
 
 @click.command(
     epilog=examples(
+        "bflnode found --name north --address north.example.org --data patients.csv --start",
         "bflnode found --draft > network.toml",
         "bflnode found --draft=imagefolder:photos > network.toml",
         "bflnode found --draft=schema.toml --founders north,south,east > network.toml",
@@ -50,8 +59,14 @@ INITIAL_FILE = "initial.safetensors"
 )
 @click.argument("network", type=FILE, required=False)
 @click.argument("members", type=FILE, nargs=-1)
+@founder_options
 @click.option(
-    "-o", "--output", type=FILE, default="genesis.json", show_default=True, help="Where to write the genesis."
+    "-o",
+    "--output",
+    type=FILE,
+    default="genesis.json",
+    show_default=True,
+    help="Where to write the genesis, or the draft.",
 )
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @click.option(
@@ -70,7 +85,7 @@ INITIAL_FILE = "initial.safetensors"
 )
 @click.option("--encoder", metavar="NAME", help="Installed pretrained encoder, for --draft.")
 @click.option("--text", metavar="COLUMN", help="Column that a text encoder reads, for --draft.")
-@click.option("--target", metavar="COLUMN", help="Column with the class of each text or image, for --draft.")
+@click.option("--target", metavar="COLUMN", help="Column to predict, or with each text's or image's class.")
 @click.option("--labels", type=FILE, help="Table with each image's file name and class, for --draft.")
 @click.option("--image-column", metavar="COLUMN", help="Column of file names in the labels table, for --draft.")
 @click.option(
@@ -84,12 +99,25 @@ INITIAL_FILE = "initial.safetensors"
 @continue_options
 @json_option
 def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json: bool, **given: Any) -> None:
-    """Create the genesis file of a new network.
+    """Found a new network.
 
-    NETWORK is the network.toml that all founders share. MEMBERS are their member files from `bflnode init --network`.
-    Anybody can run this command, and the same files give the same chain. Send the genesis to all founders, who verify
-    it with `bflnode join`.
+    With --name, you are its first member, and add the others by invitation. It needs no first task. Each member
+    has one vote, and the founder keeps no privilege. A table as --data gives the network its data dictionary.
+
+    Parties that accept no first founder exchange files instead. NETWORK is their shared network.toml, and MEMBERS are
+    their member files from `bflnode init --network`. The same files give the same genesis, whoever runs this command.
+    Send it to all founders, who verify it with `bflnode join`.
     """
+    context = click.get_current_context()
+    typed = [one for one in context.params if context.get_parameter_source(one) is ParameterSource.COMMANDLINE]
+    if own := next((name for name in typed if name in FOUNDER_OPTIONS), None):
+        if network is not None or not _FOR_FILES.isdisjoint(typed):
+            raise click.UsageError(
+                f"{flag(own)} founds a network with one member and no task, so it takes no files and no options of "
+                "--draft or --continue. Add members with `bflnode invite`, and tasks with `bflnode task publish`."
+            )
+        found_as_first_member(given, as_json)
+        return
     if given.get("is_continued"):
         found_continued([network, *members] if network else [], output, as_json, given)
         return
@@ -97,10 +125,15 @@ def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json
     for option in ("python", "node_config"):
         if given.get(option) and "recipe" not in model:
             raise click.UsageError(f"--{option.replace('_', '-')} is for --recipe.")
-    if given.get("analysis") and (model or not (given["draft"] or "").endswith(".toml")):
+    if given.get("analysis") and (model.keys() - {"target"} or not (given["draft"] or "").endswith(".toml")):
         raise click.UsageError("--analysis is for --draft with a table schema, such as --draft=schema.toml.")
     if given["draft"] is not None:
-        click.echo(_draft(given["draft"], model, given), nl=False)
+        if "output" in typed:
+            require_free(output, given["force"])
+            _write(output, _draft(given["draft"], model, given))
+            click.echo(f"wrote {output}: edit it, and send it to all founders for `bflnode init --network`", err=True)
+        else:
+            click.echo(_draft(given["draft"], model, given), nl=False)
         return
     if given.get("labels") or given.get("image_column"):
         raise click.UsageError("--labels and --image-column are for --draft; each founder gives them to `init`.")
@@ -108,6 +141,7 @@ def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json
         raise click.UsageError(f"--{next(iter(model))} is for --draft; otherwise the network file has this setting.")
     if network is None or not members:
         raise click.UsageError(
+            "give --name to found a network and invite the others. To found it together, "
             "give the network file and the founders' member files; --draft prints a network file to start from"
         )
     from bflnode.node.clock import now_ms
@@ -122,12 +156,16 @@ def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json
     refuse_late(founded.members, now_ms())
     require_free(output, given["force"])
     key = secrets.token_bytes(32) if agreement.network.private else None
-    try:
-        output.write_text(founding_text(founded, key), encoding="utf-8")
-    except OSError as error:
-        raise CommandError(f"cannot write {output}: {error.strerror}") from error
+    _write(output, founding_text(founded, key))
     answer = _described(founded, comparison_code(founded.genesis, key)) | {"file": str(output)}
     emit(answer, as_json, _show_founded)
+
+
+def _write(output: Path, text: str) -> None:
+    try:
+        output.write_text(text, encoding="utf-8")
+    except OSError as error:
+        raise CommandError(f"cannot write {output}: {error.strerror}") from error
 
 
 def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
@@ -149,10 +187,11 @@ def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
         labels = _label_options(data, model, given)
         if labels.target:
             model = {key: value for key, value in model.items() if key != "target"}
-        if model:
+        is_tabular = model.keys() <= {"target"} and (data.endswith(".toml") or kind_and_place(data)[0] == TABLE)
+        if model and not is_tabular:
             return draft_for_model(_model_settings(data, model, given, labels, len(names)), names)
         if data.endswith(".toml"):
-            return draft_for_tables(Path(data), names, given.get("analysis") or "")
+            return draft_for_tables(Path(data), names, given.get("analysis") or "", model.get("target", ""))
         kind, path = kind_and_place(data)
         if kind == TABLE:
             raise CommandError(

@@ -1,30 +1,36 @@
 """The verb `init`: makes the home of a node that joins a network, or founds one."""
 
 import shlex
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.commands.console.options import CommandError, OwnPath, examples, home_option, json_option
+from bflnode.node.commands.console.options import OwnPath, examples, home_option, json_option
 from bflnode.node.commands.console.output import emit, facts, reading_bar
-from bflnode.node.commands.datasets.approval import approval_facts, approval_json, approval_option
-from bflnode.node.commands.datasets.data_policy import print_warnings, recipe_hint, unprotected_hint
-from bflnode.node.commands.datasets.data_source import SOURCE_OPTIONS, class_list, parse_source, source_options
-from bflnode.node.commands.datasets.data_tables import offer_options, pop_offer, table_json
+from bflnode.node.commands.datasets.approval import approval_option
+from bflnode.node.commands.datasets.data_policy import print_warnings
+from bflnode.node.commands.datasets.data_source import source_options
+from bflnode.node.commands.datasets.data_tables import offer_options
 from bflnode.node.formatting import short
+
+from .new_home import (
+    DATA_OPTIONS,
+    classes_text,
+    dataset_facts,
+    dataset_fields,
+    dataset_json,
+    home_facts,
+    home_json,
+    host_only,
+    show_home_terms,
+)
 
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home
-    from bflnode.node.privacy.context import Context
 
 FILE = OwnPath()
-
-
-def _host_only(_context: click.Context, _option: click.Parameter, host: str | None) -> str | None:
-    if host and (host.count(":") == 1 or "/" in host or "[" in host):  # an IPv6 address has at least two colons
-        raise click.BadParameter("give only the IP address or host name, and the port with --port.")
-    return host
 
 
 @click.command(
@@ -94,12 +100,12 @@ def _host_only(_context: click.Context, _option: click.Parameter, host: str | No
 )
 @click.option(
     "--address",
-    callback=_host_only,
+    callback=host_only,
     help="IP address or host name at which peers reach this node; omit it if the node accepts no inbound connections.",
 )
 @click.option(
     "--host",
-    callback=_host_only,
+    callback=host_only,
     help="Address to listen on for peers (default 127.0.0.1, or all interfaces with --address).",
 )
 @click.option(
@@ -114,12 +120,11 @@ def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **g
 
     The home holds the keys, genesis, settings and your preprocessed dataset. All inputs are validated first, and the
     dataset must fit a task of the chain. Keys are generated locally and never leave the home.
+
+    To join a local testnet or to accept an invitation, use `bflnode start --join` instead.
     """
-    from bflnode.fl.data.samples import DatasetError
-    from bflnode.node.data.datasets import kind_and_place
     from bflnode.node.founding.initialisation import NewHome, initialise
-    from bflnode.node.privacy.guarantee import founding_privacy_text
-    from bflnode.node.privacy.owner.setup import genesis_context
+    from bflnode.node.testnets.guests import setup_beside
     from bflnode.storage import failpoints
 
     failpoints.arm()
@@ -129,37 +134,19 @@ def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **g
         raise click.UsageError("give --admission or --admission-key, not both.")
     if (given["genesis"] is None) == (given["network"] is None):
         raise click.UsageError("give --genesis to join a network, or --network to found one with others.")
-    try:
-        kind_and_path = None if data is None else kind_and_place(data)
-    except DatasetError as error:
-        raise CommandError(f"--data: {error}") from error
-    about = {name: given.pop(name) for name in SOURCE_OPTIONS if name in given}
-    source = parse_source(kind_and_path, classes, given["network"] or given["genesis"], **about)
-    own = {name: getattr(source, name) for name in ("data", "class_names", "table", "text", "labels")}
-    own["columns"], own["exclude"] = pop_offer(given)
+    reading = {name: given.pop(name) for name in DATA_OPTIONS if name in given}
+    own = dataset_fields(data, {**reading, "classes": classes}, given["network"] or given["genesis"])
     if given["network"] is not None:
         _introduce(home, own, as_json, given)
         return
     del given["network"]
-    wanted = NewHome(root=home.root, **own, **given)
+    has_peer_source = given["peers"] or given["bootstrap"] or given["mdns"]
+    setup = setup_beside(given["genesis"])
+    wanted = NewHome(root=home.root, setup=replace(setup, peers=()) if has_peer_source else setup, **own, **given)
     with reading_bar() as progress:
         done = initialise(wanted, progress)
     print_warnings(list(done.warnings))
-    answer = {
-        "home": str(done.home.root),
-        "account": done.account,
-        "chain_id": done.chain_id,
-        "is_member": done.is_member,
-        "samples": None if done.samples is None else {"train": done.samples[0], "test": done.samples[1]},
-        "task": done.task,
-        "class_names": list(done.class_names),
-        "own_names": list(done.own_names),
-        "admits": done.admits,
-        "privacy": founding_privacy_text(done.home.load_genesis()),
-        **approval_json(done.home),
-        **_dataset_json(done.home, genesis_context(done.home, done.home.load_genesis())),
-    }
-    emit(answer, as_json, partial(_render, is_new=given["account_key"] is None))
+    emit(home_json(done), as_json, partial(_render, home=home, is_new=given["account_key"] is None))
 
 
 def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[str, Any]) -> None:
@@ -196,43 +183,9 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
         "member_file": str(done.file),
         "is_local": is_loopback(member.host),
         "others": [name for name in network.founders if name != member.name],
-        **_dataset_json(done.home, founding_context(done.agreement.task.body)),
+        **dataset_json(done.home, founding_context(done.agreement.task.body)),
     }
     emit(answer, as_json, _render_founder)
-
-
-def _dataset_json(home: "Home", context: "Context") -> dict[str, Any]:
-    """The encoder, folder, offered columns and policy of the new home's dataset."""
-    from bflnode.fl.data.text_flags import stored_text_warnings
-    from bflnode.node.config.dataset_names import FIRST
-    from bflnode.node.data.datasets import summary
-    from bflnode.node.privacy.datasets.store import DatasetStore
-    from bflnode.node.privacy.gate import Gate
-    from bflnode.node.privacy.owner.report import policy_json
-
-    if not home.shard.is_file():
-        return {**dict.fromkeys(("encoder", "folder", "table", "policy")), "text_warnings": []}
-    found = summary(home.shard)
-    encoder = found.preprocessing.encoder
-    return {
-        "encoder": encoder and {"name": encoder.name, "digest": encoder.digest},
-        "folder": found.folder and str(found.folder),
-        "table": table_json(found, home.shard),
-        "policy": policy_json(Gate(DatasetStore(home)), context, FIRST),
-        "text_warnings": stored_text_warnings(home.shard),
-    }
-
-
-def _dataset_facts(answer: dict[str, Any], data: str) -> list[tuple[str, str]]:
-    policy = answer["policy"]
-    if answer["folder"]:
-        return [("data", f"folder {answer['folder']}, read only by recipes"), ("recipe", recipe_hint(policy))]
-    if answer["encoder"]:
-        rule = "differential privacy is required" if policy["requires_privacy"] else "tasks may train without noise"
-        return [("data", data), ("encoder", answer["encoder"]["name"]), ("policy", unprotected_hint(policy) or rule)]
-    if answer["table"]:
-        return [("data", data), ("offers", class_list(answer["table"]["columns"]))]
-    return [("data", data)]
 
 
 _FOR_JOINING = ("admission", "admission_key", "test_set", "blobs", "peers", "bootstrap", "network_key")
@@ -248,9 +201,9 @@ def _render_founder(answer: dict[str, Any]) -> None:
     if answer["is_local"]:
         address += " (this machine only: give --address for others)"
     rows = [("home", answer["home"]), ("account", answer["account"]), ("address", address)]
-    rows += _dataset_facts(answer, data)
+    rows += dataset_facts(answer, data)
     if answer["class_names"]:
-        rows.append(("classes", _classes(answer)))
+        rows.append(("classes", classes_text(answer)))
     if answer["initial_model"]:
         rows.append(("starts from", f"model {short(answer['initial_model'])}, whose file all founders need"))
     facts(rows)
@@ -264,27 +217,14 @@ def _render_founder(answer: dict[str, Any]) -> None:
     )
 
 
-def _classes(answer: dict[str, Any]) -> str:
-    """The network's classes, and what the person calls them where that is something else."""
-    texts = []
-    for label, (name, own) in enumerate(zip(answer["class_names"], answer["own_names"], strict=True)):
-        remark = "" if own == name else f" (your {own})" if own else " (you have none)"
-        texts.append((name if name == str(label) else f"{label} {name}") + remark)
-    return class_list(texts)
+def _render(answer: dict[str, Any], home: "Home", is_new: bool) -> None:
+    from bflnode.node.config.settings import load_configuration
 
-
-def _render(answer: dict[str, Any], is_new: bool) -> None:
-    samples = answer["samples"]
-    data = "none yet: the node follows the chain, and trains once it has a dataset (`bflnode data add`)"
-    if samples is not None:
-        data = f"{samples['train']} samples for training, {samples['test']} for testing, for task {answer['task']}"
-    rows = [("home", answer["home"]), ("account", answer["account"]), ("chain", answer["chain_id"])]
-    rows += _dataset_facts(answer, data)
-    if answer["class_names"]:
-        rows.append(("classes", _classes(answer)))
-    if answer["privacy"]:
-        rows.append(("privacy", answer["privacy"]))
-    facts([*rows, *approval_facts(answer)])
+    show_home_terms(home)
+    facts(home_facts(answer))
+    p2p = load_configuration(home).p2p
+    if not (p2p.persistent_peers or p2p.bootstrap or p2p.mdns):
+        click.echo("The node knows no peer: give `start` a member's listening address (`bflnode status`) as --peer.")
     if not answer["is_member"]:
         who, key = (answer["admits"], "") if answer["admits"] else ("the network's operator", "--admission-key FILE ")
         which = "This account" if is_new else "If this account is not on the chain yet, it"

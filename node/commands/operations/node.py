@@ -38,6 +38,9 @@ from bflnode.node.commands.console.options import (
 from bflnode.node.commands.console.output import emit, facts, printable, table
 from bflnode.node.formatting import duration, moment, percent, short
 
+from .new_home import JoinRequest, flag
+from .start_join import data_options, join_network, join_options
+
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types
     from bflnode.node.config.home import Home
@@ -56,6 +59,8 @@ LOG_LINES = 3
 
 @click.command(
     epilog=examples(
+        "bflnode start --join testnet",
+        "bflnode start --join INVITATION --data patients.csv",
         "bflnode start --home node0",
         "bflnode start --peer /ip4/192.0.2.7/tcp/26656/p2p/12D3KooW…",
         "bflnode start --background",
@@ -63,6 +68,7 @@ LOG_LINES = 3
     )
 )
 @home_option
+@join_options
 @click.option(
     "--peer",
     "peers",
@@ -102,6 +108,7 @@ LOG_LINES = 3
     "background",
     help="Run in the background: log to a file and return once the node is up. Default: foreground.",
 )
+@data_options
 def start(
     home: "Home",
     peers: tuple[str, ...],
@@ -113,8 +120,10 @@ def start(
     bootstrap: tuple[str, ...],
     mdns: bool,
     background: bool,
+    join: str | None = None,
+    **joining: Any,
 ) -> None:
-    """Start the node.
+    """Start the node, or join a network with a new one.
 
     The node connects to the network, trains, votes and serves JSON-RPC. Ctrl-C or SIGTERM shuts it down cleanly.
 
@@ -124,9 +133,16 @@ def start(
     from bflnode.node.queries.reader import find_running
     from bflnode.storage.home_lock import HomeLock
 
-    running = find_running(home.require(), to_ask=False)
+    if join is None:
+        if unused := next((name for name, value in joining.items() if value), None):
+            raise click.UsageError(f"{flag(unused)} is for a new home: give --join too, or leave it out.")
+        home.require()
+    running = find_running(home, to_ask=False) if home.genesis_file.exists() else None
     if running is not None:
-        raise CommandError(f"a node already runs on {home.root}: process {running.pid}, RPC {running.rpc}")
+        another = "" if join is None else "; to join with another node, add --home NEW-FOLDER"
+        raise CommandError(f"a node already runs on {home.root}: process {running.pid}, RPC {running.rpc}{another}")
+    if join is not None:
+        join_network(home, JoinRequest.from_options(join, {**joining, "port": port, "rpc_port": rpc_port}))
     chosen = StartOptions(peers, port, rpc_port, log_level, state_sync, state_sync_peers, bootstrap, mdns)
     if background:
         _start_in_background(home, chosen)

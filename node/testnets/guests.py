@@ -1,0 +1,98 @@
+"""Guests: nodes that join a testnet from a home outside its folder. The testnet neither starts nor stops them.
+
+DIR/guests/NAME holds the path of each guest's home, so that it learns the names of later nodes.
+"""
+
+import fcntl
+import itertools
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+
+from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.support.progress import Progress, silent
+from bflnode.node.config.account_names import Names
+from bflnode.node.config.home import HomeError, read_genesis, read_seed
+from bflnode.node.founding.first_member import check_member_name
+from bflnode.node.founding.home_setup import HomeSetup
+from bflnode.node.founding.initialisation import Initialised, NewHome, initialise
+from bflnode.storage.errors import disk_errors
+
+from .folder import Testnet, load_testnet
+from .homes import peer_addresses, share_names, spare_shard
+from .models import approve_recipe
+
+
+def setup_from_testnet(testnet: Testnet) -> HomeSetup:
+    """The names and addresses of a testnet's nodes."""
+    names = {home.root.name: account_text(home.load_account()) for home in testnet.homes}
+    return HomeSetup(names={**Names(testnet.homes[0].names_file).accounts(), **names}, peers=peer_addresses(testnet))
+
+
+def setup_beside(genesis_file: Path) -> HomeSetup:
+    """`setup_from_testnet` for the readable testnet that holds this genesis file; otherwise the defaults."""
+    with suppress(HomeError):
+        testnet = load_testnet(genesis_file.parent)
+        if testnet.homes[0].load_genesis().chain_id == read_genesis(genesis_file).chain_id:
+            return setup_from_testnet(testnet)
+    return HomeSetup()
+
+
+def add_guest(testnet: Testnet, wanted: NewHome, progress: Progress = silent) -> Initialised:
+    """Make and admit a guest's home. Without data it takes a spare shard, and without a name it is numbered.
+
+    Raises:
+        HomeError: the name is taken, the data does not fit, or no spare shard is left. Nothing is used up then.
+    """
+    with disk_errors(testnet.directory, "joining the testnet"), _locked(testnet):
+        first, setup = testnet.homes[0], setup_from_testnet(testnet)
+        name = _free_name(wanted.name, setup)
+        spare = None if wanted.data else spare_shard(testnet)
+        network_key = read_seed(first.network_key_file) if first.network_key_file.exists() else None
+        complete = replace(
+            wanted,
+            name=name,
+            shard=spare,
+            admission_key=_admission_key(testnet),
+            blobs=first.blobs if testnet.options.sites else testnet.directory / "blobs",
+            test_set=first.test_set if first.test_set.exists() else None,
+            setup=replace(setup, network_key=network_key, accepts_task_epsilon=spare is not None),
+        )
+        done = initialise(complete, progress)
+        testnet.guest_folder.mkdir(exist_ok=True)
+        for earlier, home in testnet.guests.items():
+            if home.root == done.home.root.absolute():  # that guest's home was deleted
+                (testnet.guest_folder / earlier).unlink()
+        (testnet.guest_folder / name).write_bytes(os.fsencode(done.home.root.absolute()))
+        share_names(testnet)
+        if spare is not None:
+            spare.unlink()
+            approve_recipe(done.home, testnet.options, len(setup.names), len(setup.names) + 1)
+        return done
+
+
+@contextmanager
+def _locked(testnet: Testnet) -> Iterator[None]:
+    """Keep simultaneous guests from taking the same name or shard."""
+    with testnet.genesis_file.open("rb") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        yield
+
+
+def _free_name(name: str, setup: HomeSetup) -> str:
+    if not name:
+        numbered = (f"guest{number}" for number in itertools.count(1))
+        return next(one for one in numbered if one not in setup.names)
+    check_member_name(name)
+    if name in setup.names:
+        raise HomeError(f"the testnet already has a node named {name}: choose another --name")
+    return name
+
+
+def _admission_key(testnet: Testnet) -> Path:
+    """The key file that admits new accounts. In a testnet of sites it is a founder's account key."""
+    admitting = read_genesis(testnet.genesis_file).admission_key
+    keys = (home.account_key_file for home in testnet.homes if home.load_account() == admitting)
+    return next(keys, testnet.directory / "admission.key")

@@ -90,6 +90,10 @@ for _command in (data_schema, data_check, data_policy, data_report, data_withdra
 for _command in (task_pending, task_approve, task_reject):
     task.add_command(_command)
 evidence.add_command(evidence_extract)
+for _group in (chain, decision, encoder, evidence, experiment, model, recipe, snapshot, validator):
+    bflnode.set_default(_group, "list")
+for _group in (reputation, reward):
+    bflnode.set_default(_group, "show")
 keep_summaries_whole(bflnode)
 
 

@@ -56,6 +56,11 @@ def short(identifier: str | None) -> str:
     return "-" if identifier is None else identifier[:SHORT_ID]
 
 
+def task_label(name: str, identifier: str) -> str:
+    """A task's name and short id. Commands accept either, or both as they are written here."""
+    return f"{name} ({short(identifier)})"
+
+
 def percent(fraction: float | None) -> str:
     """An accuracy."""
     return "-" if fraction is None else f"{100 * fraction:.1f} %"

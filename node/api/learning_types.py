@@ -181,6 +181,7 @@ class TaskParticipant(TypedDict):
     misses: int
     is_leaving: bool
     reputation: int
+    is_expelled: NotRequired[bool]
     pace_ms: NotRequired[int]
     included: NotRequired[int]
     standing: float | None
@@ -277,6 +278,8 @@ class Publishing(TypedDict):
     price: int
     places: int
     validators: int
+    sites: int
+    """The number of members that are expected to have data."""
     candidates: list[Candidate]
 
 
@@ -371,6 +374,8 @@ class RoundDetails(TypedDict):
     """Why it ended without a result; else empty."""
     remarks: NotRequired[list[str]]
     """Sentences on capped sample weights."""
+    expelled: NotRequired[list[str]]
+    """The accounts that the task has expelled by now, whether before or after this round."""
     opened_height: int
     opened_ms: int
     clients: list[RoundClient]
@@ -659,6 +664,7 @@ class ReputationHistory(TypedDict):
 class ModelLine(TypedDict):
     """A file of a task, such as a model or a probe set."""
 
+    task: NotRequired[str]
     kind: str
     id: str
     origin: str

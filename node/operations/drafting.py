@@ -1,6 +1,5 @@
 """Drafts a task for the chain that a node follows. Nothing is stored or sent."""
 
-from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -16,7 +15,7 @@ from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.api.learning_types import ENDED, Model
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, content_id, with_description
-from bflnode.node.queries.reader import Reader, open_reader
+from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import with_default_participants
 from bflnode.node.tasks.conflicts import missing_rule
@@ -67,9 +66,10 @@ def draft_task(
     with open_reader(home) as reader:
         chain = reader.edition()
         rules = rules_of(chain["edition"])
-        validators = reader.publishing(architecture=settings.architecture)["validators"]
-        # Until sites have registered for a task, as after a continuation, all members are expected.
-        sites = max(validators, max(_client_counts(reader), default=0) or len(chain.get("members") or ()))
+        network = reader.publishing(architecture=settings.architecture)
+        validators = network["validators"]
+        # A node before version 0.5 sends no estimate.
+        sites = network.get("sites") or max([validators, *(task["clients"] for task in reader.tasks())])
         settings = with_propensity_models(reader, settings, notify)
     settings = with_default_participants(settings, sites)
     if not is_dry_run and (missing := missing_rule(settings, rules, ["has_manifests"])):
@@ -86,23 +86,6 @@ def draft_task(
     if not rules.has_manifests and settings.columns is not None and (keys := settings.columns.format_4_keys):
         draft = replace(draft, warnings=(*draft.warnings, NEW_SCHEMA.format(keys=", ".join(keys))))
     return with_analysis_version(draft, rules)
-
-
-def _client_counts(reader: Reader) -> Iterator[int]:
-    """Each task's number of clients without removed members, whom a task that had already ended still counts."""
-    removed = _removed_members(reader)
-    for task in reader.tasks():
-        participants = reader.task(reference=task["id"])["participants"] if removed else []
-        yield task["clients"] - sum(one["account"] in removed and not one["is_leaving"] for one in participants)
-
-
-def _removed_members(reader: Reader) -> set[str]:
-    """All keys of removed members. A member whose key was replaced is still a member."""
-    try:
-        chain = reader.decisions()
-    except RpcError:  # a node of version 0.2.0, which has no decisions
-        return set()
-    return set(chain["removed"]).difference(*(member["earlier_keys"] for member in chain["members"]))
 
 
 def _initial_file(home: Home, settings: TaskSettings, folder: Path, scratch: Path, notify: Notify) -> Path:

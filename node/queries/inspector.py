@@ -49,7 +49,7 @@ from bflnode.node.api.errors import InspectionError
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import SHORT_ID
 from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, public_json
-from bflnode.node.runtime.member_names import MemberNames
+from bflnode.node.runtime.member_names import MemberNames, founders_of
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.participation import task_notes
@@ -66,6 +66,8 @@ from .contribution import prospect_json
 from .manifests import manifest_json
 from .references import by_prefix, completed_id, find_account, find_task
 from .tasks import (
+    expected_sites,
+    expelled_accounts,
     latest_entry,
     participation,
     publishing,
@@ -374,7 +376,10 @@ class Inspector:
     def publishing(self, architecture: str, class_names: str = "") -> learning_types.Publishing:
         """What publishing a task costs now, and who has such data; names of classes are separated by commas."""
         names = tuple(class_names.split(",")) if class_names else ()
-        return publishing(self._sources.state, self.account_id, architecture, names)
+        state, genesis, home = self._sources.state, self._store.genesis, self._sources.home
+        founders = founders_of(home) if home is not None and genesis.tasks else []
+        sites = expected_sites(state, genesis, {member.account: member.rows for member in founders})
+        return publishing(state, self.account_id, architecture, names, sites)
 
     def result(self, task: str = "", number: str = "") -> learning_types.Result:
         """The common model of a published task's learning round, by default the last settled one, and its file if here.
@@ -489,7 +494,9 @@ class Inspector:
         found, owner = self.find_round(number, task)
         journal = [entry for entry in self._sources.journal.entries() if _is_of(entry.task, entry.number, found)]
         told = epsilons_told(self._state, owner, found.slot.number)
-        return inspection_rounds.round_json(found, owner, told, journal)
+        answer = inspection_rounds.round_json(found, owner, told, journal)
+        answer["expelled"] = expelled_accounts(self._state, owner)
+        return answer
 
     def rounds(
         self, task: str = "", count: int | None = None, before: int | None = None
@@ -589,7 +596,8 @@ class Inspector:
         rounds: list[LearningRound | SettledRound] = [*settled, *([running] if running else [])]
         if number:
             rounds = [self.find_round(number, owner.id.hex())[0]]
-        return inspection_models.models_json(self._sources.blobs, owner, rounds, with_task=not number)
+        lines = inspection_models.models_json(self._sources.blobs, owner, rounds, with_task=not number)
+        return [{**line, "task": owner.id.hex()} for line in lines]
 
     def model(
         self, *, identifier: str = "", client: str = "", cluster: int | None = None, number: str = "", task: str = ""

@@ -8,6 +8,7 @@ from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.node.api import learning_types
 from bflnode.node.api.errors import missing_manifest
 from bflnode.node.api.methods import Questions
+from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError
 
@@ -34,7 +35,9 @@ def known_model(blobs: BlobStore | None, task: Task) -> TaskModel | None:
 
 
 def model_label(task: Task, model: TaskModel | None) -> str:
-    """The model's description for people, or the architecture id if the model is unknown."""
+    """The model's description for people, or the architecture id if the model is unknown. An analysis is named."""
+    if not (profile := profile_of(task)).has_model:
+        return profile.label
     return task.specification.architecture if model is None else model.label
 
 

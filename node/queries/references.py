@@ -8,7 +8,7 @@ from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.config.account_names import matching_accounts
 from bflnode.node.formatting import MIN_PREFIX as MIN_PREFIX
-from bflnode.node.formatting import short
+from bflnode.node.formatting import short, task_label
 
 MAX_LISTED_TASKS = 4
 """Tasks that the one-line error about an ambiguous reference lists."""
@@ -84,8 +84,7 @@ def find_task(reference: str, tasks: Sequence[Task], account: AccountId) -> Task
     found = [
         task
         for task in tasks
-        if reference
-        in (str(task.number), task.specification.name, f"{task.specification.name} ({short(task.id.hex())})")
+        if reference in (str(task.number), task.specification.name, task_label(task.specification.name, task.id.hex()))
         or (len(digits) >= MIN_PREFIX and task.id.hex().startswith(digits))
     ]
     if not found:

@@ -38,6 +38,9 @@ from bflnode.storage.chain_store import ChainStore
 from .contribution import reputation_json, reputation_sentences, summarise_contribution, worth_json, worth_sentences
 from .task_remarks import REPEATED_AS_COPY, UNCHANGED, is_own_repeat, screening_sentences
 
+MAX_ROUNDS_SEARCHED = 1000
+"""Rounds that one request decodes to find an expelled client's last exclusion."""
+
 MAX_BLOCKS_SEARCHED = 500
 """Blocks of a round that are searched for votes on a model: a round has about five, more only after long waits."""
 
@@ -181,6 +184,7 @@ def explain(
             "transactions": _transactions(store, found, None),
             "explanation": [
                 *_why_absent(found, task, participant),
+                *(_last_exclusion(state, found, account) if is_expelled(participant) else ()),
                 *_aggregator_sentences(found, task, income),
                 *for_task,
             ],
@@ -398,13 +402,26 @@ def _why_absent(settled: SettledRound, task: Task, participant: Participant | No
     if task.terms is not None and is_expelled(participant):
         return [
             f"The account received no client payout: it was not registered {opened}. The task has expelled it for "
-            "updates that were rejected as oversized, copied or not delivered: see the rounds in which it took part."
+            "updates that were rejected as oversized, copied or not delivered."
         ]
     left = " The client has since left, voluntarily or after three consecutive missed rounds." * participant.is_leaving
     return [
         f"The account received no client payout: it was not registered {opened}. A client that misses three "
         f"consecutive rounds is deregistered, and registers again when its node is running.{left}"
     ]
+
+
+def _last_exclusion(state: StateReader, settled: SettledRound, account: AccountId) -> list[str]:
+    """The reason for which an expelled client was excluded from its last round before `settled`."""
+    task = settled.slot.task
+    for number in range(settled.slot.number - 1, 0, -1)[:MAX_ROUNDS_SEARCHED]:
+        if (earlier := SETTLED.get(state, settled_key(task, number))) is None:
+            break
+        for position, client in enumerate(earlier.clients):
+            if client.account == account and client.exclusion in REASONS:
+                reasons = screening_sentences(earlier, position) or [REASONS[client.exclusion]]
+                return [f"It was last excluded in learning round {number}.", *reasons]
+    return ["The learning rounds in which it took part give the reasons."]
 
 
 def _progress(current: LearningRound, position: int | None) -> list[str]:

@@ -72,8 +72,11 @@ def _last_screening(state: StateReader, task: Task) -> Iterator[str]:
 def _capped_counts(found: LearningRound | SettledRound, task: Task) -> list[str]:
     """A round's record has only the capped counts."""
     counts = [client.samples for client in found.clients]
-    if not counts or not _weighs_samples(task) or max(counts) != (cap := MOST_MEDIAN_SAMPLES * median_low(counts)):
+    cap = MOST_MEDIAN_SAMPLES * median_low(counts or [0])
+    if not cap or max(counts) != cap or not profile_of(task).publishes_count:
         return []
+    if not _weighs_samples(task):
+        return [f"A round records at most {cap:,} samples per client, {MOST_MEDIAN_SAMPLES} times the median."]
     return [f"{_cap_text(cap)}; clients at the cap: {counts.count(cap)}."]
 
 

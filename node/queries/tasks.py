@@ -4,12 +4,15 @@ What belongs here: JSON of tasks and participants. Finding a task by its name is
 """
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import cache, partial
 from typing import cast
 
+from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import Participant, Task, TaskStatus
 from bflnode.consensus.chain.terms import Election, screen_of
+from bflnode.consensus.chain.transaction import ActionKind
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import AccountId, Hash
@@ -17,8 +20,9 @@ from bflnode.consensus.economy.payment import net_round_pay
 from bflnode.consensus.economy.reputation import POINT, settled_rounds, standing
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.publication import MAX_TASKS_OF_REQUESTER, can_open, is_accepted, publishing_price
+from bflnode.consensus.rounds.registration import is_expelled
 from bflnode.consensus.store.archive import is_archived, registrations
-from bflnode.consensus.store.membership import current_key, is_removed
+from bflnode.consensus.store.membership import DECISIONS, current_key, is_removed, voting_members
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, all_tasks, current_validators, settled_key
 from bflnode.consensus.store.task_tables import MAX_OPEN_TASKS, VALUATIONS
 from bflnode.consensus.store.tree import StateReader
@@ -198,7 +202,7 @@ def settled_height(state: StateReader, entry: RoundEntry) -> int | None:
 
 
 def publishing(
-    state: StateReader, account: AccountId, architecture_id: str, names: Sequence[str]
+    state: StateReader, account: AccountId, architecture_id: str, names: Sequence[str], sites: int = 0
 ) -> learning_types.Publishing:
     """What whoever publishes a task has to know: its price, whether there is room, and who could take part.
 
@@ -219,8 +223,42 @@ def publishing(
         "price": publishing_price(state),
         "places": max(0, min(MAX_OPEN_TASKS - len(contracts), MAX_TASKS_OF_REQUESTER - own)),
         "validators": len(current_validators(state)),
+        "sites": sites,
         "candidates": [{"account": account_text(key), "samples": count} for key, count in sorted(samples.items())],
     }
+
+
+def expected_sites(state: StateReader, genesis: Genesis, declared_rows: Mapping[AccountId, int]) -> int:
+    """An estimate of the number of members with data. It reads no archive.
+
+    This is the size of the largest task without removed members, or before any registration the number of members.
+    Validators can raise it, unless they have never registered and either founded the network without data or let a
+    task pass. `declared_rows` has the founders' dataset sizes for the founding task.
+    """
+    tasks = all_tasks(state)
+    current, is_gone = cache(partial(current_key, state)), cache(partial(is_removed, state))
+    largest, registered = 0, set[AccountId]()
+    for task in tasks:
+        entries = registrations(state, task.id)
+        registered.update(current(entry.account) for entry in entries)
+        largest = max(largest, sum(not entry.is_leaving and not is_gone(current(entry.account)) for entry in entries))
+    idle = {account for account in _members_at_last_task(state, genesis, tasks) if account not in declared_rows}
+    idle |= {account for account, rows in declared_rows.items() if not rows}
+    without_data = set(map(current, idle)) - registered
+    validators = set(current_validators(state).accounts) - without_data
+    members = set(voting_members(state) or ()) - without_data
+    return max(len(validators), largest or len(members))
+
+
+def _members_at_last_task(state: StateReader, genesis: Genesis, tasks: Sequence[Task]) -> list[AccountId]:
+    """The genesis validators and added members that could have joined a task which has run."""
+    times_ms = [task.header_ms for task in tasks if task.round > 1 or task.status is TaskStatus.DONE]
+    if not times_ms:
+        return []
+    last_ms = max(times_ms)
+    actions = (action for _, record in DECISIONS.scan(state) if record.time_ms < last_ms for action in record.actions)
+    added = [action.account for action in actions if action.kind is ActionKind.ADD_MEMBER]
+    return [*(validator.account for validator in genesis.validators), *added]
 
 
 def _acceptance(state: StateReader, task: Task) -> learning_types.Acceptance:
@@ -244,7 +282,14 @@ def _participant_json(
 ) -> learning_types.TaskParticipant:
     """A participant; `standing` is what its requester's earlier tasks have shown, in points."""
     points = None if task.terms is None else standing(state, task.requester, entry.account) / POINT
-    return cast(learning_types.TaskParticipant, {**record_to_json(entry), "standing": points, "epsilon": epsilon})
+    added = {"standing": points, "epsilon": epsilon, "is_expelled": task.terms is not None and is_expelled(entry)}
+    return cast(learning_types.TaskParticipant, {**record_to_json(entry), **added})
+
+
+def expelled_accounts(state: StateReader, task: Task) -> list[str]:
+    """The sites that cannot register for a task again."""
+    entries = () if task.terms is None else PARTICIPANTS.scan(state, task.id)
+    return [account_text(entry.account) for _, entry in entries if is_expelled(entry)]
 
 
 def _is_alike(task: Task, architecture_id: str, names: Sequence[str]) -> bool:

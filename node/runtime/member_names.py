@@ -12,20 +12,26 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.account_names import ACCOUNT, ChainNames, Names, store_chain_names
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.founding.founding_file import read_founding_file
+from bflnode.node.founding.member import Member
 from bflnode.node.state.chain import Chain
 from bflnode.storage.errors import StorageError
 
 _log = logging.getLogger(__name__)
 
 
-def founder_names(home: Home) -> dict[str, AccountId]:
-    """The founders' signed names. A testnet's genesis file has none."""
+def founders_of(home: Home) -> list[Member]:
+    """The founders' signed statements. A testnet's genesis file has none."""
     try:
         file = read_founding_file(home.genesis_file)
     except HomeError as error:
         _log.debug("the founders' names are unknown: %s", error)
-        return {}
-    return {} if file is None else {signed.member.name: signed.member.account for signed in file.members}
+        return []
+    return [] if file is None else [signed.member for signed in file.members]
+
+
+def founder_names(home: Home) -> dict[str, AccountId]:
+    """Each founder's account, by name."""
+    return {member.name: member.account for member in founders_of(home)}
 
 
 def chain_names(state: StateReader, founders: Mapping[str, AccountId]) -> ChainNames:

@@ -175,6 +175,7 @@ RETIRED = {
         "SHOWN_CLASSES": "node.formatting",
     },
     "node.commands.console.output": {
+        "FULL_WIDTH": "_compat.names.commands.output_limits",
         "SHORT_ID": "node.formatting",
         "duration": "node.formatting",
         "moment": "node.formatting",
@@ -186,6 +187,7 @@ RETIRED = {
         "VALID_FOR_MS": "node.operations.sending",
     },
     "node.commands.console.task_report": {
+        "SUM_SETTINGS": "node.api.record_text",
         "SHOWN_CANDIDATES": "node.operations.quote",
         "unprotected_text": "node.operations.quote",
     },
@@ -208,6 +210,9 @@ RETIRED = {
         "task": "node.commands.training.tasks",
         "task_list": "node.commands.training.tasks",
         "task_show": "node.commands.training.tasks",
+    },
+    "node.commands.ledger.chain": {
+        "SHOWN_BODY": "_compat.names.commands.output_limits",
     },
     "node.commands.operations.testnet": {
         "MICRO": "_compat.names.commands.operations_testnet",

@@ -1,6 +1,9 @@
 """The command lists in `--help`: sections at the top level, and summaries that are never truncated."""
 
+import inspect
 import sys
+from collections.abc import Mapping
+from types import MappingProxyType
 
 import click
 
@@ -11,12 +14,28 @@ class SectionedRoot(Root):
     """A root command whose help lists its commands under section headings."""
 
     sections: tuple[tuple[str, tuple[click.Command, ...]], ...] = ()
+    defaults: Mapping[click.Command, str] = MappingProxyType({})
 
     def add_section(self, heading: str, *commands: click.Command) -> None:
         """Register commands, to be listed under `heading` in the given order."""
         self.sections += ((heading, commands),)
         for command in commands:
             self.add_command(command)
+
+    def set_default(self, group: click.Group, subcommand: str) -> None:
+        """Run a subcommand if the group is called without one."""
+        self.defaults = {**self.defaults, group: subcommand}
+        group.help = f"{inspect.cleandoc(group.help or '')}\n\nWithout a subcommand, runs `{group.name} {subcommand}`."
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Find the command, and insert its default subcommand if at most options follow."""
+        name, command, rest = super().resolve_command(ctx, args)
+        is_bare = not rest or (rest[0].startswith("-") and rest[0] not in ("--", *ctx.help_option_names))
+        if command is not None and command in self.defaults and is_bare and not ctx.resilient_parsing:
+            rest = [self.defaults[command], *rest]
+        return name, command, rest
 
     def format_commands(
         self,

@@ -9,7 +9,7 @@ from bflnode.node.api import comparison_text as text
 from bflnode.node.api.learning_types import CalibrationBin, Comparison, JournalEntry
 from bflnode.node.formatting import short
 
-from .output import printable, table
+from .output import paragraph, printable, table
 
 PLOT_WIDTH = 22
 """Characters of one model's calibration plot: three fit into 80 columns."""
@@ -31,7 +31,8 @@ def print_comparison(comparison: Comparison, title: str) -> None:
     """Print one site's table, calibration plot and verdict."""
     _print_scores(comparison, f"{title}, {comparison['rows']} test rows")
     if verdict := text.verdict(comparison):
-        click.echo("\n".join(["", *filter(None, (text.baseline_text(comparison), verdict))]))
+        for line in ("", *filter(None, (text.baseline_text(comparison), verdict))):
+            paragraph(line)
 
 
 def print_sites(mean: Comparison, sites: Mapping[str, Comparison]) -> None:
@@ -46,10 +47,10 @@ def print_sites(mean: Comparison, sites: Mapping[str, Comparison]) -> None:
         if sentence := text.baseline_text(own):
             named.setdefault(sentence, []).append(printable(name))
     for sentence, names in named.items():
-        click.echo(sentence if len(names) == len(sites) else f"{', '.join(names)}: {sentence}")
+        paragraph(sentence if len(names) == len(sites) else f"{', '.join(names)}: {sentence}")
     for name, own in sites.items():
         if (best := text.baseline(own)) is not None and best["better_alone"]:
-            click.echo(text.verdict(own, printable(name)))
+            paragraph(text.verdict(own, printable(name)))
 
 
 def print_rounds(entries: Sequence[JournalEntry]) -> None:
@@ -94,4 +95,6 @@ def calibration_lines(comparison: Comparison) -> list[str]:
 
 def _print_scores(comparison: Comparison, title: str) -> None:
     table((title, *text.score_headings(comparison)), text.score_rows(comparison))
-    click.echo("\n".join(calibration_lines(comparison)))
+    heading, *plot = calibration_lines(comparison)
+    paragraph(heading)
+    click.echo("\n".join(plot))

@@ -1,15 +1,70 @@
-"""Members as operators name them: by a name, an account id, or a prefix of one."""
+"""Members and tasks as commands print and read them: by a name, an id, or a prefix of one."""
 
+import re
 from typing import TYPE_CHECKING
+
+from bflnode.node.formatting import short, task_label
 
 from .options import CommandError
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping
 
     from bflnode.consensus.codec.types import AccountId
     from bflnode.node.api.decision_types import Decisions
+    from bflnode.node.api.methods import Questions
     from bflnode.node.config.home import Home
+
+
+class Labels:
+    """Writes accounts by name. A plain call gives the name, or else the short id."""
+
+    def __init__(self, names: "Mapping[str, str]") -> None:
+        self.names = names
+
+    def __call__(self, account: str | None) -> str:
+        """An account in a table or a list."""
+        from bflnode.node.config.account_names import account_label
+
+        return account_label(account, self.names)
+
+    def with_id(self, account: str | None) -> str:
+        """The name and the short id."""
+        from bflnode.node.config.account_names import named_account
+
+        return "-" if account is None else named_account(account, self.names)
+
+    def listed(self, accounts: "Iterable[str]") -> str:
+        """Several accounts, separated by commas."""
+        return ", ".join(map(self, accounts))
+
+    def in_text(self, text: str) -> str:
+        """A node's sentence with names, and with short ids instead of whole ones."""
+        from bflnode.node.config.account_names import with_names
+
+        return re.sub(r"\b[0-9a-f]{64,72}\b", lambda found: short(found[0]), with_names(text, self.names))
+
+
+def labels_of(reader: "Questions", home: "Home") -> Labels:
+    """The names that a node knows and accepts."""
+    from bflnode.node.api.errors import RpcError
+    from bflnode.node.config.account_names import known_names
+
+    try:
+        return Labels(reader.names())
+    except RpcError:  # a node before version 0.5
+        return Labels(known_names(home))
+
+
+def chosen_task(reader: "Questions", reference: str) -> tuple[str, str]:
+    """A task's id and label. Further queries use the id, because the default task can change between them."""
+    task = reader.task(reference=reference)
+    return task["id"], task_label(task["name"], task["id"])
+
+
+def task_labels(reader: "Questions") -> dict[str, str]:
+    """The label of each task, by id."""
+    return {task["id"]: task_label(task["name"], task["id"]) for task in reader.tasks()}
 
 
 def member_names(home: "Home", chain: "Decisions") -> dict[str, str]:

@@ -25,10 +25,10 @@ PIPE_WIDTH = 240
 PATIENCE_S = 0.5
 """What is read sooner gets no bar: it would only be left on the screen."""
 
-FULL_WIDTH = 10_000
-"""Columns in which every table fits."""
-
 _LINE_BREAK = re.compile(r"[\n\u2028\u2029]")
+
+_WORD = re.compile(r"( *)((?:^bflnode .*|`[^`]*`| %| s\b|[^ ])+)")
+"""Spaces, and the text up to the next possible line break. Commands stay whole, so that they can be copied."""
 
 
 def emit(answer: Answer, as_json: bool, render: Callable[[Answer], None]) -> None:
@@ -53,7 +53,7 @@ def table(headings: Sequence[str], rows: Iterable[Sequence[object]], empty: str 
     headings = [printable(heading) for heading in headings]
     cells = [[printable(cell) for cell in row] for row in rows]
     if not cells:
-        click.echo(empty)
+        paragraph(empty)
     elif not _print_grid(headings, cells):
         for row in cells:
             click.echo()
@@ -63,25 +63,44 @@ def table(headings: Sequence[str], rows: Iterable[Sequence[object]], empty: str 
 def _print_grid(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> bool:
     """Print a table as a grid, unless that would cut words off; whether it was printed."""
     from rich import box
+    from rich.cells import cell_len
     from rich.console import Console
     from rich.table import Table
 
-    grid = Table(box=box.SIMPLE_HEAD, pad_edge=False)
-    for heading, *column in zip(headings, *rows, strict=True):
-        is_whole = heading.endswith("id") or not any(" " in text for text in (heading, *column))
-        grid.add_column(heading, no_wrap=is_whole, overflow="fold")
+    width = terminal_width(sys.stdout)
+    columns = list(zip(headings, *rows, strict=True))
+    if width is None or sum(max(map(cell_len, column)) + 3 for column in columns) - 1 <= width:
+        grid = Table(box=box.SIMPLE_HEAD, pad_edge=False)
+        for column in columns:
+            is_whole = column[0].endswith("id") or not any(" " in text for text in column)
+            grid.add_column(column[0], no_wrap=is_whole, overflow="fold")
+    elif widths := _narrowed(columns, width - 2 * len(columns) + 1):
+        grid = Table(box=box.SIMPLE_HEAD, padding=(0, 0, 0, 1), show_edge=False)
+        for heading, column_width in zip(headings, widths, strict=True):
+            grid.add_column(heading, width=column_width, overflow="fold")
+    else:
+        return False
     for row in rows:
         grid.add_row(*row)
-    width = terminal_width(sys.stdout)
-    columns = PIPE_WIDTH if width is None else width
-    console = Console(file=unfiltered(sys.stdout), width=columns, markup=False, emoji=False, highlight=False)
-    if (
-        width is not None
-        and console.measure(grid, options=console.options.update(max_width=FULL_WIDTH)).minimum > width
-    ):
-        return False
-    console.print(grid)
+    console = Console(
+        file=unfiltered(sys.stdout), width=width or PIPE_WIDTH, markup=False, emoji=False, highlight=False
+    )
+    console.print(*([grid] if grid.show_edge else ["", grid, ""]))
     return True
+
+
+def _narrowed(columns: Sequence[Sequence[str]], total: int) -> list[int] | None:
+    """Column widths within a total: headings wrap first, then cells. None if a word would be cut."""
+    from rich.cells import cell_len
+
+    widths = [max(map(cell_len, column)) for column in columns]
+    words = [max(map(cell_len, " ".join(column).split()), default=0) for column in columns]
+    cells = [max(word, *map(cell_len, column[1:])) for word, column in zip(words, columns, strict=True)]
+    for minimum in (cells, words):
+        while sum(widths) > total and widths != minimum:
+            slack = [width - least for width, least in zip(widths, minimum, strict=True)]
+            widths[slack.index(max(slack))] -= 1
+    return widths if sum(widths) <= total else None
 
 
 @contextmanager
@@ -125,9 +144,29 @@ def terminal_width(stream: TextIO) -> int | None:
 
 
 def facts(pairs: Iterable[tuple[str, object]]) -> None:
-    """Print names and values below each other."""
-    for line in fact_lines(pairs):
-        click.echo(line)
+    """Print names and values below each other. Values wrap in a terminal; a pipe gets one line for each."""
+    known = [(name, printable(value)) for name, value in pairs]
+    for line, (_, value) in zip(fact_lines(known), known, strict=True):
+        click.echo(_wrapped(line.removesuffix(value), value))
+
+
+def paragraph(text: str) -> None:
+    """Print a line of prose, wrapped in a terminal."""
+    click.echo(_wrapped("", printable(text)))
+
+
+def _wrapped(label: str, text: str) -> str:
+    """A text after a label, with a hanging indent. A long id or path loses indent instead of being split."""
+    width = terminal_width(sys.stdout)
+    if width is None:
+        return label + text
+    lines = [label]
+    for spaces, word in _WORD.findall(text):
+        if not lines[-1] or len(lines[-1] + spaces + word) <= width:
+            lines[-1] += spaces + word
+        else:
+            lines.append(" " * min(len(label), width - len(word)) + word)
+    return "\n".join(line.rstrip() for line in lines)
 
 
 def notify(line: str) -> None:

@@ -1,11 +1,9 @@
 """A task's pooled metrics in the terminal and in TensorBoard."""
 
-import click
-
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.selection_types import REPORTING_RULE, Selection
 
-from .output import printable, table
+from .output import paragraph, printable, table
 
 
 def print_pooled_rounds(selection: Selection | None, sites: int = 0) -> None:
@@ -25,7 +23,7 @@ def print_pooled_rounds(selection: Selection | None, sites: int = 0) -> None:
     ]
     table(["round", f"pooled {printable(metric)}", "test samples", "sites", ""], rows, empty="")
     if (best := selection["best"]) and best["sites"] < sites:
-        click.echo(f"Only {best['sites']} of {sites} sites scored the best model. {REPORTING_RULE}.")
+        paragraph(f"Only {best['sites']} of {sites} sites scored the best model. {REPORTING_RULE}.")
 
 
 def event_rows(selection: Selection) -> list[dict[str, object]]:

@@ -7,12 +7,14 @@ import click
 
 from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.node.api import learning_types
+from bflnode.node.api.record_text import setting_facts
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_names import named_account
-from bflnode.node.formatting import duration, moment, plain_tokens, short
+from bflnode.node.formatting import duration, moment, plain_tokens, task_label
 from bflnode.node.operations.quote import BY_CLUSTERS, PARTS, Plan, plan_text
 
 from .measures import class_list
+from .members import Labels
 from .output import facts, size_text, table
 from .selection_text import print_pooled_rounds
 
@@ -25,14 +27,16 @@ ELECTIONS = {
     "stake": "validators drawn by stake aggregate",
 }
 
+_ELECTION_LIMITS = {
+    "cacc": ", but only if they are validators; if no validator trains, this is a draw by stake",
+    "race": "; only training earns reputation, so if no validator trains, this is a draw by stake",
+}
+
 STATUSES = {
     "proposed": "proposed: validators have not accepted it yet",
     "valuing": "trained: contributions are being evaluated",
 }
 """What a status means, where the word alone doesn't say it."""
-
-SUM_SETTINGS = ("name", "rounds", "reward", "clients_min", "clients_start", "clients_max")
-"""The fields of a specification that apply to Newton's method and to analyses."""
 
 CAUTIONS = (
     "Sybil attack: several accounts of one owner count as several participants; admission must prevent that",
@@ -52,48 +56,39 @@ def render_task(
 ) -> None:
     """A task with its participants; `names` has the owner's names of accounts, and `query` the lines of its query."""
     awaited = ", ".join(named_account(account, names or {}) for account in answer.get("waiting_for", ()))
-    specification = dict(answer["specification"])
-    deadlines = specification.pop("deadlines")
-    if not answer["trains_locally"]:
-        specification = {name: value for name, value in specification.items() if name in SUM_SETTINGS}
-    status = STATUSES.get(answer["status"], answer["status"]) + " (converged)" * answer.get("is_converged", False)
+    label = Labels(names or {})
+    expelled = [entry["account"] for entry in answer["participants"] if entry.get("is_expelled")]
     facts(
         [
-            ("task", answer["id"]),
-            ("status", f"{status}, round {answer['round']} of {answer['rounds']}"),
+            ("task", f"{task_label(answer['name'], answer['id'])}, number {answer['number']}"),
+            ("status", _status_text(answer)),
             *([("reason", answer["status_reason"])] if answer.get("status_reason") else []),
-            *(("note", remark) for remark in answer.get("remarks", ())),
+            *(("note", label.in_text(remark)) for remark in answer.get("remarks", ())),
+            *expulsion_facts(expelled, label),
             *([("waiting for", awaited)] if awaited else []),
             *([("model", answer.get("model_label", answer["architecture"]))] if answer["has_model"] else []),
             *(selection_facts(answer["selection"]) if "selection" in answer else ()),
             *query,
-            *_method_facts(answer),
-            ("requester", answer["requester"]),
-            ("escrow", f"{answer['escrow']} micro-tokens"),
-            *_contract_facts(answer),
-            *((name.replace("_", " "), "-" if value == NO_FILE else value) for name, value in specification.items()),
-            *(
-                (f"deadline {name.removesuffix('_ms')}", f"{value} ms")
-                if name.endswith("_ms")
-                else (f"deadline {name}", value)
-                for name, value in deadlines.items()
-            ),
+            *_method_facts(answer, label),
+            ("requester", label.with_id(answer["requester"])),
+            ("escrow", f"{plain_tokens(answer['escrow'])} tokens"),
+            *_contract_facts(answer, label),
+            *setting_facts(answer["specification"], trains_locally=answer["trains_locally"]),
         ]
     )
     rating = [] if answer["terms"] is None else ["score"]
     heading = epsilon_heading(answer["participants"])
     table(
-        ["participant", "samples", "reputation", *rating, "misses", "leaving", *heading, "base model id"],
+        ["participant", "samples", "reputation", *rating, "misses", "status", *heading],
         [
             (
-                short(entry["account"]),
+                label(entry["account"]),
                 entry["samples"] if answer["publishes_count"] else None,
                 entry["reputation"],
                 *(entry["standing"] for _ in rating),
                 entry["misses"],
-                entry["is_leaving"],
+                "expelled" if entry.get("is_expelled") else "left" if entry["is_leaving"] else "active",
                 *(f"{entry['epsilon']:.2f}" for _ in heading),
-                short(entry["base"]),
             )
             for entry in answer["participants"]
         ],
@@ -102,7 +97,22 @@ def render_task(
     print_pooled_rounds(answer.get("selection"), answer["clients"])
 
 
-def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
+def expulsion_facts(accounts: Sequence[str], label: Labels) -> list[tuple[str, object]]:
+    """A line on the sites that a task has expelled so far, if any."""
+    cause = "for updates that were rejected as oversized, copied or not delivered"
+    return [("expelled", f"{label.listed(accounts)}, {cause}")] if accounts else []
+
+
+def _status_text(answer: learning_types.Task) -> str:
+    status = STATUSES.get(answer["status"], answer["status"]) + " (converged)" * answer.get("is_converged", False)
+    if answer["has_model"]:
+        return f"{status}, round {answer['round']} of {answer['rounds']}"
+    if answer["status"] == "done":
+        return f"{status} after round {answer['round']}"
+    return f"{status}, round {answer['round']} of at most {answer['rounds']}"
+
+
+def _method_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str, object]]:
     found: list[tuple[str, object]] = [("method", "gradient steps" if answer["trains_locally"] else answer["rule"])]
     terms, strategy = answer["terms"] or {}, STRATEGIES.get(answer["specification"].get("rule", "").replace("_", "-"))
     if strategy is not None and strategy.has_prior and terms.get("local_training") == "regularised":
@@ -119,7 +129,7 @@ def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     return [
         *found,
         ("secure aggregation", f"yes: members see only the sum; collusion threshold {answer['colluders']}{noise}"),
-        ("cohort", ", ".join(map(short, answer["cohort"])) or unpinned),
+        ("cohort", label.listed(answer["cohort"]) or unpinned),
     ]
 
 
@@ -128,7 +138,7 @@ def epsilon_heading(clients: Sequence[learning_types.TaskParticipant | learning_
     return ["epsilon spent"] if any(client.get("epsilon") is not None for client in clients) else []
 
 
-def _contract_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
+def _contract_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str, object]]:
     """What a published task has beside those of the genesis: terms, who has accepted it, what to be aware of."""
     terms, acceptance = answer["terms"], answer["acceptance"]
     found: list[tuple[str, object]] = []
@@ -138,7 +148,7 @@ def _contract_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
         return found
     if answer["status"] == "proposed":
         share = 100 * acceptance["stake"] // acceptance["total_stake"]
-        waiting = ", ".join(short(entry["account"]) for entry in acceptance["awaited"])
+        waiting = ", ".join(label(entry["account"]) for entry in acceptance["awaited"])
         found.append(("accepted", f"by {share} % of the stake; more than two thirds are required"))
         found.append(("not accepted by", waiting))
     if answer["closes_ms"] is not None:
@@ -151,7 +161,7 @@ def _contract_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
         *((f"  {terms[name] / 100:g} %", who) for name, who in PARTS.items() if terms[name]),
         *([("contribution evaluation", _valuation_deadlines(terms))] if is_valued else []),
         *_prospect_facts(answer),
-        ("election", ELECTIONS[terms["election"]]),
+        ("election", ELECTIONS[terms["election"]] + _ELECTION_LIMITS.get(terms["election"], "")),
         *([] if answer.get("analysis") and len(classes) == 1 else [("class names", class_list(classes) or "-")]),
         *([("privacy", answer["privacy"])] if answer["privacy"] else []),
         *(("caution", text) for text in CAUTIONS[: 2 + is_valued] if answer["status"] in learning_types.OPEN),

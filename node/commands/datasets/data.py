@@ -15,7 +15,7 @@ from bflnode.node.commands.console.options import (
     reading,
     require_options_after_verb,
 )
-from bflnode.node.commands.console.output import emit, facts, printable, reading_bar, size_text, table
+from bflnode.node.commands.console.output import emit, facts, paragraph, printable, reading_bar, size_text, table
 from bflnode.node.config.dataset_names import FIRST
 
 from .approval import open_gate
@@ -142,7 +142,7 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
         if preparation := _preparation_facts(row):
             click.echo(printable(f"{row['name']}: {', '.join(' '.join(fact) for fact in preparation)}"))
     for name, budget in {_budget_of(row): row["privacy"] for row in rows if row["privacy"]}.items():
-        click.echo(with_home(f"Privacy budget ({name or 'shared'}): {budget_text(budget)}."))
+        paragraph(with_home(f"Privacy budget ({name or 'shared'}): {budget_text(budget)}."))
 
 
 @data.command(

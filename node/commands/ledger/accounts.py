@@ -1,10 +1,12 @@
 """The verbs about accounts: keys, accounts, queue, transfers."""
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.commands.console.members import Labels, labels_of, task_labels
 from bflnode.node.commands.console.options import (
     CommandError,
     OwnPath,
@@ -13,10 +15,11 @@ from bflnode.node.commands.console.options import (
     local_options,
     reading,
     reading_options,
+    task_option,
 )
 from bflnode.node.commands.console.output import emit, facts, table
 from bflnode.node.commands.console.sending import emit_sent, require_running, send, sending_options
-from bflnode.node.formatting import short
+from bflnode.node.formatting import task_label
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types
@@ -86,12 +89,13 @@ def keys_admit(account: str, admission_key: Path | None, out: Path | None, home:
     to pass on the pre-shared key.
     """
     from bflnode.consensus.codec.keys import account_text, parse_account
+    from bflnode.node.config.account_names import known_names
     from bflnode.node.config.settings import load_configuration
     from bflnode.node.founding.admission import credential_text, network_key_text
     from bflnode.node.p2p.transport.network_key import load_network_key
 
     try:
-        admitted = parse_account(account)
+        admitted = parse_account(known_names(home).get(account, account))
     except ValueError as error:
         raise CommandError(f"{error}; `bflnode keys` on the new member's node shows the account") from error
     genesis = home.require().load_genesis()
@@ -157,35 +161,40 @@ def keys_accept(file: Path, home: "Home") -> None:
     click.echo(f"{installed} is in place: (re)start the node to join")
 
 
-@click.command(epilog=examples("bflnode account", "bflnode account 3fa9", "bflnode account --all --json"))
-@click.argument("account_id", metavar="[ID]", default="")
-@click.option("--all", "show_all", is_flag=True, help="List all accounts.")
+@click.command(epilog=examples("bflnode account", "bflnode account south", "bflnode account list --json"))
+@click.argument("account_id", metavar="[ACCOUNT|list]", default="")
+@click.option("--all", "show_all", is_flag=True, hidden=True, help="List all accounts.")
 @reading_options
 def account(account_id: str, show_all: bool, home: "Home", as_json: bool) -> None:
     """Show an account's balance, stake, tasks and recent changes.
 
-    ID is an account id or a prefix of one; default: this node's account.
+    ACCOUNT is a name, an account id or a prefix of one; default: this node's account. `account list` lists all.
     """
-    if show_all:
+    if show_all or account_id == "list":
         with reading(home) as reader:
             accounts = reader.accounts()
-        emit(accounts, as_json, _render_accounts)
+            label = labels_of(reader, home)
+        emit(accounts, as_json, partial(_render_accounts, label=label))
     else:
         with reading(home) as reader:
             found = reader.account(reference=account_id)
-        emit(found, as_json, _render_account)
+            label = labels_of(reader, home)
+        emit(found, as_json, partial(_render_account, label=label))
 
 
-def _render_accounts(accounts: "list[chain_types.AccountLine]") -> None:
+def _render_accounts(accounts: "list[chain_types.AccountLine]", label: Labels) -> None:
     from bflnode.node.formatting import plain_tokens
 
     table(
-        ["account id", "balance", "stake", "own"],
-        [(row["account"], plain_tokens(row["balance"]), plain_tokens(row["stake"]), row["is_own"]) for row in accounts],
+        ["account", "balance", "stake", "own"],
+        [
+            (label.with_id(row["account"]), plain_tokens(row["balance"]), plain_tokens(row["stake"]), row["is_own"])
+            for row in accounts
+        ],
     )
 
 
-def _render_account(answer: "chain_types.Account") -> None:
+def _render_account(answer: "chain_types.Account", label: Labels) -> None:
     from bflnode.node.formatting import plain_tokens, tokens_text
     from bflnode.node.privacy.guarantee import told_text
 
@@ -195,12 +204,16 @@ def _render_account(answer: "chain_types.Account") -> None:
     )
     facts(
         [
+            ("member", label(answer["account"])),
             ("account", answer["account"]),
             ("balance", tokens_text(answer["balance"]) + ("" if answer["exists"] else f", {absence}")),
             ("stake", tokens_text(answer["stake"])),
             ("nonce", answer["nonce"]),
-            ("packing queue", "not queued" if position is None else f"position {position}"),
-            *((f"task {task['name']}", _participation_text(task)) for task in answer["tasks"]),
+            ("proposer queue", "not queued" if position is None else f"position {position}"),
+            *(
+                ("task", f"{task_label(task['name'], task['task'])}: {_participation_text(task)}")
+                for task in answer["tasks"]
+            ),
             *([("privacy budget", told_text(told))] if told else []),
         ]
     )
@@ -216,43 +229,60 @@ def _participation_text(task: "chain_types.Participation") -> str:
     return f"{samples}reputation {task['reputation']}"
 
 
-@click.command(epilog=examples("bflnode queue", "bflnode queue --json"))
+@click.command(epilog=examples("bflnode queue", "bflnode queue --task study", "bflnode queue --json"))
 @reading_options
-def queue(home: "Home", as_json: bool) -> None:
-    """Show the packing queue, aggregator order and validators."""
+@task_option
+def queue(home: "Home", as_json: bool, task: str = "") -> None:
+    """Show a task's packing queue, aggregator order and validators.
+
+    After each learning round, the cluster centroids that are validators join the queue. The queue of a task from the
+    genesis also proposes blocks; that of a published task only elects its aggregators.
+    """
     with reading(home) as reader:
-        answer = reader.queue()
-    emit(answer, as_json, _render_queue)
+        answer = reader.queue(task)
+        label = labels_of(reader, home)
+        title = task_labels(reader).get(answer.get("task") or "")
+    emit(answer, as_json, partial(_render_queue, label=label, task=title))
 
 
-def _render_queue(answer: "chain_types.Queue") -> None:
-    from bflnode.node.formatting import plain_tokens, tokens_text
+def _render_queue(answer: "chain_types.Queue", label: Labels, task: str | None) -> None:
+    from bflnode.node.api.chain_types import QUEUE_ROLES
+    from bflnode.node.formatting import plain_tokens
 
     facts(
         [
-            ("packing queue", " ".join(short(entry) for entry in answer["queue"]) or "empty"),
-            ("aggregator", short(answer["aggregator"])),
-            ("failover order", " ".join(short(entry) for entry in answer["line"][1:]) or "-"),
-            ("admission pool", tokens_text(answer["admission_pool"])),
-            ("supply", tokens_text(answer["supply"])),
+            ("task", task),
+            ("packing queue", label.listed(answer["queue"]) or "empty"),
+            ("effect", QUEUE_ROLES.get(answer.get("role", "proposes"))),  # older nodes show the proposers' queue
+            ("eligible", "cluster centroids, but only validators are queued"),
+            ("aggregator", label(answer["aggregator"])),
+            ("failover order", label.listed(answer["line"][1:]) or "-"),
+            ("admission pool", f"{plain_tokens(answer['admission_pool'])} tokens"),
+            ("supply", f"{plain_tokens(answer['supply'])} tokens"),
         ]
     )
     table(
-        ["index", "validator id", "stake", "queue position", "own"],
+        ["index", "validator", "stake", "queue position", "own"],
         [
-            (entry["index"], entry["account"], plain_tokens(entry["stake"]), entry["queue_position"], entry["is_own"])
-            for entry in answer["validators"]
-            if entry["votes"]
+            (
+                one["index"],
+                label.with_id(one["account"]),
+                plain_tokens(one["stake"]),
+                one["queue_position"],
+                one["is_own"],
+            )
+            for one in answer["validators"]
+            if one["votes"]
         ],
     )
 
 
 @click.command(
     epilog=examples(
-        "bflnode transfer --to 3fa9 --amount 0.25", "bflnode transfer --to 3fa9… --amount 2 --no-wait --json"
+        "bflnode transfer --to south --amount 0.25", "bflnode transfer --to 3fa9… --amount 2 --no-wait --json"
     )
 )
-@click.option("--to", "recipient", required=True, metavar="ACCOUNT", help="Recipient's account id, or a prefix of it.")
+@click.option("--to", "recipient", required=True, metavar="ACCOUNT", help="Recipient's name, account id or id prefix.")
 @click.option("--amount", required=True, metavar="TOKENS", help="Number of tokens to send, such as 2 or 0.25.")
 @sending_options
 def transfer(recipient: str, amount: str, wait: bool, home: "Home", as_json: bool) -> None:

@@ -1,5 +1,6 @@
 """The verbs about the chain: blocks, transactions, learning rounds, clusters, verification."""
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -7,16 +8,15 @@ import click
 from bflnode.node.api.named_metrics import has_custom_metrics, metric_names
 from bflnode.node.commands.console.comparison import comparison_facts
 from bflnode.node.commands.console.measures import metric_facts
+from bflnode.node.commands.console.members import Labels, chosen_task, labels_of, task_labels
 from bflnode.node.commands.console.options import examples, reading, reading_options, require_valid, task_option
-from bflnode.node.commands.console.output import emit, facts, table
-from bflnode.node.formatting import duration, moment, percent, short
+from bflnode.node.commands.console.output import emit, facts, paragraph, table
+from bflnode.node.commands.console.spellings import round_selector
+from bflnode.node.formatting import duration, moment, percent, plain_tokens, short, task_label
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types
     from bflnode.node.config.home import Home
-
-SHOWN_BODY = 160
-"""Characters of a field of a transaction's body: a similarity matrix has 130,000."""
 
 
 @click.group(epilog=examples("bflnode chain head", "bflnode chain list --count 5", "bflnode chain verify --reexecute"))
@@ -53,19 +53,19 @@ def chain_list(home: "Home", as_json: bool, count: int, before: int | None) -> N
     """List the latest blocks, newest first."""
     with reading(home) as reader:
         answer = reader.blockchain(count=count, before=before)
-    emit(answer, as_json, lambda blocks: _render_blocks(blocks, before))
+        label = labels_of(reader, home)
+    emit(answer, as_json, lambda blocks: _render_blocks(blocks, before, label))
 
 
-def _render_blocks(blocks: "list[chain_types.BlockLine]", before: int | None) -> None:
+def _render_blocks(blocks: "list[chain_types.BlockLine]", before: int | None, label: Labels) -> None:
     table(
-        ["height", "block id", "time", "proposer", "round", "transactions"],
+        ["height", "block id", "time (UTC)", "proposer", "transactions"],
         [
             (
                 block["height"],
-                block["id"],
-                moment(block["time_ms"]),
-                short(block["proposer"]),
-                block["agreement_round"],
+                short(block["id"]),
+                moment(block["time_ms"]).removesuffix(" UTC"),
+                label(block["proposer"]) + (f", round {block['agreement_round']}" if block["agreement_round"] else ""),
                 _kinds_text(block["kinds"]),
             )
             for block in blocks
@@ -94,13 +94,17 @@ def chain_verify(home: "Home", as_json: bool, reexecute: bool) -> None:
     """
     with reading(home) as reader:
         answer, is_running = reader.verify(reexecute=reexecute), reader.is_running
-    emit(answer, as_json, _render_verification)
+        tasks = task_labels(reader) if reexecute and answer["is_valid"] else {}
+    emit(answer, as_json, partial(_render_verification, tasks=tasks))
     if not is_running and any(task["missing"] for task in answer["reexecution"]):
         click.echo("start the node and verify again: a running node fetches missing models from its peers", err=True)
     require_valid(answer)
 
 
-def _render_verification(answer: "chain_types.Verification") -> None:
+def _render_verification(answer: "chain_types.Verification", tasks: dict[str, str]) -> None:
+    def title(task: str) -> str:
+        return tasks.get(task, short(task))
+
     base = answer["base"]
     facts(
         [
@@ -112,14 +116,14 @@ def _render_verification(answer: "chain_types.Verification") -> None:
         ]
     )
     if base:
-        click.echo(f"from block {base + 1} on: this node's chain starts from a snapshot at height {base}")
+        paragraph(f"from block {base + 1} on: this node's chain starts from a snapshot at height {base}")
     if skipped := answer.get("skipped"):
         for one in skipped:
             rounds = "round 1" if one["rounds"] == 1 else f"rounds 1 to {one['rounds']}"
-            click.echo(f"task {short(one['task'])}: {rounds} not recomputed (settled before the snapshot)")
+            paragraph(f"task {title(one['task'])}: {rounds} not recomputed (settled before the snapshot)")
         click.echo("to recompute those rounds, verify on a node that has all blocks")
     for task in answer["reexecution"]:
-        line = f"task {short(task['task'])}: {task['reexecuted']} of {task['settled']} learning rounds recomputed"
+        line = f"task {title(task['task'])}: {task['reexecuted']} of {task['settled']} learning rounds recomputed"
         if task["missing"]:
             since = task["possible_from"]
             line += (
@@ -127,33 +131,40 @@ def _render_verification(answer: "chain_types.Verification") -> None:
                 if since
                 else "; models are missing"
             )
-        click.echo(line)
+        paragraph(line)
         if task["losses"]:
-            click.echo(f"task {short(task['task'])}: {task['recomputed']} of {task['losses']} losses recomputed")
+            paragraph(f"task {title(task['task'])}: {task['recomputed']} of {task['losses']} losses recomputed")
     if answer["is_valid"]:
         click.echo("the chain is valid")
 
 
 @click.command(epilog=examples("bflnode block latest", "bflnode block 12", "bflnode block 12 --json"))
-@click.argument("reference", metavar="HEIGHT|ID|latest", default="latest")
+@click.argument("reference", metavar="[HEIGHT|ID|latest|list]", default="latest")
 @reading_options
 def block(reference: str, home: "Home", as_json: bool) -> None:
-    """Show a block with its transactions and signatures."""
+    """Show a block with its transactions and signatures.
+
+    ID is a block id or a prefix of one. `block list` lists the latest blocks.
+    """
+    if reference == "list":
+        click.get_current_context().invoke(chain_list, home=home, as_json=as_json)
+        return
     with reading(home) as reader:
         answer = reader.block(reference=reference)
-    emit(answer, as_json, _render_block)
+        label = labels_of(reader, home)
+    emit(answer, as_json, partial(_render_block, label=label))
 
 
-def _render_block(answer: "chain_types.Block") -> None:
+def _render_block(answer: "chain_types.Block", label: Labels) -> None:
     header = answer["header"]
     facts(
         [
             ("height", answer["height"]),
             ("block", answer["id"]),
-            ("parent", header["parent"]),
+            ("parent", short(header["parent"])),
             ("time", moment(answer["time_ms"])),
-            ("proposer", answer["proposer"]),
-            ("consensus round", answer["agreement_round"]),
+            ("proposer", label.with_id(answer["proposer"])),
+            ("BFT round", answer["agreement_round"]),
             ("signatures", f"{len(answer['commit']['signatures'])} in the commit"),
             ("state root", answer["state_root"]),
             ("size", f"{answer['size_bytes']} bytes"),
@@ -161,27 +172,33 @@ def _render_block(answer: "chain_types.Block") -> None:
     )
     table(
         ["transaction id", "kind", "sender", "bytes"],
-        [(entry["id"], entry["kind"], short(entry["sender"]), entry["size_bytes"]) for entry in answer["transactions"]],
+        [
+            (short(entry["id"]), entry["kind"], label(entry["sender"]), entry["size_bytes"])
+            for entry in answer["transactions"]
+        ],
         empty="no transactions",
     )
 
 
-@click.command(epilog=examples("bflnode tx 5f0c…", "bflnode tx 5f0c… --json"))
+@click.command(epilog=examples("bflnode tx 5f0c", "bflnode tx 5f0c --json"))
 @click.argument("identifier", metavar="ID")
 @reading_options
 def tx(identifier: str, home: "Home", as_json: bool) -> None:
-    """Show a transaction and the block that includes it."""
+    """Show a transaction and the block that includes it.
+
+    ID is a transaction id or a prefix of one, as `bflnode block` lists them.
+    """
     with reading(home) as reader:
         answer = reader.tx(reference=identifier)
-    emit(answer, as_json, _render_transaction)
+        label = labels_of(reader, home)
+        tasks = {} if as_json else task_labels(reader)
+    emit(answer, as_json, partial(_render_transaction, label=label, tasks=tasks))
 
 
-def _render_transaction(answer: "chain_types.Transaction") -> None:
-    body = []
-    for name, value in answer["body"].items():
-        text = str(value)
-        shown = text if len(text) <= SHOWN_BODY else f"{text[:SHOWN_BODY]}… ({len(text)} characters, see --json)"
-        body.append((f"  {name}", shown))
+def _render_transaction(answer: "chain_types.Transaction", label: Labels, tasks: dict[str, str]) -> None:
+    from bflnode.node.api.record_text import body_facts
+
+    accounts = {account: label.with_id(account) for account in label.names.values()}
     if answer["status"] == "included":
         place = f"block {answer['height']}, position {answer['index']}, {moment(answer['time_ms'])}"
     else:
@@ -191,58 +208,64 @@ def _render_transaction(answer: "chain_types.Transaction") -> None:
             ("transaction", answer["id"]),
             ("status", place),
             ("kind", answer["kind"]),
-            ("sender", answer["sender"]),
+            ("sender", label.with_id(answer["sender"])),
             ("nonce", answer["nonce"]),
-            ("fee", f"{answer['fee']} micro-tokens"),
+            ("fee", f"{plain_tokens(answer['fee'])} tokens"),
             ("size", f"{answer['size_bytes']} bytes"),
-            ("body", ""),
-            *body,
         ]
     )
+    if body := body_facts(answer["body"], accounts | tasks):
+        click.echo()
+        facts(body)
 
 
 @click.command("round", epilog=examples("bflnode round current", "bflnode round 3", "bflnode round 3 --json"))
-@click.argument("number", metavar="N|current|latest", default="current")
+@round_selector("current", "[N|current|latest|list]")
 @reading_options
 @task_option
 def learning_round(number: str, home: "Home", as_json: bool, task: str) -> None:
     """Show the details of a learning round.
 
-    Shows the phase, clients, exclusions with their reasons, clusters and attestations.
+    Shows the phase, clients, exclusions with their reasons, clusters and attestations. `round list` lists the rounds.
     """
+    if number == "list":
+        click.get_current_context().invoke(learning_rounds, home=home, as_json=as_json, task=task)
+        return
     with reading(home) as reader:
         answer = reader.round(number=number, task=task)
-    emit(answer, as_json, _render_round)
+        label = labels_of(reader, home)
+    emit(answer, as_json, partial(_render_round, label=label))
 
 
-def _render_round(answer: "learning_types.Round") -> None:
-    from bflnode.node.commands.console.task_report import epsilon_heading
+def _render_round(answer: "learning_types.Round", label: Labels) -> None:
+    from bflnode.node.commands.console.task_report import epsilon_heading, expulsion_facts
 
     lines: list[tuple[str, object]] = [
         (
             "learning round",
             f"{answer['number']} of {answer['rounds']}, attempt {answer['attempt'] + 1}, {answer['status']}",
         ),
-        ("task", f"{answer['task_name']} {answer['task']}"),
+        ("task", task_label(answer["task_name"], answer["task"])),
         ("strategy", answer["rule"]),
         ("opened", f"block {answer['opened_height']}, {moment(answer['opened_ms'])}"),
-        ("aggregator", answer["aggregator"]),
+        ("aggregator", label.with_id(answer["aggregator"])),
     ]
     if answer["status"] == "running":
         lines += [
             ("phase", f"{answer['phase']}, until {moment(answer['deadline_ms'])} at the latest"),
-            ("failover order", ", ".join(short(account) for account in answer["line"][1:]) or "-"),
+            ("failover order", ", ".join(label(account) for account in answer["line"][1:]) or "-"),
         ]
     else:
         lines.append(("settled", f"block {answer['height']}, after {duration(answer['duration_ms'])}"))
     if answer.get("problem"):  # older nodes don't say it
         lines.append(("void because" if answer["status"] == "void" else "problem", answer["problem"]))
-    lines += [("note", remark) for remark in answer.get("remarks", ())]
-    if unchanged := [short(client["account"]) for client in answer["clients"] if client.get("is_unchanged")]:
+    lines += [("note", label.in_text(remark)) for remark in answer.get("remarks", ())]
+    lines += expulsion_facts(answer.get("expelled", []), label)
+    if unchanged := [label(client["account"]) for client in answer["clients"] if client.get("is_unchanged")]:
         lines.append(("unchanged models", f"{', '.join(unchanged)}: no pay and no penalty"))
     good = sum(vote["fault"] == "none" for vote in answer["attestations"])
     lines += [
-        ("aggregate", answer["aggregate"]),
+        ("aggregate", short(answer["aggregate"])),
         ("attested", f"{good} good, {len(answer['attestations']) - good} bad"),
     ]
     for entry in answer["own"]:
@@ -257,13 +280,12 @@ def _render_round(answer: "learning_types.Round") -> None:
     facts(lines)
     heading = epsilon_heading(answer["clients"])
     table(
-        ["client", "samples", "committed", "revealed", *heading, "model id", "cluster", "excluded"],
+        ["client", "samples", "sent", *heading, "model id", "cluster", "excluded"],
         [
             (
-                short(client["account"]),
+                label(client["account"]),
                 client["samples"] if answer["publishes_count"] else None,
-                client["commit"] is not None,
-                client["reveal"] is not None,
+                "reveal" if client["reveal"] else "commit" if client["commit"] else "nothing",
                 *(f"{client['epsilon']:.2f}" for _ in heading),
                 short(client["model"]),
                 client["cluster"],
@@ -280,11 +302,14 @@ def _render_round(answer: "learning_types.Round") -> None:
 def learning_rounds(home: "Home", as_json: bool, task: str) -> None:
     """List the settled learning rounds."""
     with reading(home) as reader:
+        task, title = chosen_task(reader, task)
         answer = reader.rounds(task=task)
-    emit(answer, as_json, _render_rounds)
+        label = labels_of(reader, home)
+    emit(answer, as_json, partial(_render_rounds, label=label, task=title))
 
 
-def _render_rounds(rounds: "list[learning_types.RoundLine]") -> None:
+def _render_rounds(rounds: "list[learning_types.RoundLine]", label: Labels, task: str) -> None:
+    paragraph(f"task {task}")
     table(
         ["round", "status", "attempt", "block", "duration", "included", "clusters", "aggregator"],
         [
@@ -296,7 +321,7 @@ def _render_rounds(rounds: "list[learning_types.RoundLine]") -> None:
                 duration(entry["duration_ms"]),
                 f"{entry['included']} of {entry['clients']}",
                 " + ".join(map(str, entry["clusters"])) or "-",
-                short(entry["aggregator"]),
+                label(entry["aggregator"]),
             )
             for entry in rounds
         ],
@@ -305,7 +330,7 @@ def _render_rounds(rounds: "list[learning_types.RoundLine]") -> None:
 
 
 @click.command(epilog=examples("bflnode clusters 3", "bflnode clusters latest --json"))
-@click.argument("number", metavar="N|latest", default="latest")
+@round_selector("latest")
 @reading_options
 @task_option
 def clusters(number: str, home: "Home", as_json: bool, task: str) -> None:
@@ -314,22 +339,23 @@ def clusters(number: str, home: "Home", as_json: bool, task: str) -> None:
     With --json the output also has the similarity matrix.
     """
     with reading(home) as reader:
+        task, title = chosen_task(reader, task)
         answer = reader.clusters(number=number, task=task)
-    emit(answer, as_json, _render_clusters)
+        label = labels_of(reader, home)
+    emit(answer, as_json, partial(_render_clusters, label=label, task=title))
 
 
-def _render_clusters(answer: "learning_types.Clusters") -> None:
-    click.echo(
-        f"learning round {answer['number']}: {len(answer['clusters'])} clusters of {len(answer['clients'])} clients"
-    )
+def _render_clusters(answer: "learning_types.Clusters", label: Labels, task: str) -> None:
+    counts = f"{len(answer['clusters'])} clusters of {len(answer['clients'])} clients"
+    paragraph(f"task {task}, learning round {answer['number']}: {counts}")
     table(
         ["cluster", "size", "members", "centroid", "model id"],
         [
             (
                 entry["label"],
                 entry["size"],
-                " ".join(short(member) for member in entry["members"]),
-                short(entry["centroid"]),
+                label.listed(entry["members"]),
+                label(entry["centroid"]),
                 short(entry["output"]),
             )
             for entry in answer["clusters"]

@@ -367,7 +367,12 @@ def _show_list(chain: "Decisions", names: dict[str, str]) -> None:
     table(
         ["member", "account id", "stake", "vote"],
         [
-            (named.get(one["account"]), one["account"], plain_tokens(one["stake"]), percent(one["votes"] / total))
+            (
+                named.get(one["account"]),
+                short(one["account"]),
+                plain_tokens(one["stake"]),
+                percent(one["votes"] / total),
+            )
             for one in chain["members"]
         ],
     )

@@ -1,13 +1,15 @@
 """The verbs about reputation: what a requester's tasks have shown of accounts."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from bflnode.node.commands.console.members import Labels, labels_of
 from bflnode.node.commands.console.options import examples, reading, reading_options
-from bflnode.node.commands.console.output import emit, facts, table
-from bflnode.node.formatting import short
+from bflnode.node.commands.console.output import emit, facts, paragraph, table
+from bflnode.node.formatting import task_label
 
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
@@ -30,12 +32,12 @@ def requester_option(function: Function) -> Function:
         "--requester",
         default="",
         metavar="ACCOUNT",
-        help="Account id or prefix of the requester whose reputation table to use; default: the requester of the "
-        "running or latest task.",
+        help="Name, account id or id prefix of the requester whose reputation table to use; default: the "
+        "requester of the running or latest task.",
     )(function)
 
 
-@click.group(epilog=examples("bflnode reputation show", "bflnode reputation history 3fa9"))
+@click.group(epilog=examples("bflnode reputation show", "bflnode reputation history south"))
 def reputation() -> None:
     """Show the reputation scores of accounts.
 
@@ -44,7 +46,7 @@ def reputation() -> None:
     """
 
 
-@reputation.command("show", epilog=examples("bflnode reputation show", "bflnode reputation show 3fa9 --json"))
+@reputation.command("show", epilog=examples("bflnode reputation show", "bflnode reputation show south --json"))
 @click.argument("account", default="")
 @reading_options
 @requester_option
@@ -52,16 +54,17 @@ def reputation_show(account: str, home: "Home", as_json: bool, requester: str) -
     """Show a requester's reputation table, or one account's score."""
     with reading(home) as reader:
         answer = reader.reputation(account=account, requester=requester)
-    emit(answer, as_json, _render_book)
+        label = labels_of(reader, home)
+    emit(answer, as_json, partial(_render_book, label=label))
 
 
-def _render_book(answer: "learning_types.Reputation") -> None:
-    facts([("requester", answer["requester"]), ("ended tasks", answer["ended_tasks"])])
+def _render_book(answer: "learning_types.Reputation", label: Labels) -> None:
+    facts([("requester", label.with_id(answer["requester"])), ("ended tasks", answer["ended_tasks"])])
     table(
         ["account", "score", "good tasks", "bad tasks", "advance", "barred"],
         [
             (
-                short(entry["account"]) + " (own)" * entry["is_own"],
+                label(entry["account"]) + " (own)" * entry["is_own"],
                 f"{entry['standing']:.3f}",
                 entry["good"],
                 entry["bad"],
@@ -72,13 +75,13 @@ def _render_book(answer: "learning_types.Reputation") -> None:
         ],
         empty="this requester's tasks have not rated any account yet",
     )
-    click.echo(
+    paragraph(
         f"Unlisted accounts have a score of {answer['new']:.3f}. A bad task costs {answer['bad_cost']} points. An "
         f"account whose score without the advance is below {answer['bar']:g} is barred."
     )
 
 
-@reputation.command("history", epilog=examples("bflnode reputation history", "bflnode reputation history 3fa9"))
+@reputation.command("history", epilog=examples("bflnode reputation history", "bflnode reputation history south"))
 @click.argument("account", default="")
 @reading_options
 @requester_option
@@ -89,23 +92,23 @@ def reputation_history(account: str, home: "Home", as_json: bool, requester: str
     """
     with reading(home) as reader:
         answer = reader.reputation_history(account=account, requester=requester)
-    emit(answer, as_json, _render_history)
+        label = labels_of(reader, home)
+    emit(answer, as_json, partial(_render_history, label=label))
 
 
-def _render_history(answer: "learning_types.ReputationHistory") -> None:
+def _render_history(answer: "learning_types.ReputationHistory", label: Labels) -> None:
     facts(
         [
-            ("requester", answer["requester"]),
-            ("account", answer["account"]),
+            ("requester", label.with_id(answer["requester"])),
+            ("account", label.with_id(answer["account"])),
             ("score", f"{answer['standing']:.3f}{', barred' * answer['is_barred']}"),
         ]
     )
     table(
-        ["task", "task id", "outcome", "good", "bad", "advance", "score after"],
+        ["task", "outcome", "good", "bad", "advance", "score after"],
         [
             (
-                step["name"],
-                short(step["task"]),
+                task_label(step["name"], step["task"]),
                 SHOWN[step["shown"]],
                 step["good"],
                 step["bad"],

@@ -1,9 +1,11 @@
 """The `reward` commands: show, explain and audit payouts."""
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
 
+from bflnode.node.commands.console.members import Labels, chosen_task, labels_of
 from bflnode.node.commands.console.options import (
     CommandError,
     examples,
@@ -12,7 +14,8 @@ from bflnode.node.commands.console.options import (
     require_valid,
     task_option,
 )
-from bflnode.node.commands.console.output import emit, facts, progress_bar, table
+from bflnode.node.commands.console.output import emit, facts, paragraph, progress_bar, table
+from bflnode.node.commands.console.spellings import round_selector
 from bflnode.node.formatting import short
 
 if TYPE_CHECKING:
@@ -22,7 +25,7 @@ if TYPE_CHECKING:
 
 @click.group(
     epilog=examples(
-        "bflnode reward show --round 3", "bflnode reward explain --round 3 --client 3fa9", "bflnode reward audit"
+        "bflnode reward show --round 3", "bflnode reward explain --round 3 --client south", "bflnode reward audit"
     )
 )
 def reward() -> None:
@@ -30,22 +33,25 @@ def reward() -> None:
 
 
 @reward.command("show", epilog=examples("bflnode reward show", "bflnode reward show --round 3 --json"))
-@click.option("--round", "number", default="latest", show_default=True, metavar="N", help="Learning round number.")
+@round_selector("latest")
 @reading_options
 @task_option
 def reward_show(number: str, home: "Home", as_json: bool, task: str) -> None:
     """Show each client's payout for a learning round."""
     with reading(home) as reader:
+        task, title = chosen_task(reader, task)
         answer = reader.rewards(number=number, task=task)
-    emit(answer, as_json, _render_rewards)
+        label = labels_of(reader, home)
+    emit(answer, as_json, partial(_render_rewards, label=label, task=title))
 
 
-def _render_rewards(answer: "learning_types.Rewards") -> None:
+def _render_rewards(answer: "learning_types.Rewards", label: Labels, task: str) -> None:
     from bflnode.node.formatting import tokens_text
 
     is_by_worth = answer.get("pay") == "shapley"
-    aggregator = f"{short(answer['aggregator'])} received {tokens_text(answer['aggregator_income'])}"
+    aggregator = f"{label(answer['aggregator'])} received {tokens_text(answer['aggregator_income'])}"
     lines: list[tuple[str, object]] = [
+        ("task", task),
         ("learning round", f"{answer['number']}, {answer['status']} in block {answer['height']}"),
         ("reward", tokens_text(answer["reward"])),
         ("aggregator", aggregator if answer["aggregator"] else None),
@@ -54,30 +60,28 @@ def _render_rewards(answer: "learning_types.Rewards") -> None:
         lines.append(("reserved", f"{tokens_text(answer['reserved'])} for the task's contribution pool"))
     facts(lines)
     if is_by_worth:
-        _render_worth(answer["clients"], answer.get("other_clients", []))
+        _render_worth(answer["clients"], answer.get("other_clients", []), label)
     else:
-        _render_clusters(answer)
+        _render_clusters(answer, label)
     if any(client["exclusion"] == "no_commit" for client in answer["clients"]):
         from bflnode.consensus.chain.task import Exclusion
         from bflnode.node.queries.rewards import REASONS
 
-        click.echo(f"no commit: {REASONS[Exclusion.NO_COMMIT]}")
+        paragraph(f"no commit: {REASONS[Exclusion.NO_COMMIT]}")
 
 
-def _render_clusters(answer: "learning_types.Rewards") -> None:
+def _render_clusters(answer: "learning_types.Rewards", label: Labels) -> None:
     from bflnode.node.formatting import plain_tokens
 
     table(
-        ["client", "cluster", "gross", "fee", "net", "as aggregator", "balance before", "after", "excluded"],
+        ["client", "cluster", "gross", "fee", "net", "balance after", "excluded"],
         [
             (
-                short(client["account"]),
+                label(client["account"]),
                 client["cluster"],
                 plain_tokens(client["gross"]),
                 plain_tokens(client["fee"]),
                 plain_tokens(client["net"]),
-                plain_tokens(client["aggregator_income"]),
-                plain_tokens(client["balance_before"]),
                 plain_tokens(client["balance_after"]),
                 _left_out(client),
             )
@@ -87,19 +91,18 @@ def _render_clusters(answer: "learning_types.Rewards") -> None:
 
 
 def _render_worth(
-    clients: "list[learning_types.ClientReward]", others: "list[learning_types.ContributionPayout]"
+    clients: "list[learning_types.ClientReward]", others: "list[learning_types.ContributionPayout]", label: Labels
 ) -> None:
     """Clients that are paid by reputation in each round, and by worth once for the whole task."""
     from bflnode.node.formatting import plain_tokens
 
     table(
-        ["client", "reputation", "round payout", "as aggregator", "contribution (nats)", "task payout", "excluded"],
+        ["client", "reputation", "round payout", "contribution (nats)", "task payout", "excluded"],
         [
             (
-                short(client["account"]),
+                label(client["account"]),
                 None if client["standing"] is None else f"{client['standing']:.3f}",
                 plain_tokens(client["net"]),
-                plain_tokens(client["aggregator_income"]),
                 _nats(client["worth"]),
                 "pending" if client["worth_income"] is None else plain_tokens(client["worth_income"]),
                 _left_out(client),
@@ -110,7 +113,7 @@ def _render_worth(
     if others:
         table(
             ["client of other rounds", "contribution (nats)", "task payout"],
-            [(short(one["account"]), _nats(one["worth"]), plain_tokens(one["worth_income"])) for one in others],
+            [(label(one["account"]), _nats(one["worth"]), plain_tokens(one["worth_income"])) for one in others],
         )
 
 
@@ -127,15 +130,15 @@ def _left_out(client: "learning_types.ClientReward") -> str:
 @reward.command(
     "explain",
     epilog=examples(
-        "bflnode reward explain", "bflnode reward explain --round 3 --client 3fa9", "bflnode reward explain --json"
+        "bflnode reward explain", "bflnode reward explain --round 3 --client south", "bflnode reward explain --json"
     ),
 )
-@click.option("--round", "number", default="latest", show_default=True, metavar="N", help="Learning round number.")
+@round_selector("latest")
 @click.option(
     "--client",
     default="",
     metavar="ACCOUNT",
-    help="Account ID or ID prefix of the client. Default: this node's account.",
+    help="Name, account id or id prefix of the client. Default: this node's account.",
 )
 @reading_options
 @task_option
@@ -146,17 +149,20 @@ def reward_explain(number: str, client: str, home: "Home", as_json: bool, task: 
     contribution (approximate Shapley value), also lists the client's contribution by round.
     """
     with reading(home) as reader:
+        task, title = chosen_task(reader, task)
         answer = reader.reward(number=number, client=client, task=task)
-    emit(answer, as_json, _render_explanation)
+        label = labels_of(reader, home)
+    emit(answer, as_json, partial(_render_explanation, label=label, task=title))
 
 
-def _render_explanation(answer: "learning_types.Reward") -> None:
+def _render_explanation(answer: "learning_types.Reward", label: Labels, task: str) -> None:
     from bflnode.node.formatting import tokens_text
     from bflnode.node.pages.contribution import HEADERS, LEGEND, contribution_rows
 
     lines: list[tuple[str, object]] = [
+        ("task", task),
         ("learning round", f"{answer['number']}, {answer['status']}"),
-        ("client", answer["client"]),
+        ("client", label.with_id(answer["client"])),
     ]
     if answer["net"] is not None:
         lines += [
@@ -173,17 +179,17 @@ def _render_explanation(answer: "learning_types.Reward") -> None:
     facts(lines)
     click.echo()
     for sentence in answer["explanation"]:
-        click.echo(sentence)
+        paragraph(label.in_text(sentence))
     if worth is not None and worth.get("included") and worth["rounds"]:
         click.echo()
         table(HEADERS, contribution_rows(worth["rounds"]))
-        click.echo(LEGEND)
+        paragraph(LEGEND)
     places = answer.get("transactions")
     if places is None:
         return
     named = (("commit", places["commit"]), ("reveal", places["reveal"]), ("aggregate", places["aggregate"]))
-    rows = [(name, place["height"], place["id"]) for name, place in named if place is not None]
-    rows += [(f"attest: {vote['verdict']}", vote["height"], vote["id"]) for vote in places["attestations"]]
+    rows = [(name, place["height"], short(place["id"])) for name, place in named if place is not None]
+    rows += [(f"attest: {vote['verdict']}", vote["height"], short(vote["id"])) for vote in places["attestations"]]
     click.echo()
     table(["evidence", "block", "transaction id"], rows)
 
@@ -222,28 +228,27 @@ def _render_audit(answer: "chain_types.Audit") -> None:
         ]
     )
     if answer["base"]:
-        click.echo(f"payouts before the snapshot at height {answer['base']} were checked only against the formula")
+        paragraph(f"payouts before the snapshot at height {answer['base']} were checked only against the formula")
     if not answer["is_valid"]:
         return
+    tasks = answer["tasks"]
     table(
-        ["task", "rounds", "funded", "clients", "aggregators", "contribution", "centre", "refunded", "escrow"],
+        ["task", "rounds", "funded", "refunded", "escrow"],
         [
-            (
-                task["name"],
-                task["rounds"],
-                plain_tokens(task["funded"]),
-                plain_tokens(task["clients"]),
-                plain_tokens(task["aggregators"]),
-                plain_tokens(task["worth"]),
-                plain_tokens(task["centre"]),
-                plain_tokens(task["refunded"]),
-                plain_tokens(task["held"]),
-            )
-            for task in answer["tasks"]
+            (one["name"], one["rounds"], *map(plain_tokens, (one["funded"], one["refunded"], one["held"])))
+            for one in tasks
         ],
         empty="no payouts yet",
     )
+    if tasks:
+        table(
+            ["paid by task", "clients", "aggregators", "contribution", "centre"],
+            [
+                (one["name"], *map(plain_tokens, (one["clients"], one["aggregators"], one["worth"], one["centre"])))
+                for one in tasks
+            ],
+        )
     unchecked = answer.get("unchecked", [])
     for task in unchecked:
-        click.echo(f"task {short(task)}: not checked, because its archived records are missing")
+        paragraph(f"task {short(task)}: not checked, because its archived records are missing")
     click.echo("the payouts of the other tasks are correct" if unchecked else "all payouts are correct")

@@ -1,10 +1,12 @@
 """The verbs about stake: validators, bonding and unbonding, leaving jail, evidence."""
 
 import time
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
 
+from bflnode.node.commands.console.members import Labels, labels_of
 from bflnode.node.commands.console.options import CommandError, examples, reading, reading_options
 from bflnode.node.commands.console.output import emit, facts, table
 from bflnode.node.commands.console.sending import emit_sent, require_running, send, sending_options, wait_for_block
@@ -31,24 +33,23 @@ def list_validators(home: "Home", as_json: bool) -> None:
     """List the active validators and other accounts with stake."""
     with reading(home) as reader:
         answer = reader.validators()
-    emit(answer, as_json, _render_list)
+        label = labels_of(reader, home)
+    emit(answer, as_json, partial(_render_list, label=label))
 
 
-def _render_list(answer: "list[chain_types.ValidatorLine]") -> None:
+def _render_list(answer: "list[chain_types.ValidatorLine]", label: Labels) -> None:
     from bflnode.node.formatting import plain_tokens
 
     table(
-        ["index", "account id", "stake", "voting power", "standing", "missed", "unbonding", "queue position", "own"],
+        ["validator", "stake", "voting power", "standing", "missed", "unbonding", "own"],
         [
             (
-                entry["index"],
-                entry["account"],
+                label(entry["account"]),
                 plain_tokens(entry["stake"]),
                 percent(entry["share"]) if entry["votes"] else "-",
                 entry["standing"],
                 f"{entry['missed']} of {entry['window']}",
                 plain_tokens(sum(part["amount"] for part in entry["unbonding"])),
-                entry["queue_position"],
                 entry["is_own"],
             )
             for entry in answer
@@ -62,24 +63,25 @@ def _render_list(answer: "list[chain_types.ValidatorLine]") -> None:
 def show(account: str, home: "Home", as_json: bool) -> None:
     """Show an account's validator status and any action needed.
 
-    ACCOUNT is an account id or a prefix of one; default: this node's account.
+    ACCOUNT is a name, an account id or a prefix of one; default: this node's account.
     """
     with reading(home) as reader:
         answer = reader.validator(reference=account)
-    emit(answer, as_json, _render_validator)
+        label = labels_of(reader, home)
+    emit(answer, as_json, partial(_render_validator, label=label))
 
 
-def _render_validator(answer: "chain_types.Validator") -> None:
+def _render_validator(answer: "chain_types.Validator", label: Labels) -> None:
     from bflnode.node.formatting import tokens_text
 
     facts(
         [
-            ("account", answer["account"]),
+            ("account", label.with_id(answer["account"])),
             ("standing", answer["standing"]),
             ("stake", tokens_text(answer["stake"])),
             ("voting power", percent(answer["share"]) if answer["votes"] else "none"),
             ("index in commits", answer["index"]),
-            ("queue position", answer["queue_position"]),
+            ("proposer queue", answer["queue_position"]),
             ("missed", f"{answer['missed']} of the last {answer['window']} commits"),
             ("jailed until", moment(answer["jailed_until_ms"])),
             *(
@@ -210,23 +212,23 @@ def list_evidence(home: "Home", as_json: bool) -> None:
     """
     with reading(home) as reader:
         answer = reader.evidence()
-    emit(answer, as_json, _render_evidence)
+        label = labels_of(reader, home)
+    emit(answer, as_json, partial(_render_evidence, label=label))
 
 
-def _render_evidence(answer: "list[chain_types.Offence]") -> None:
+def _render_evidence(answer: "list[chain_types.Offence]", label: Labels) -> None:
     from bflnode.node.formatting import plain_tokens
 
     table(
-        ["offender id", "offence", "block", "time", "slashed", "transaction id", "reporter id"],
+        ["offender", "offence", "block", "slashed", "transaction id", "reporter"],
         [
             (
-                entry["account"],
+                label(entry["account"]),
                 entry["kind"],
                 entry["height"],
-                moment(entry["time_ms"]),
                 plain_tokens(entry["slashed"]),
                 short(entry["transaction"]),
-                short(entry["reporter"]),
+                label(entry["reporter"]),
             )
             for entry in answer
         ],

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import time
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +25,7 @@ from bflnode.node.api.named_metrics import (
 from bflnode.node.commands.console.comparison import comparison_facts, print_comparison, print_rounds
 from bflnode.node.commands.console.event_files import event_files, tensorboard_option
 from bflnode.node.commands.console.measures import beside_accuracy, metric_facts
+from bflnode.node.commands.console.members import Labels, labels_of, task_labels
 from bflnode.node.commands.console.options import (
     NOT_READY,
     UNREACHABLE,
@@ -35,7 +37,7 @@ from bflnode.node.commands.console.options import (
     reading_options,
     rpc_url,
 )
-from bflnode.node.commands.console.output import emit, facts, printable, table
+from bflnode.node.commands.console.output import emit, facts, paragraph, printable, table
 from bflnode.node.formatting import duration, moment, percent, short
 
 from .new_home import JoinRequest, flag
@@ -343,10 +345,12 @@ def status(home: "Home", as_json: bool) -> None:
     """
     with reading(home) as reader:
         answer = reader.status()
-    emit(answer, as_json, lambda _: _render_status(answer, home))
+        label = labels_of(reader, home)
+        titles = task_labels(reader) if answer["accuracy"] and not as_json else {}
+    emit(answer, as_json, lambda _: _render_status(answer, home, label, titles))
 
 
-def _render_status(answer: "chain_types.Status", home: "Home") -> None:
+def _render_status(answer: "chain_types.Status", home: "Home", label: Labels, titles: dict[str, str]) -> None:
     from bflnode.node.commands.datasets.approval import pending_facts
     from bflnode.node.formatting import tokens_text
     from bflnode.node.privacy.guarantee import APPROVALS, budget_text
@@ -370,7 +374,7 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
         ),
         ("head", answer["head"]),
         ("state root", answer["state_root"]),
-        *(("learning round", text) for text in _round_texts(answer)),
+        *(("learning round", label.in_text(text)) for text in _round_texts(answer)),
         *(("note", text) for text in answer.get("task_notes", ())),
         ("verification", answer["verification"]),
     ]
@@ -386,6 +390,8 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
             ("RPC", answer["rpc"]),
             *(("listening", address) for address in answer["addresses"]),
         ]
+    if accuracy:
+        lines.append(("last task", titles.get(accuracy["task"], short(accuracy["task"]))))
     if accuracy and (comparison := accuracy.get("comparison")):
         scope = f"task {short(accuracy['task'])}, round {accuracy['number']}, {comparison['rows']} local test rows"
         lines += [("evaluation", scope), *comparison_facts(comparison)]
@@ -496,6 +502,7 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None) -> None:
 
     with reading(home) as reader:
         answer = reader.journal()
+        titles = {entry["task"]: short(entry["task"]) for entry in answer} | task_labels(reader)
         tasks = [reader.task(reference=task["id"]) for task in reader.tasks()] if tensorboard else []
     with event_files(tensorboard) as update:
         for task in dict.fromkeys(entry["task"] for entry in answer):
@@ -503,24 +510,27 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None) -> None:
         for found in tasks:
             if selection := found.get("selection"):
                 update(f"task-{short(found['id'])}-pooled", event_rows(selection))
-    emit(answer, as_json, _render_journal)
+    emit(answer, as_json, partial(_render_journal, titles=titles))
 
 
-def _render_journal(entries: "list[learning_types.JournalEntry]") -> None:
+def _render_journal(entries: "list[learning_types.JournalEntry]", titles: dict[str, str]) -> None:
     entries = sorted(entries, key=lambda entry: entry.get("settled_height") or math.inf)
     compared = {entry["task"]: entry for entry in entries if entry.get("comparison")}
     newton = compared.keys() - {entry["task"] for entry in entries if entry["loss"] is not None}  # no training loss
     recipes = dict.fromkeys(one["task"] for one in entries if has_custom_metrics(one) and one["task"] not in newton)
     classifiers = [entry for entry in entries if entry["task"] not in recipes and entry["task"] not in newton]
-    if classifiers or not entries:
-        _render_accuracies(classifiers)
+    if not entries:
+        _render_accuracies([])
+    for task in dict.fromkeys(entry["task"] for entry in classifiers):
+        paragraph(f"task {titles[task]}")
+        _render_accuracies([entry for entry in classifiers if entry["task"] == task])
     for task in recipes:
-        click.echo(f"task {short(task)}")
+        paragraph(f"task {titles[task]}")
         _render_metrics([entry for entry in entries if entry["task"] == task])
     print_rounds([entry for entry in entries if entry["task"] in newton])
     for task, last in compared.items():
         assert last["comparison"] is not None, "the entry was chosen for it"
-        print_comparison(last["comparison"], f"task {short(task)}, round {last['number']}")
+        print_comparison(last["comparison"], f"task {titles[task]}, round {last['number']}")
 
 
 def _render_metrics(entries: "list[learning_types.JournalEntry]") -> None:
@@ -549,10 +559,9 @@ def _training_time(entry: "learning_types.JournalEntry") -> str:
 def _render_accuracies(entries: "list[learning_types.JournalEntry]") -> None:
     accuracies = ("received", "post", "local only", "global")
     table(
-        ["task", "round", "attempt", *accuracies, "AUC", "log loss", "loss", "training"],
+        ["round", "attempt", *accuracies, "AUC", "log loss", "loss", "time"],
         [
             (
-                short(entry["task"]),
                 entry["number"],
                 entry["attempt"],
                 percent(entry["received_accuracy"]),

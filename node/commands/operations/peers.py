@@ -2,10 +2,12 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
 
+from bflnode.node.commands.console.members import Labels, labels_of
 from bflnode.node.commands.console.options import (
     CommandError,
     asking,
@@ -16,8 +18,8 @@ from bflnode.node.commands.console.options import (
     rpc_url,
     writing_options,
 )
-from bflnode.node.commands.console.output import emit, facts, table
-from bflnode.node.formatting import moment, short
+from bflnode.node.commands.console.output import emit, facts, paragraph, table
+from bflnode.node.formatting import moment
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types
@@ -153,27 +155,33 @@ def _until(until_ms: int | None) -> str:
 def _list_connected(home: "Home", as_json: bool) -> None:
     with reading(home) as reader:
         answer = reader.net_info()
-    emit(answer, as_json, _render_peers)
+        label = labels_of(reader, home)
+    emit(answer, as_json, partial(_render_peers, label=label))
 
 
-def _render_peers(answer: "chain_types.Network") -> None:
+def _render_peers(answer: "chain_types.Network", label: Labels) -> None:
     table(
-        ["peer id", "account", "height", "validator", "feed", "version", "clock skew", "address"],
+        ["member", "height", "validator", "feed", "version", "clock skew"],
         [
             (
-                peer["node_id"],
-                short(peer["account"]),
-                peer["height"],
+                label(peer["account"]),
+                peer["height"] if peer["is_validator"] else f"{peer['height']} or more",
                 peer["is_validator"],
                 "source" if peer.get("is_source") else "follower" if peer.get("is_follower") else "-",
                 peer["version"],
                 f"{peer['clock_offset_ms'] / 1000:+.1f} s",
-                peer["addresses"][0] if peer["addresses"] else peer["ip"],
             )
             for peer in answer["peers"]
         ],
         empty="no peers: add one with `bflnode start --peer MULTIADDR`; `bflnode doctor` diagnoses connection problems",
     )
+    facts((label(peer["account"]), f"{peer['node_id']} at {_address(peer)}") for peer in answer["peers"])
+    if not all(peer["is_validator"] for peer in answer["peers"]):
+        paragraph("Only validators report every block; other peers may be ahead of the height shown.")
+
+
+def _address(peer: "chain_types.Peer") -> str:
+    return peer["addresses"][0].partition("/p2p/")[0] if peer["addresses"] else peer["ip"] or "an unknown address"
 
 
 def _render_bans(bans: "list[chain_types.Ban]") -> None:

@@ -121,7 +121,7 @@ def proof_balance(account: str, start: int, output: Path | None, force: bool, ho
     "--client",
     default="",
     metavar="ACCOUNT",
-    help="Client's account id, or a prefix of it; default: this node's account.",
+    help="Client's name, account id or id prefix; default: this node's account.",
 )
 @click.option(
     "--round",
@@ -155,8 +155,22 @@ def _make(home: "Home", as_json: bool, output: Path, force: bool, **asked: Any) 
     """Have a proof made and write it."""
     require_free(output, force)
     with reading(home) as reader:
+        if asked["kind"] != "tx":
+            asked["reference"] = _named_account(reader, home, asked["reference"])
         answer = write_proof(reader, output, **asked)
     emit(answer, as_json, _render_made)
+
+
+def _named_account(reader: "Reader", home: "Home", reference: str) -> str:
+    """The account that a name means. The node may be untrusted, so it cannot redefine an id or a local name."""
+    from bflnode.node.commands.console.members import labels_of
+    from bflnode.node.config.account_names import known_names, matching_accounts
+
+    names = known_names(home)
+    if not reference.lower().strip(" 0123456789abcdef"):
+        return names.get(reference, reference)
+    found = matching_accounts(reference, {**labels_of(reader, home).names, **names})
+    return found[0] if len(found) == 1 else reference
 
 
 def write_proof(reader: "Reader", output: Path, **asked: Any) -> dict[str, Any]:

@@ -2,11 +2,13 @@
 
 import sys
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.commands.console.members import Labels, labels_of, task_labels
 from bflnode.node.commands.console.options import (
     CommandError,
     OwnPath,
@@ -16,7 +18,9 @@ from bflnode.node.commands.console.options import (
     require_free,
     rpc_url,
 )
-from bflnode.node.commands.console.output import emit, printable, table
+from bflnode.node.commands.console.output import emit, paragraph, printable, table
+from bflnode.node.commands.console.spellings import round_selector
+from bflnode.node.formatting import short
 
 from .chosen_model import announce_model, choice_options, find_model, model_task_option, path_of, refuse_recipe
 from .evaluation import model_eval
@@ -54,28 +58,33 @@ model.add_command(model_importance)
 
 
 @model.command("list", epilog=examples("bflnode model list", "bflnode model list --round 3 --json"))
-@click.option("--round", "number", default="", metavar="N", help="List only the models of this learning round.")
+@round_selector("", "[N]")
 @reading_options
 @model_task_option
 def model_list(number: str, home: "Home", as_json: bool, task: str) -> None:
     """List the models and sample files of a task.
 
-    Also shows which of them are stored on this node.
+    Also shows which of them are stored on this node. N limits the list to one learning round.
     """
     with reading(home) as reader:
         answer = reader.models(number=number, task=task)
-    emit(answer, as_json, _show_models)
+        label = labels_of(reader, home)
+        title = task_labels(reader).get(answer[0].get("task", "")) if answer else None
+    if title and not as_json:
+        paragraph(f"task {title}")
+    emit(answer, as_json, partial(_show_models, label=label))
 
 
-def _show_models(rows: "list[learning_types.ModelLine]") -> None:
+def _show_models(rows: "list[learning_types.ModelLine]", label: Labels) -> None:
     """The last ones, which are those of the last learning rounds."""
     if len(rows) > SHOWN_MODELS:
-        click.echo(
-            f"{len(rows) - SHOWN_MODELS} earlier models are omitted: --round N lists one round, --json lists all"
-        )
+        paragraph(f"{len(rows) - SHOWN_MODELS} earlier models are omitted: --round N lists one round, --json lists all")
     table(
         ["model id", "origin", "stored", "bytes"],
-        [(row["id"], row["origin"], row["is_stored"], row["size_bytes"]) for row in rows[-SHOWN_MODELS:]],
+        [
+            (short(row["id"]), label.in_text(row["origin"]), row["is_stored"], row["size_bytes"])
+            for row in rows[-SHOWN_MODELS:]
+        ],
     )
 
 

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from bflnode.node.api.learning_types import ENDED
+from bflnode.node.commands.console.members import labels_of
 from bflnode.node.commands.console.node_config import node_config_option
 from bflnode.node.commands.console.options import (
     CommandError,
@@ -20,7 +21,7 @@ from bflnode.node.commands.console.options import (
 from bflnode.node.commands.console.output import emit, notify, reading_bar, table
 from bflnode.node.commands.console.recipe_settings import recipe_settings_option
 from bflnode.node.commands.console.sending import emit_sent, require_running, send, sending_options, wait_seconds
-from bflnode.node.formatting import moment, short
+from bflnode.node.formatting import moment, short, task_label
 
 from .task_result import task_result
 
@@ -71,42 +72,22 @@ def _list_tasks(home: "Home", as_json: bool) -> None:
 
 
 def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
-    from bflnode.node.formatting import plain_tokens
-
     best_heading = ["best model"] * any("best_label" in entry for entry in tasks)
     table(
-        [
-            "number",
-            "name",
-            "task id",
-            "status",
-            "architecture",
-            "strategy",
-            "pay",
-            "clients",
-            "round",
-            "reward",
-            "escrow",
-            *best_heading,
-        ],
+        ["number", "task", "status", "model", "clients", "round", *best_heading],
         [
             (
                 entry["number"],
-                entry["name"],
-                short(entry["id"]),
+                task_label(entry["name"], entry["id"]),
                 entry["status"],
                 entry.get("model_label", entry["architecture"]),
-                entry["rule"],
-                entry["pay"] or "bfln",
                 entry["clients"],
-                f"{entry['round']} of {entry['rounds']}",
-                plain_tokens(entry["reward"]),
-                plain_tokens(entry["escrow"]),
+                f"{entry['round']} of {entry['rounds']}" if entry["has_model"] else entry["round"],
                 *(entry.get("best_label") for _ in best_heading),
             )
             for entry in tasks
         ],
-        empty="this chain has no tasks",
+        empty="this chain has no tasks yet: publish one with `bflnode task publish`",
     )
 
 
@@ -121,14 +102,14 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
     """
     from bflnode.node.commands.console.task_report import NO_FILE, render_task
     from bflnode.node.commands.datasets.approval import local_queries
-    from bflnode.node.config.account_names import known_names
     from bflnode.node.stewardship.query_report import query_facts
 
     with reading(home) as reader:
         answer = reader.task(reference=reference)
         has_query = not answer["has_model"] or (answer["terms"] or {}).get("schema", NO_FILE) != NO_FILE
         query = local_queries(home, reader, {answer["id"]: ""} if has_query else {}).get(answer["id"])
-    names, lines = known_names(home), query_facts(query) if query else []
+        names = labels_of(reader, home).names
+    lines = query_facts(query) if query else []
     emit({**answer, **({"query": query} if query else {})}, as_json, lambda _: render_task(answer, names, lines))
 
 

@@ -146,7 +146,7 @@ def test_a_long_list_of_models_ends_with_the_last_ones_and_says_how_to_see_the_o
     monkeypatch.setattr("bflnode.node.commands.training.models.SHOWN_MODELS", 2)
     words = run("model", "list", "--home", faulty[0]).stdout
     assert f"{len(models) - 2} earlier models are omitted: --round N" in words
-    assert [model["id"] in words for model in models[-3:]] == [False, True, True]
+    assert [model["id"][:12] in words for model in models[-3:]] == [False, True, True]
 
 
 def test_status_of_a_stopped_home_has_the_keys_of_a_running_one(faulty: tuple[Path, Harness]) -> None:
@@ -165,7 +165,7 @@ def test_home_comes_from_the_environment_unless_a_flag_says_otherwise(faulty: tu
 def test_transaction_is_found_by_the_id_in_its_block(faulty: tuple[Path, Harness]) -> None:
     sent = faulty[1].blocks[0].transactions[0]
     assert read("tx", sent.id.hex(), "--home", faulty[0])["height"] == 1
-    assert sent.id.hex() in run("block", "1", "--home", faulty[0]).stdout
+    assert sent.id.hex()[:12] in run("block", "1", "--home", faulty[0]).stdout
 
 
 def test_reward_explanation_says_why_there_is_none(faulty: tuple[Path, Harness]) -> None:

@@ -113,8 +113,8 @@ def test_an_account_without_stake_has_no_standing_and_no_advice(case: Case) -> N
 
 def test_queue_shows_only_who_votes(case: Case) -> None:
     words = case.run("queue").stdout
-    assert case.name(ACTIVE) in words
-    assert case.name(TOMBSTONED) not in words
+    assert case.name(ACTIVE)[:12] in words
+    assert case.name(TOMBSTONED)[:12] not in words
 
 
 def test_evidence_lists_the_punishment_and_the_proof(case: Case) -> None:

@@ -10,7 +10,7 @@ import pytest
 from bflnode.node.commands.console import output
 from bflnode.node.commands.console.advice import HomeAdvice
 from bflnode.node.commands.console.options import FAILURE, Root, _outcome
-from bflnode.node.commands.console.output import table
+from bflnode.node.commands.console.output import facts, table
 
 HEADINGS = ("account id", "balance", "as seen")
 ROWS = [("ab" * 20, "5.000000", "two words"), ("cd" * 20, "7.000000", "more")]
@@ -39,16 +39,16 @@ def test_a_table_that_fits_is_a_grid(shown: Shown, width: int | None) -> None:
 
 
 def test_a_grid_is_made_narrower_between_words(shown: Shown) -> None:
-    lines = shown(63)
+    lines = shown(58)
 
     assert [line for line in lines if "two" in line or "words" in line] == [
-        f" {'ab' * 20}   5.000000   two",
-        f"{' ' * 55}words",
+        f" {'ab' * 20}  5.000000  two",
+        f"{' ' * 53}words",
     ]
 
 
 def test_where_a_grid_would_cut_words_off_each_row_is_a_list(shown: Shown) -> None:
-    assert shown(40) == [
+    assert shown(52) == [
         *("", f"account id  {'ab' * 20}", "balance     5.000000", "as seen     two words"),
         *("", f"account id  {'cd' * 20}", "balance     7.000000", "as seen     more"),
     ]
@@ -103,3 +103,13 @@ def test_cells_and_headings_are_printed_unchanged(text: str, capsys: pytest.Capt
     table([text], [[text]])
 
     assert capsys.readouterr().out.count(text) == 2
+
+
+def test_facts_wrap_in_a_terminal_but_keep_commands_and_ids_whole(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(output, "terminal_width", lambda _: 30)
+    facts([("next", "now run `bflnode task list` again"), ("id", "a" * 28)])
+
+    lines = capsys.readouterr().out.splitlines()
+    assert lines == ["next  now run", "      `bflnode task list`", "      again", "id", f"  {'a' * 28}"]

@@ -1,0 +1,41 @@
+"""Options that have a second spelling."""
+
+from collections.abc import Callable
+from copy import copy
+from functools import wraps
+from typing import Any, cast
+
+import click
+from click.core import ParameterSource
+
+from .options import Function
+
+
+class RenamedOption(click.Option):
+    """Shows only its first flag in the help. The other flags are released spellings, which keep working."""
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        """The option's line in the help."""
+        shown = copy(self)
+        shown.opts = self.opts[:1]
+        return click.Option.get_help_record(shown, ctx)
+
+
+def round_selector(default: str, metavar: str = "[N|latest]") -> Callable[[Function], Function]:
+    """A learning round as an argument or as `--round N`, given to the command as `number`."""
+
+    def decorate(function: Function) -> Function:
+        @wraps(function)
+        def with_round(*arguments: Any, round_option: str = default, **options: Any) -> Any:
+            context = click.get_current_context()
+            if context.get_parameter_source("round_option") is ParameterSource.COMMANDLINE:
+                if context.get_parameter_source("number") is ParameterSource.COMMANDLINE:
+                    raise click.UsageError("give the learning round once: as an argument, or with --round.")
+                options["number"] = round_option
+            return function(*arguments, **options)
+
+        text = "Learning round number; the same as the argument."
+        option = click.option("--round", "round_option", default=default, metavar="N", help=text)
+        return cast("Function", click.argument("number", metavar=metavar, default=default)(option(with_round)))
+
+    return decorate

@@ -186,6 +186,9 @@ class Rules:
     has_closed_founding: bool = False
     """A genesis may have no admission key, so that only decisions add members. Else one founder holds that key."""
 
+    has_third_analysis_version: bool = False
+    """Analyses check imputations and propensity weights, and find tied quartiles. Else these can be wrong."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -250,6 +253,7 @@ _SIXTH = replace(
     screens_updates=True,
     has_proposing_tasks=True,
     has_closed_founding=True,
+    has_third_analysis_version=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

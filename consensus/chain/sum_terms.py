@@ -24,7 +24,7 @@ MAX_SELECTED_COLUMNS = 256
 MAX_SUM_TERMS_BYTES = 1024
 """Three bytes for each selected column, and the other fields."""
 
-FIRST_VERSION, LATEST_VERSION = 1, 2
+FIRST_VERSION, STAGED_VERSION, LATEST_VERSION = 1, 2, 3
 """Versions of the statistics of analyses. A corrected statistic gets a new one, so that old tasks re-execute."""
 
 MAX_STAGES = 16
@@ -79,6 +79,13 @@ class MethodRules:
     needs_schema: bool = True
     has_curves: bool = False
     takes_epsilon: bool = False
+
+
+def analysis_version(rules: Rules) -> int:
+    """The latest version of the statistics that a chain with these rules accepts."""
+    if rules.has_third_analysis_version:
+        return LATEST_VERSION
+    return STAGED_VERSION if rules.has_analysis_versions else FIRST_VERSION
 
 
 def _has_sums(rules: Rules) -> bool:

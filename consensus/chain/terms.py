@@ -37,6 +37,7 @@ from .sum_terms import (
     METHOD_RULES,
     Method,
     SumTerms,
+    analysis_version,
 )
 
 WHOLE = 10_000
@@ -290,6 +291,8 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         return "sums.epsilon"
     if plan_id(terms) != NO_BLOB and not rules.has_plans:
         return "sums.plan"
+    if sums is not None and sums.version > analysis_version(rules):
+        return "sums.version"
     return "sums.version" if is_versioned and not rules.has_analysis_versions else ""
 
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from bflnode.consensus.chain.edition import Rules
-from bflnode.consensus.chain.sum_terms import LATEST_VERSION
+from bflnode.consensus.chain.sum_terms import analysis_version
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import BlobId
@@ -36,7 +36,8 @@ def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
     if not rules.has_analysis_versions:
         return draft
     files = {manifest_of([content]).id: content for content in draft.files}
-    terms = with_sized_sums(draft.body.specification, terms, replace(sums, version=LATEST_VERSION), files.__getitem__)
+    sums = replace(sums, version=analysis_version(rules))
+    terms = with_sized_sums(draft.body.specification, terms, sums, files.__getitem__)
     return replace(draft, body=_with_stages(replace(draft.body, terms=terms), files.__getitem__))
 
 

@@ -11,8 +11,8 @@ from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.sum_terms import (
     CLASS_MEANS_ROUNDS,
     FIRST_VERSION,
-    LATEST_VERSION,
     MAX_SELECTED_COLUMNS,
+    STAGED_VERSION,
     Method,
     SumTerms,
 )
@@ -111,13 +111,13 @@ def with_sum_terms(
     )
     if plan != NO_BLOB:
         first = Plan.from_bytes(read(plan)).analyses[0]
-        sums = replace(sums, method=Method[first.kind.upper()], version=LATEST_VERSION, plan=plan)
+        sums = replace(sums, method=Method[first.kind.upper()], version=STAGED_VERSION, plan=plan)
         return with_sized_sums(specification, terms, sums, read)
     sums = replace(
         sums,
         has_site_effects=settings.site_effects,
         columns=_column_positions(settings),
-        version=LATEST_VERSION if settings.report_times or (settings.analysis and settings.epsilon) else FIRST_VERSION,
+        version=STAGED_VERSION if settings.report_times or (settings.analysis and settings.epsilon) else FIRST_VERSION,
         report_times_milli=tuple(sorted({round(time * MILLI) for time in settings.report_times})),
     )
     return with_sized_sums(specification, terms, sums, read)

@@ -55,7 +55,7 @@ def version_counters(constants: Description) -> list[str]:
 
 
 def with_latest_versions(released: Description, constants: Description, today: dict[str, int]) -> Description:
-    """A description whose version counters have risen, and with them the bounds and defaults of editions.
+    """A description whose version counters have risen, and with them the bounds and defaults that follow them.
 
     Args:
         released: formats or surface.
@@ -63,16 +63,20 @@ def with_latest_versions(released: Description, constants: Description, today: d
         today: the current value of each version counter. A counter that has fallen keeps its released value.
     """
     risen = {path: str(max(int(constants[path]), value)) for path, value in today.items()}
-    edition = spelling(LATEST_EDITION, risen)
+    followers = {
+        spelling(LATEST_EDITION, risen): r"(\b|_)[Ee]dition(/|$)",
+        "consensus.chain.sum_terms.LATEST_VERSION": r"\.SumTerms/version/kind$|\.sum_terms\.LATEST_VERSION$",
+    }
 
     def follow(value: Any, place: str) -> Any:
         if isinstance(value, dict):
             return {key: follow(item, f"{place}/{value.get('name', '')}/{key}") for key, item in value.items()}
         if isinstance(value, list):
             return [follow(item, place) for item in value]
-        if edition not in risen or not re.search(r"(\b|_)[Ee]dition(/|$)", place):
+        counter = next((path for path, pattern in followers.items() if re.search(pattern, place)), None)
+        if counter not in risen:
             return value
-        old, new = constants[edition], risen[edition]
+        old, new = constants[counter], risen[counter]
         if isinstance(value, str):
             return re.sub(rf"( to | = ){old}$", rf"\g<1>{new}", value)
         return int(new) if value == int(old) else value

@@ -406,6 +406,8 @@ def budget_text(found: PrivacyBudget) -> str:
         )
     if unprotected := len(found.get("tasks_without_noise", ())):
         tasks = "1 task" if unprotected == 1 else f"{unprotected} tasks"
+        if not any(key.strip("0") for key in found["tasks_without_noise"]):
+            tasks = "the member file"
         return f"NO GUARANTEE for the data that {tasks} used without noise (`bflnode data report`). Other tasks: {text}"
     return f"{text}. {picks_text(found['right_picks']).capitalize()}"
 

@@ -9,8 +9,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from math import sqrt
 
+from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.dp.accounting import cost_at, delta_for, epsilon_at
-from bflnode.node.privacy.context import Context, TaskView
+from bflnode.fl.tables.views.derivation import NotDerivableError
+from bflnode.node.privacy.context import NO_TASK, Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Entry, Event
 
@@ -39,7 +41,8 @@ class Balance:
         count: the largest count registered for a private task; 0 if there is none.
         delta: at which the limit holds, and at which epsilons are shown.
         limit: infinite if the owner has set none.
-        unprotected: ids of tasks that got something without noise, which no epsilon covers.
+        unprotected: ids of tasks that got something without noise, which no epsilon covers. A founder's member file
+            belongs to the founding task, and is listed, as `NO_TASK`, only until a task is.
     """
 
     spent: float
@@ -166,7 +169,7 @@ def balance(store: DatasetStore, context: Context, budget: str, planned: Entry |
             recognised = store.recognise(task.id, task.participant.data_commitment)
             if recognised is None or recognised[1] == budget:
                 if task.is_private:
-                    spent += unrecorded_cost(task, (*store.ledger.entries(), *extra)) - _recorded(known)
+                    spent += unrecorded_cost(task, (*store.ledger.entries(), *extra), store) - _recorded(known)
                     counts += [task.participant.samples] if _is_precise(task.participant.samples, task) else []
                 else:
                     sums.unprotected[task.key] = None
@@ -184,7 +187,7 @@ def balance(store: DatasetStore, context: Context, budget: str, planned: Entry |
         count=count,
         delta=delta,
         limit=cost_at(context.limit, delta) if context.limit else float("inf"),
-        unprotected=tuple(sums.unprotected),
+        unprotected=tuple(key for key in sums.unprotected if key != NO_TASK.hex()) or tuple(sums.unprotected),
     )
 
 
@@ -231,18 +234,36 @@ def recovered_cost(task: TaskView, entries: Sequence[Entry]) -> float:
     return min(whole * task.share(missing), max(0.0, whole - _recorded(entries)))
 
 
-def unrecorded_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+def unrecorded_cost(task: TaskView, entries: Sequence[Entry], store: DatasetStore | None = None) -> float:
     """The whole cost of a private task whose registration only the chain knows, given all entries."""
     assert task.participant is not None, "only a registration can be missing from the ledger"
-    return task.cost(task.participant.samples).models + unrecorded_count_cost(task, entries)
+    return task.cost(task.participant.samples).models + unrecorded_count_cost(task, entries, store)
 
 
-def unrecorded_count_cost(task: TaskView, entries: Sequence[Entry]) -> float:
-    """The cost of the count that such a task registered, unless the ledger has charged that count."""
+def unrecorded_count_cost(task: TaskView, entries: Sequence[Entry], store: DatasetStore | None = None) -> float:
+    """The cost of the count that such a task registered, unless the ledger has charged that draw of the noise.
+
+    Two draws can give the same number. With `store`, another task's count must also be of the same data.
+    """
     assert task.participant is not None, "only a registration has a count"
     count = task.participant.samples
-    is_charged = any(entry.cost and entry.count == count for entry in entries)
-    return 0.0 if is_charged else task.cost(count).count
+    cost = task.cost(count).count
+    equal = (entry for entry in entries if entry.count == count and (entry.cost or 0.0) >= cost)
+    is_charged = any(entry.task == task.key or _is_reused(entry, task, store) for entry in equal)
+    return 0.0 if is_charged else cost
+
+
+def _is_reused(count: Entry, task: TaskView, store: DatasetStore | None) -> bool:
+    """Whether a count is of the dataset version and the view that a task has registered."""
+    assert task.participant is not None, "only a registration has a count"
+    if count.event is not Event.COUNT or store is None:
+        return count.event is Event.COUNT
+    if not store.commits_to(task.id, task.participant.data_commitment, count.version):
+        return False
+    try:
+        return count.encoding in ("", store.describe_view(Event.COUNT, count.dataset, task.terms).encoding)
+    except (DatasetError, NotDerivableError):
+        return False
 
 
 def _is_precise(count: int, task: TaskView | None) -> bool:

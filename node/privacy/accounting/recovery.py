@@ -49,7 +49,7 @@ def _missing_entries(store: DatasetStore, task: TaskView) -> list[Entry]:
             approval=Approval.UNKNOWN,
             count=task.participant.samples,
             commitment=commitment.hex(),
-            cost=unrecorded_count_cost(task, store.ledger.entries()) if task.is_private else None,
+            cost=unrecorded_count_cost(task, store.ledger.entries(), store) if task.is_private else None,
             reserved=whole,
         )
         found.append(now)

@@ -257,7 +257,7 @@ def _registration_entry(gate: Gate, task: TaskView, name: str, count: int, appro
     if not task.is_private:
         return replace(entry, cost=None)
     is_unrecorded = task.participant is not None and last_registration(gate.ledger.entries(task.key)) is None
-    cost = unrecorded_count_cost(task, gate.ledger.entries()) if is_unrecorded else 0.0
+    cost = unrecorded_count_cost(task, gate.ledger.entries(), gate.store) if is_unrecorded else 0.0
     return replace(entry, cost=cost, reserved=task.cost(count).models)
 
 

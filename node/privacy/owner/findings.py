@@ -7,8 +7,12 @@ records, because it also goes into the debug dump.
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
+from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.installation import SECRET_SEEDS
-from bflnode.node.privacy.context import Context
+from bflnode.fl.tables.values.table import name_key
+from bflnode.node.data.datasets import summary
+from bflnode.node.privacy.context import NO_TASK, Context
+from bflnode.node.privacy.datasets.people import Holder, Match
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.state.privacy_ledger import RELEASES, Event
 
@@ -20,7 +24,7 @@ class Finding:
     """One fault, with the next step.
 
     Attributes:
-        kind: `weaker-policy`, `public-seed` or `changed-data`.
+        kind: `weaker-policy`, `public-seed`, `changed-unit` or `changed-data`.
         dataset: the affected dataset; empty if the ledger does not name it.
         tasks: hexadecimal ids of the affected tasks.
     """
@@ -39,7 +43,38 @@ def findings(gate: Gate, context: Context, recipe_tasks: Collection[str] = ()) -
         *(_weaker_policy(gate, gap) for gap in Relatives(gate, context).gaps()),
         *(finding for key in recipes for finding in _public_seeds(gate, context, key)),
         *_changed_data(gate, context),
+        *(finding for name in gate.store.names() for finding in changed_unit(gate, name)),
     ]
+
+
+def changed_unit(gate: Gate, name: str) -> Iterator[Finding]:
+    """The budget that was spent on a dataset's people with another privacy unit, also under a name that is gone."""
+    store = gate.store
+    try:
+        now = summary(store.path(name))
+    except DatasetError:
+        return
+    if not now.unit:
+        return
+    spent = [one for one in gate.ledger.entries() if one.cost and one.version and one.event in RELEASES]
+    spent = [one for one in spent if name_key(one.unit) != name_key(now.unit)]
+    holder, removed = Holder(store, name), {one.dataset for one in spent} - set(store.names())
+    names = {name, *(other for other in removed if Holder(store, other).match(holder.people) is Match.FORMER)}
+    # Without more rows than people, then or now, a row was a person.
+    rows = sum(now.histogram) + now.tests
+    spent = [one for one in spent if one.dataset in names and max(one.rows, rows) > len(holder.people.units)]
+    tasks = tuple(dict.fromkeys(one.task for one in spent if one.task != NO_TASK.hex()))
+    if spent:
+        units = " or ".join(dict.fromkeys(one.unit or "row" for one in spent))
+        uses = ", ".join(f"task {key[:12]}" for key in tasks) or "the member file"
+        yield Finding(
+            "changed-unit",
+            name,
+            tasks,
+            f"the privacy unit of dataset {name} is {now.unit}, but its earlier epsilon was spent per {units} ({uses})",
+            f"do not state the spent epsilon per {now.unit}, unless each has only one {units}; for a person with "
+            "several it is much larger",
+        )
 
 
 def _weaker_policy(gate: Gate, gap: Gap) -> Finding:

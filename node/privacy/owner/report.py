@@ -25,7 +25,7 @@ from bflnode.node.privacy.disclosure.analysed_rows import rows_used
 from bflnode.node.privacy.disclosure.cohorts import release_event, released_cohort
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import MECHANISM, epsilon_asked, task_delta
-from bflnode.node.state.privacy_ledger import ACTIONS, Entry, Event
+from bflnode.node.state.privacy_ledger import ACTIONS, RELEASES, Entry, Event
 
 from .findings import findings
 from .overview import budget_json, shared_noise_json
@@ -135,7 +135,7 @@ def _uses(gate: Gate, context: Context, entries: Sequence[Entry]) -> list[Json]:
     for task in context.tasks:
         if task.participant is not None and last_registration(gate.ledger.entries(task.key)) is None:
             name, _ = gate.store.recognise(task.id, task.participant.data_commitment) or ("", "")
-            cost = unrecorded_cost(task, entries) if task.is_private else None
+            cost = unrecorded_cost(task, entries, gate.store) if task.is_private else None
             count = task.participant.samples
             entry = Entry(event=Event.REGISTRATION, time_ms=0, task=task.key, dataset=name, cost=cost, count=count)
             uses.append(_use(gate, task, [entry]))
@@ -164,6 +164,7 @@ def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
         "is_founding": task is not None and task.is_founding,
         "dataset": first.dataset or None,
         "versions": list(dict.fromkeys(entry.version for entry in entries if entry.version)),
+        "units": list(dict.fromkeys(entry.unit for entry in entries if entry.version and entry.event in RELEASES)),
         "approval": decisions[-1].value if decisions else None,
         "rows": rows_used(gate.store, task, entries),
         "published_count": None if task is not None and not task.profile.publishes_count else count or None,

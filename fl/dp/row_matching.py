@@ -60,6 +60,19 @@ def match_rows(known: People, owners: Owners, searched: People) -> RowMatch | No
     )
 
 
+def is_renumbered(known: People, other: People) -> bool:
+    """Whether most of the records that two datasets share have different identifiers in them."""
+    own, theirs = (None if one.shard is None else all_records(one.shard).units for one in (known, other))
+    if own is None or theirs is None:
+        return False
+    match = match_rows(known, np.searchsorted(known.units, own).tolist(), other)
+    if match is None:
+        return False
+    owners = np.array(match.owners)
+    differs = (known.units[owners] != theirs)[owners != NOBODY]
+    return 2 * int(differs.sum()) > len(differs)
+
+
 def without_rows(shard: Shard, is_removed: Sequence[bool]) -> Shard:
     """A dataset without these rows of `all_records`; the others keep their order and their side of the split.
 

@@ -18,6 +18,7 @@ from bflnode.fl.data.overlap import fingerprints, merged, shared_records
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard, save_shard
 from bflnode.fl.data.splitting import is_split_by, split_by_key
 from bflnode.fl.dp.former_people import Former, former_file, load_former
+from bflnode.fl.dp.people import People
 from bflnode.fl.tables.values.table import Table
 from bflnode.fl.tables.views import keys
 from bflnode.fl.tables.views.derivation import Derivation, Filter, NotDerivableError
@@ -217,9 +218,12 @@ class DatasetStore:
         """
         from bflnode.node.privacy.owner.direct_import import inherited_policy  # which compares the datasets of a store
 
+        from .withdrawal import check_numbering  # likewise
+
         policy, warnings = inherited_policy(self, name, self.comparable(shard), policy)
+        numbering = check_numbering(self, People(self.comparable(shard)), policy.budget)
         stored = self.save(name, shard, policy, is_private=is_private)
-        for warning in filter(None, (*warnings, stored.warning)):
+        for warning in filter(None, (*warnings, stored.warning, *numbering.warnings(name, stored))):
             _log.warning("%s", warning)
         return stored.shard
 

@@ -1,15 +1,19 @@
 """Withdrawals in the light of record linkage: imports that would undo one, and replacements that miss a dataset."""
 
+import shlex
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.dp.people import People
 from bflnode.fl.dp.replacement import Replacement
+from bflnode.fl.dp.row_matching import is_renumbered
 from bflnode.node.privacy.policy import PolicyError
 
 from .people import Holder, Match, datasets_text
 from .store import DatasetStore
+from .withdrawal_checks import Filtered
 from .withdrawal_list import load_withdrawals
 
 
@@ -25,6 +29,52 @@ def require_identifiers(store: DatasetStore, new: People) -> None:
                 f"some of these records are of dataset {name}, from which people have withdrawn, and without "
                 f"identifiers they cannot be left out: give --unit {holder.unit}, with data that has this identifier"
             )
+
+
+@dataclass(frozen=True, slots=True)
+class NumberingCheck:
+    """The datasets from which people have withdrawn, and whose identifiers say nothing about an import.
+
+    Attributes:
+        foreign: those whose identifiers the import lacks.
+        conflicting: those whose identifiers it gives to other people.
+    """
+
+    foreign: tuple[str, ...] = ()
+    conflicting: tuple[str, ...] = ()
+
+    def warnings(self, name: str, stored: Filtered) -> list[str]:
+        """The warnings for the import, once the people who could be found have been left out."""
+        if self.conflicting:
+            return [
+                f"dataset {name} gives the identifiers of {datasets_text(self.conflicting)} to other people, so a "
+                "withdrawal can miss its person and remove another: add it again with --force, and with identifiers "
+                "that are unique across your exports"
+            ]
+        if not self.foreign or stored.has_found_all:
+            return []
+        return [
+            f"cannot tell whether dataset {name} holds people who have withdrawn from {datasets_text(self.foreign)}, "
+            "because it has other identifiers: if it does, give those to "
+            f"`bflnode data withdraw --unit {shlex.quote(stored.shard.unit)}`"
+        ]
+
+
+def check_numbering(store: DatasetStore, new: People, budget: str) -> NumberingCheck:
+    """Compare an import's identifiers before it is stored. Datasets of another budget are declared disjoint."""
+    listed = load_withdrawals(store.home)
+    if not listed.people or new.shard is None or not len(new.units):
+        return NumberingCheck()
+    affected = {name for change in listed.history for name in change.rows if store.policy(name).budget == budget}
+    alike, conflicting = set(), []
+    for holder in (Holder(store, name) for name in sorted(affected)):
+        is_shared = holder.people.has_any(new.units) or any(one.has_people(new.units) for one in holder.former)
+        if is_shared or holder.has_identifiers_of(new):
+            alike.add(holder.name)
+        if holder.people.has_any(new.units) and is_renumbered(holder.people, new):
+            conflicting.append(holder.name)
+    foreign = {name for change in listed.history if alike.isdisjoint(change.rows) for name in change.rows}
+    return NumberingCheck(tuple(sorted(foreign & affected)), tuple(conflicting))
 
 
 def withdrawal_warnings(store: DatasetStore, replaced: Holder, new: People, others: Sequence[Holder]) -> list[str]:

@@ -4,6 +4,7 @@
 """
 
 import logging
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import compress
 from pathlib import Path
@@ -11,10 +12,10 @@ from typing import Protocol
 
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.data.splitting import held_out
-from bflnode.fl.dp.row_matching import identifier_hashes, without_rows
+from bflnode.fl.dp.row_matching import NOBODY, identifier_hashes, without_rows
 from bflnode.fl.encoders.cache import clear_cache
 from bflnode.fl.tables.schemas.persons import hash_identifiers
-from bflnode.fl.tables.values.table import Table
+from bflnode.fl.tables.values.table import Table, name_key
 from bflnode.fl.tables.views.keys import Keys
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import MAX_REMEMBERED, summary
@@ -24,6 +25,7 @@ from bflnode.storage.durable import sync_folder
 from bflnode.storage.errors import disk_errors
 
 from .withdrawal_list import WithdrawalList, load_withdrawals, save_withdrawals
+from .withdrawn_records import recognised_people
 
 STAGED_SUFFIX = ".staged"
 """Added to the name of a dataset's file for its next content, until the withdrawal is committed."""
@@ -39,6 +41,9 @@ class Datasets(Protocol):
 
     home: Home
     ledger: Ledger
+
+    def names(self) -> tuple[str, ...]:
+        """The datasets that exist."""
 
     def path(self, name: str) -> Path:
         """The file of a dataset."""
@@ -63,11 +68,13 @@ class Filtered:
     Attributes:
         rows: the number that were left out.
         warning: says so, or that the dataset could not be checked; otherwise empty.
+        has_found_all: whether every person on the list was found in it.
     """
 
     shard: Shard
     rows: int = 0
     warning: str = ""
+    has_found_all: bool = False
 
 
 def key_check(store: Datasets) -> int:
@@ -97,7 +104,7 @@ def identified_keys(store: Datasets, shard: Shard) -> list[int] | None:
 
 
 def without_withdrawn(store: Datasets, name: str, shard: Shard, source: Table | None = None) -> Filtered:
-    """Leave the listed people out of a dataset that is about to be stored.
+    """Leave the listed people out of a dataset that is about to be stored; the caller holds the ledger's lock.
 
     Args:
         store: the home's datasets.
@@ -115,11 +122,13 @@ def without_withdrawn(store: Datasets, name: str, shard: Shard, source: Table | 
     if keys is None:
         text = f"dataset {name} has no identifiers, so people who have withdrawn cannot be left out of it"
         return Filtered(shard, warning=f"{text}: if it may hold some, add it again with --force --unit COLUMN")
-    found = set(compress(keys, listed.contains(keys, shard.unit)))
+    recognised = recognised_people(listed, store.person_keys, shard, keys, source)
+    owners = [*recognised.items(), *zip(keys, listed.owners(keys, shard.unit), strict=True)]
     for column in listed.columns:
         if source is not None and source.has(column) and source.has(shard.unit):
             own, other = (store.person_keys(hash_identifiers(source.column(one))) for one in (shard.unit, column))
-            found.update(compress(own.tolist(), listed.contains(other.tolist(), column)))
+            owners += zip(own.tolist(), listed.owners(other.tolist(), column), strict=True)
+    found = {key for key, owner in owners if owner != NOBODY}
     is_listed = [key in found for key in keys]
     if not any(is_listed):
         return Filtered(shard)
@@ -130,9 +139,25 @@ def without_withdrawn(store: Datasets, name: str, shard: Shard, source: Table | 
         raise PolicyError(f"without the people who have withdrawn, {error} in dataset {name}: add more data") from error
     if shard.preprocessing.encoder is not None:  # encoding has cached their embeddings again
         _clear_embeddings()
+    is_new = [not is_known for is_known in listed.contains(list(recognised), shard.unit)]
+    pseudonyms = dict(compress(recognised.items(), is_new))
+    _list_pseudonyms(store, listed, pseudonyms, shard.unit)
+    evidence = "their records" if pseudonyms else shard.unit
     who = "1 person who has" if people == 1 else f"{people} people who have"
-    text = f"left {rows} {'row' if rows == 1 else 'rows'} of {who} withdrawn out of dataset {name} (by {shard.unit})"
-    return Filtered(kept, rows, f"{text}: delete them from its source too")
+    text = f"left {rows} {'row' if rows == 1 else 'rows'} of {who} withdrawn out of dataset {name} (by {evidence})"
+    has_found_all = len({owner for _, owner in owners} - {NOBODY}) == len(listed.people)
+    return Filtered(kept, rows, f"{text}: delete them from its source too", has_found_all)
+
+
+def _list_pseudonyms(store: Datasets, listed: WithdrawalList, pseudonyms: dict[int, int], column: str) -> None:
+    """Keep these people out even after their records change, unless a stored dataset uses the pseudonym."""
+    taken: set[int] = set()
+    for name in store.names() if pseudonyms else ():
+        with suppress(DatasetError):
+            if name_key(summary(store.path(name)).unit) == name_key(column):
+                taken.update(identified_keys(store, load_shard(store.path(name), exact=False)) or ())
+    if free := [(key, index) for key, index in pseudonyms.items() if key not in taken]:
+        save_withdrawals(store.home, listed.with_identifiers(free, column))
 
 
 def check_withdrawals(store: Datasets, entry: Entry) -> None:
@@ -140,7 +165,7 @@ def check_withdrawals(store: Datasets, entry: Entry) -> None:
     listed, name, path = withdrawals(store), entry.dataset, store.path(entry.dataset)
     if not entry.version or not path.is_file():
         return
-    if summary(path).is_table and not store.home.has_confirmed_withdrawals():
+    if not store.home.has_confirmed_withdrawals() and (summary(path).is_table or _has_identifiers(store)):
         raise PolicyError(
             "this home was restored or copied, so its withdrawal list may be out of date: check it with "
             "`bflnode data withdraw --confirm-list`"
@@ -152,6 +177,15 @@ def check_withdrawals(store: Datasets, entry: Entry) -> None:
         raise PolicyError(f"dataset {name} holds people who have withdrawn: run `bflnode data withdraw --resume`")
     if listed.forbids(entry.version):
         raise PolicyError(f"people were withdrawn from dataset {name} during the round: trying again")
+
+
+def _has_identifiers(store: Datasets) -> bool:
+    """With identifiers in one dataset, a withdrawal can also have changed those that have none."""
+    for name in store.names():
+        with suppress(DatasetError):
+            if summary(store.path(name)).unit:
+                return True
+    return False
 
 
 def _holds_listed(store: Datasets, listed: WithdrawalList, path: Path, version: str) -> bool:

@@ -4,14 +4,15 @@ Writing the list is the commit point of a withdrawal. From then on the gate refu
 these people, and the list's `pending` work replaces those versions, also after a crash.
 """
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from pathlib import Path
 from typing import Literal
 
 from pydantic import TypeAdapter, ValidationError
 
+from bflnode.fl.dp.record_hashes import Columns
 from bflnode.fl.dp.row_matching import NOBODY, Owners
 from bflnode.fl.tables.values.table import name_key
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
@@ -31,16 +32,26 @@ class Identifier:
 
 
 @dataclass(frozen=True, slots=True)
+class Records:
+    """Keyed hashes of a person's whole records, over these columns."""
+
+    columns: Columns
+    hashes: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Person:
     """One person who has withdrawn.
 
     Attributes:
         identifiers: the owner's, then those that other datasets have for the same records.
         versions: the dataset versions that held the person.
+        records: those that nobody else had; version 0.4.0 kept none.
     """
 
     identifiers: tuple[Identifier, ...]
     versions: tuple[str, ...] = ()
+    records: tuple[Records, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +117,14 @@ class WithdrawalList:
     def contains(self, keys: Sequence[int], column: str) -> list[bool]:
         """For each person key of an identifier column, whether it is on the list."""
         return [owner != NOBODY for owner in self.owners(keys, column)]
+
+    def with_identifiers(self, owners: Iterable[tuple[int, int]], column: str) -> "WithdrawalList":
+        """The list with further identifiers of a column, given as pairs of a person key and an index in `people`."""
+        people = list(self.people)
+        for key, index in sorted(set(owners)):
+            further = Identifier(key, name_key(column))
+            people[index] = replace(people[index], identifiers=(*people[index].identifiers, further))
+        return replace(self, people=tuple(people))
 
     def forbids(self, version: str) -> bool:
         """Whether a dataset version held one of the people."""

@@ -9,7 +9,7 @@ from typing import Literal
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.dp.people import People
-from bflnode.fl.dp.row_matching import NOBODY, Owners, RowMatch, identifier_hashes, match_rows
+from bflnode.fl.dp.row_matching import NOBODY, Owners, RowMatch, identifier_hashes, is_renumbered, match_rows
 from bflnode.fl.encoders.cache import cache_size_bytes
 from bflnode.fl.tables.schemas.persons import BLANK
 from bflnode.fl.tables.values.table import name_key
@@ -21,6 +21,7 @@ from bflnode.node.state.privacy_ledger import RELEASES
 from .store import DatasetStore, version_of
 from .withdrawal_checks import identified_keys, key_check, withdrawals
 from .withdrawal_list import VERSION_DIGITS, Identifier, Person, WithdrawalList
+from .withdrawn_records import with_records
 
 OUT_OF_REACH = (
     "your source files and your backups: delete the rows there",
@@ -119,6 +120,10 @@ class _Dataset:
     def has_people(self) -> bool:
         return self.owners.count(NOBODY) < len(self.owners)
 
+    def shares_identifiers(self, other: "_Dataset") -> bool:
+        """Equal column names do not suffice: each export may have its own pseudonyms."""
+        return name_key(self.unit) == name_key(other.unit) and self.people.has_any(other.people.units)
+
 
 def identifier_keys(store: DatasetStore, identifiers: Sequence[str]) -> list[int]:
     """The person keys of identifiers in any spelling that the table readers take as equal.
@@ -153,7 +158,7 @@ def plan_withdrawal(
     datasets, unreached = _load(store, listed)
     columns = {name_key(one.unit): one.unit for one in datasets if one.has_people}
     is_mixed = len(columns) > 1 and bool(new) and not unit
-    listed = _link(datasets, listed)
+    listed = _with_records(store, datasets, _link(datasets, listed))
 
     removals, people, found = [], list(listed.people), set[int]()
     for one in (one for one in datasets if one.has_people):
@@ -225,28 +230,34 @@ def _link(datasets: Sequence[_Dataset], listed: WithdrawalList) -> WithdrawalLis
 
     Only datasets with identifiers are sources, since only they know all rows of a person.
     """
-    is_growing = True
+    is_growing, by_identifier = True, {one.name: set(one.owners) for one in datasets}
     while is_growing:  # ends, because each repetition gives a row an owner
         is_growing = False
         for source, target in permutations(datasets, 2):
-            is_same = target.keys is not None and name_key(target.unit) == name_key(source.unit)
-            if source.keys is None or is_same or not source.has_people:
+            if source.keys is None or not source.has_people or target.shares_identifiers(source):
                 continue
             match = target.matches[source.name] = match_rows(source.people, source.owners, target.people)
             rows = enumerate(() if match is None else match.owners)
-            if not (new := {row: owner for row, owner in rows if owner != NOBODY and target.owners[row] == NOBODY}):
+            # A pseudonym that two exports give to different people must not lead from one person to the next.
+            settled = {NOBODY, *(() if target.keys is None else set(target.owners) - by_identifier[source.name])}
+            new = {row: owner for row, owner in rows if owner not in settled and target.owners[row] == NOBODY}
+            if not new:
                 continue
             target.is_linked = True
             if target.keys is None:
                 target.owners = [new.get(row, owner) for row, owner in enumerate(target.owners)]
                 continue
-            people, is_growing = list(listed.people), True
-            for index, key in sorted({(owner, target.keys[row]) for row, owner in new.items()}):
-                further = Identifier(key, name_key(target.unit))
-                people[index] = replace(people[index], identifiers=(*people[index].identifiers, further))
-            listed = replace(listed, people=tuple(people))
+            further = [(target.keys[row], owner) for row, owner in new.items()]
+            listed, is_growing = listed.with_identifiers(further, target.unit), True
             for one in datasets:
                 one.owners = one.owners if one.keys is None else listed.owners(one.keys, one.unit)
+    return listed
+
+
+def _with_records(store: DatasetStore, datasets: Sequence[_Dataset], listed: WithdrawalList) -> WithdrawalList:
+    for one in datasets:
+        if one.has_people and one.keys is not None and one.people.shard is not None:
+            listed = with_records(listed, store.person_keys, one.people.shard, one.keys)
     return listed
 
 
@@ -265,14 +276,21 @@ def _doubt(store: DatasetStore, dataset: _Dataset, datasets: Sequence[_Dataset])
     sources = [one for one in datasets if one.keys is not None and one.has_people]
     if sources and store.policy(dataset.name).budget not in {store.policy(one.name).budget for one in sources}:
         return ""  # the owner has declared it disjoint
+    alike = [one for one in sources if one is not dataset and dataset.shares_identifiers(one)]
+    if other := next((one for one in alike if is_renumbered(one.people, dataset.people)), None):
+        return (
+            f"its column {dataset.unit} and that of dataset {other.name} give the same identifiers to different "
+            "people: add one of them again with `--force` and another column name, then withdraw with --unit"
+        )
     matches = [match for match in dataset.matches.values() if match is not None]
     if any(not match.ambiguous and not match.unmatched for match in matches):
         return ""
     if dataset.keys is not None:
-        if dataset.has_people or not dataset.matches:
+        searched = {owner for one in (dataset, *alike) for owner in one.owners}
+        if all(searched.issuperset(one.owners) for one in sources):
             return ""
         option = f"--unit {shlex.quote(dataset.unit)}"
-        return f"it identifies people by {dataset.unit}: if it holds them, withdraw those identifiers with {option}"
+        return f"it has other identifiers in {dataset.unit}: if it holds these people, withdraw those with {option}"
     reason = "it has no identifiers"
     if best := min(matches, key=lambda match: match.ambiguous + match.unmatched, default=None):
         reason += f", and {best.ambiguous + best.unmatched} of its rows cannot be attributed to one person"

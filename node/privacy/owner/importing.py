@@ -15,11 +15,12 @@ from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.datasets.people import source_table
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.datasets.table_content import with_view_digest
-from bflnode.node.privacy.datasets.withdrawal import require_identifiers
+from bflnode.node.privacy.datasets.withdrawal import check_numbering, require_identifiers
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import Policy
 from bflnode.node.state.privacy_ledger import Event
 
+from .findings import changed_unit
 from .inheritance import Relatives
 
 
@@ -80,11 +81,13 @@ def store_dataset(
         store.add_folder(name, dataset, result.policy)
     else:
         is_private = is_private or result.policy.privacy == "required"
+        numbering = check_numbering(store, people, result.policy.budget)
         saved = store.save(name, dataset, result.policy, is_private=is_private, source=people.table)
         shard, withdrawn_rows = saved.shard, saved.rows
-        warnings += filter(None, [saved.warning])
+        warnings += filter(None, [saved.warning, *numbering.warnings(name, saved)])
     warnings += Relatives(gate, context).weaker_datasets(name, people)  # a new object, which sees the new dataset
     warnings += exact_sums_warnings(gate, context, name, before)
+    warnings += (f"{one.text}: {one.advice}" for one in changed_unit(gate, name))
     warnings += key_warnings(shard)
     return StoredDataset(shard, withdrawn_rows, result.inherited, tuple(warnings))
 

@@ -260,6 +260,7 @@ def test_a_crash_at_any_write_withdraws_from_all_datasets_or_from_none(owner, tm
                 pass
         for after in (store, DatasetStore(Home(crashed))):
             is_listed = bool(load_withdrawals(after.home).people)
+            after.home.confirm_withdrawals()  # a copy would be unusable in any case
             assert all(size == 80 - is_listed or not is_usable(after, name) for name, size in sizes(after).items())
             recover(after, context)  # as a node does before each round
             assert sizes(after) == dict.fromkeys(("plain", "visits"), 80 - is_listed)

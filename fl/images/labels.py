@@ -120,7 +120,7 @@ def place_by_table(
         if label:
             placed[name] = Placement(label, SPLITS.get(part, ""), person)
     if not placed:
-        raise DatasetError(f"{table.path}: column {target!r} is empty for all images: name another with --target")
+        raise DatasetError(f"{table.path}: column {target!r} is empty for all images: name another with --outcome")
     unmatched: dict[str, Sequence[object]] = {
         "images without a row": [name for name in names if name not in rows_of],
         "images with an empty label": [name for name in rows_of if name not in placed and name not in left_out],
@@ -172,7 +172,7 @@ def _labels(
     if "," in target and not table.has(target):
         flags = {table.column(name).name: read(name, ()).names for name in target.split(",")}
         if any(set(values) - {"", "0", "1"} for values in flags.values()):
-            raise DatasetError(f"{table.path}: the columns {target} are not all 0 or 1: give --target one column")
+            raise DatasetError(f"{table.path}: the columns {target} are not all 0 or 1: give --outcome one column")
         names = [SEPARATOR.join(name for name in flags if flags[name][row] == "1") for row in range(table.rows)]
         return target, ReadLabels(names, sorted(set(names) - {"", *flags}), [])
     if not target:
@@ -182,7 +182,7 @@ def _labels(
         found = [name for name in found if name_key(name) == "label"] or found
         if len(found) != 1:
             raise DatasetError(
-                f"{table.path}: name the column with the class with --target, or call it `label`; "
+                f"{table.path}: name the column with the class with --outcome, or call it `label`; "
                 f"the candidates are {examples(found, 20) or 'none'}"
             )
         target = found[0]

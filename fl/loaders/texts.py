@@ -110,7 +110,7 @@ def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
     }
     is_used = ~np.logical_or.reduce(list(reasons.values()))
     if not is_used.any():
-        raise DatasetError(f"{path} has no row with both a text and a label: check --text and --target")
+        raise DatasetError(f"{path} has no row with both a text and a label: check --text and --outcome")
     used = table.rows_where(is_used)
     findings = (
         *close_votes(table, answers),
@@ -141,12 +141,12 @@ def classes_of(labels: Iterable[str], path: Path) -> tuple[str, ...]:
     """
     names = tuple(sorted(set(labels)))
     if len(names) > MAX_CLASSES:
-        raise DatasetError(f"{path}: {len(names)} labels are more than {MAX_CLASSES} classes: check --target")
+        raise DatasetError(f"{path}: {len(names)} labels are more than {MAX_CLASSES} classes: check --outcome")
     for name in names:
         if len(name) > MAX_CLASS_NAME:
             raise DatasetError(
                 f"{path}: the label {printable(name)!r} has over {MAX_CLASS_NAME} characters: shorten it, "
-                "or check --target"
+                "or check --outcome"
             )
     return names
 
@@ -156,11 +156,11 @@ def _columns(table: Table, options: LoadOptions, answers: Answers) -> tuple[Colu
     if not all(names):
         found = printable(", ".join(column.name for column in table.columns))
         raise DatasetError(
-            f"{table.path}: name the text column with --text and the label with --target; it has {found}"
+            f"{table.path}: name the text column with --text and the label with --outcome; it has {found}"
         )
     text, target = (table.column(answers.column.get(name) or name) for name in names)
     if text is target:
-        raise DatasetError(f"{table.path}: {text.name!r} is both the text and the label: correct --text or --target")
+        raise DatasetError(f"{table.path}: {text.name!r} is both the text and the label: correct --text or --outcome")
     return text, target
 
 

@@ -241,7 +241,7 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
         answers = _without_columns(answers, options.unoffered)
     if options.schema is not None and options.target:
         if options.schema.is_dictionary:
-            raise DatasetError("a data dictionary has no target, because each task names its own: omit --target")
+            raise DatasetError("a data dictionary has no target, because each task names its own: omit --outcome")
         answers = replace(answers, column={**answers.column, options.schema.target: options.target})
     if options.schema is None:
         reading = replace(answers.reading, max_columns=MAX_DRAFT_COLUMNS, stored_units=False if is_for_draft else None)
@@ -306,7 +306,7 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
         DatasetError: it can't be read or doesn't fit the schema; says what to do.
     """
     if options.schema is None and not options.target:
-        raise DatasetError(f"{path}: give the network's --schema, or without one the column to predict as --target")
+        raise DatasetError(f"{path}: give the network's --schema, or without one the column to predict as --outcome")
     site, schema = _read_whole(path, options, progress, is_for_draft=True), options.schema
     if schema is None:
         site, draft = _draft(site, options)
@@ -355,7 +355,7 @@ def _check_advice(path: Path, options: TableOptions) -> str:
     check = f"`bflnode data check {shlex.join([str(path), '--schema', place, *kept])}`"
     if options.schema is not None:
         return check
-    draft = [str(path), "--target", options.target, *options.draft.arguments(), *kept, "-o", place]
+    draft = [str(path), "--outcome", options.target, *options.draft.arguments(), *kept, "-o", place]
     return f"after `bflnode data schema {shlex.join(draft)}`, {check}"
 
 

@@ -405,7 +405,7 @@ def draft_for_tables(path: Path, founders: Sequence[str] = SOME_FOUNDERS, analys
     if target:
         choices = [column.name for column in schema.columns] if schema.is_dictionary else [schema.target]
         if target not in choices:
-            raise SchemaError(f"{path} cannot predict {target!r}: give --target one of {', '.join(choices)}")
+            raise SchemaError(f"{path} cannot predict {target!r}: give --outcome one of {', '.join(choices)}")
         roles = re.sub(r'(?m)^(# )?outcome = "\w*"', lambda _: f"outcome = {toml_value(target)}", roles)
     if analysis:
         head = DRAFT.partition("{learnt}")[0] + _ANALYSIS_SETTINGS

@@ -246,7 +246,7 @@ def _draft_options(wish: Wish, settings: TaskSettings) -> DraftOptions:
     kind = settings.analysis_kind
     if kind is not None and kind.follow_up == "required" and "time" not in wish.drafting:
         raise DatasetError(
-            f"{kind.label} needs the follow-up time: name its column in --time, and the event in --target"
+            f"{kind.label} needs the follow-up time: name its column in --time, and the event in --outcome"
         )
     if (kind is None or not kind.has_curves) and "time" in wish.drafting:
         analyses = " or ".join(sorted(analyses_with("report_times")))
@@ -267,7 +267,7 @@ def _drafting_flags(wish: Wish) -> str:
 
 def _warn_of_unused_target(wish: Wish, target: str) -> None:
     if wish.cuts or name_key(wish.target or target) != name_key(target):
-        _log.warning("--target and --cut have no effect: the schema defines the target %s", printable(target))
+        _log.warning("--outcome and --cut have no effect: the schema defines the target %s", printable(target))
 
 
 def _read_sites(sites: Sequence[Site], wish: Wish, options: LoadOptions) -> list[Shard]:
@@ -332,7 +332,7 @@ def _refuse_dictionary(schema: Schema | None, place: Path) -> None:
     if schema is not None and schema.is_dictionary:
         raise DatasetError(
             f"{place}: experiments need a schema with a target, not a data dictionary: draft one with "
-            "`bflnode data schema FILE --target COLUMN`, or use `bflnode testnet run`"
+            "`bflnode data schema FILE --outcome COLUMN`, or use `bflnode testnet run`"
         )
 
 
@@ -378,7 +378,7 @@ def _common_schema(
 def _mapping_advice(largest: Path, misfit: Path, written: Path, wish: Wish, options: DraftOptions) -> str:
     """The commands that draft the schema with the user's options, and map the site that does not fit."""
     unit = ["--unit", wish.unit] if wish.unit else []
-    choices = ["--target", wish.target, *(f"--cut={text_of(cut)}" for cut in wish.cuts), *options.arguments(), *unit]
+    choices = ["--outcome", wish.target, *(f"--cut={text_of(cut)}" for cut in wish.cuts), *options.arguments(), *unit]
     draft = join_words(["bflnode", "data", "schema", str(largest), *choices, "-o", str(written)])
     check = join_words(["bflnode", "data", "check", str(misfit), "--schema", str(written), *unit])
     again = f". Then repeat this command without {_drafting_flags(wish)}" if wish.drafting else ""

@@ -38,5 +38,5 @@ def missing_dataset_text(home: Home, task: TaskView) -> str:
     model = manifest_model(home, task)
     encoder = None if model is None else model.manifest.preprocessing.encoder
     fetch = "" if encoder is None else f"`bflnode encoder fetch {shlex.quote(encoder.name)}`, then "
-    source = "TABLE --text COLUMN --target COLUMN" if encoder and encoder.modality == "text" else "SOURCE"
+    source = "TABLE --text COLUMN --outcome COLUMN" if encoder and encoder.modality == "text" else "SOURCE"
     return f"no dataset is prepared for it: run {fetch}`bflnode data add NAME {source} --task {task.key[:12]}`"

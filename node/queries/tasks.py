@@ -128,7 +128,9 @@ def queue_role(task: Task | None) -> str:
         return "proposes"
     if task.terms is not None and task.terms.election is not Election.CACC:
         return "unused"
-    return "elects" if task.is_open else "ended"
+    if not task.is_open:
+        return "ended"
+    return "alternates" if task.alternates_proposers else "elects"
 
 
 def status_reason(state: StateReader, task: Task) -> str:

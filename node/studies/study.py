@@ -14,7 +14,8 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.default_home import DEFAULT_HOME
 from bflnode.node.config.home import Home, expanded
-from bflnode.node.data.datasets import summary
+from bflnode.node.operations.task_defaults import DEFAULT_REWARD as DEFAULT_REWARD
+from bflnode.node.operations.task_defaults import default_dictionary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks.task_file import merge_settings, setting_schemas
@@ -22,9 +23,6 @@ from bflnode.node.tasks.task_file import merge_settings, setting_schemas
 from .errors import SettingsError, StudyError, translated
 from .publication import Quote, Request
 from .task import AnalysisTask, Report
-
-DEFAULT_REWARD = 0.01
-"""Tokens per round. Sums take a site seconds, and a founder's first token then covers the escrow of a plan."""
 
 _RESERVED = ("name", "schema", "analysis", "analyses", "evaluate")
 """Keys of a task file that the classes set themselves."""
@@ -169,13 +167,8 @@ class Node:
             return [AnalysisTask(self.home, one, self.report) for one in reader.tasks() if not one["has_model"]]
 
     def _registered_dictionary(self, name: str) -> Schema:
-        store = DatasetStore.of(self.home)
-        tables = store.table_names()
-        if name not in tables and len(tables) != 1:
-            known = f"the registered tables {', '.join(tables)}" if tables else "no registered table"
-            advice = ", or name the study after a table" if tables else ""
-            raise SettingsError(f'{self.home.root} has {known}: give dictionary="FILE.toml"{advice}')
-        return Schema.from_bytes(summary(store.path(name if name in tables else tables[0])).dictionary)
+        advice = ", or name the study after a table" if DatasetStore.of(self.home).table_names() else ""
+        return default_dictionary(self.home, name, f'give dictionary="FILE.toml"{advice}')
 
     def __repr__(self) -> str:
         return f"Node {self.home.root}"

@@ -229,7 +229,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         Conflict(
             (
                 *used("text"),
-                replace(*used("target"), advice="; for images, each site gives --target to `init` or `data add`"),
+                replace(*used("target"), advice="; for images, each site gives --outcome to `init` or `data add`"),
             ),
             (without(_ENCODER),),
             "",

@@ -163,7 +163,7 @@ def _check_founding(agreed: Mapping[str, Any], sites: Sequence[Site]) -> None:
 
 def _check_columns(options: TestnetOptions, settings: TaskSettings, sites: Sequence[Site]) -> None:
     if not settings.defines_inputs and (options.target or options.unit or options.cuts):
-        raise HomeError("a recipe reads its own data: leave out --target, --unit and --cut")
+        raise HomeError("a recipe reads its own data: leave out --outcome, --unit and --cut")
     if settings.encoder and options.cuts:
         raise HomeError("--cut is for tables with a schema, and an encoder takes labels as they are: leave it out")
     if options.unit and any(site.kind not in (TABLE, IMAGES) for site in sites):

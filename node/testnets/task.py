@@ -44,7 +44,7 @@ def flag_spelling(key: str, value: str = "") -> str:
     """The `Spelling` of the command line."""
     if key not in OPTION_FIELDS and key not in (*SETTING_FLAGS, "target"):
         return f"--set {key}={value}" if value else key
-    name = "min-clients" if key == "min_participants" else key.rpartition(".")[2].replace("_", "-")
+    name = "outcome" if key == "target" else key.rpartition(".")[2].replace("_", "-")
     return f"--{name} {value}".rstrip()
 
 
@@ -95,7 +95,7 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
     if needed > options.nodes:
         raise OrderError(
             f"a round needs {needed} clients but there are {options.nodes} nodes: "
-            "lower --min-clients or participants, or raise -v"
+            "lower --min-participants or participants, or raise -v"
         )
     return checked_settings(settings, options.edition)
 

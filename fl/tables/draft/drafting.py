@@ -156,7 +156,7 @@ def drafted(
     table = table.in_units(stored=False)
     if not target:
         if cuts or names or options.time or options.event or options.regression is not None:
-            raise DatasetError("a data dictionary has no target, classes or survival time: give --target for a schema")
+            raise DatasetError("a data dictionary has no target, classes or survival time: give --outcome for a schema")
         return _drafted_dictionary(table, options.resolve(table, target))
     wanted = table.column(target)
     if wanted.name == table.unit:
@@ -569,11 +569,11 @@ def _classes(
     if len(names) < 2 or len(names) > MAX_CLASSES:
         raise DatasetError(
             f"{table.path}: {target.name} has {len(names)} values with {min_persons} or more persons each, but only "
-            f"2 to {MAX_CLASSES} can be classes: name another --target, or draft from a site that has all classes"
+            f"2 to {MAX_CLASSES} can be classes: name another --outcome, or draft from a site that has all classes"
         )
     if counts[counts >= MIN_ROWS].sum() < counts.sum() / 2:
         raise DatasetError(
-            f"{table.path}: most values of {target.name} are too rare to be classes: group them, or change --target"
+            f"{table.path}: most values of {target.name} are too rare to be classes: group them, or change --outcome"
         )
     if unusable := [name for name in names if len(name) > MAX_CLASS_NAME or not is_printable(name)]:
         raise DatasetError(

@@ -1,6 +1,6 @@
-"""The option `--set settings.NAME=VALUE` of commands that take no other task settings."""
+"""The option `--set`: any task setting, or only a recipe's for commands that build no task."""
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -40,3 +40,20 @@ def _parse(_context: click.Context, _option: click.Parameter, assignments: tuple
         return dict(setting_values(values))
     except ValueError as error:
         raise click.BadParameter(str(error)) from error
+
+
+def parse_assignment(text: str) -> tuple[str, Any]:
+    """The key and the TOML value in KEY=VALUE; text needs no quotes."""
+    from bflnode.fl.support.text_file import parse_toml_text
+    from bflnode.node.tasks.task_file import setting_schemas
+
+    key, separator, value = (part.strip() for part in text.partition("="))
+    schemas = setting_schemas()
+    if not separator or not (key in schemas or key.startswith("settings.")):
+        keys = f"{', '.join(schemas)}; for a recipe's setting, write settings.NAME=VALUE"
+        raise click.UsageError(f"--set {text!r}: write KEY=VALUE with one of the keys {keys}.")
+    try:
+        parsed = parse_toml_text(f"value = {value}")["value"]
+    except (ValueError, RecursionError):
+        return key, value
+    return key, value if schemas.get(key, {}).get("type") == "string" and not isinstance(parsed, str) else parsed

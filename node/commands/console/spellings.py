@@ -1,23 +1,29 @@
 """Options that have a second spelling."""
 
+import os
+import shlex
 from collections.abc import Callable
+from contextlib import suppress
 from copy import copy
 from functools import wraps
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 from click.core import ParameterSource
 
-from .options import Function
+from .options import CommandError, Function
+
+if TYPE_CHECKING:
+    from bflnode.node.config.home import Home
 
 
 class RenamedOption(click.Option):
-    """Shows only its first flag in the help. The other flags are released spellings, which keep working."""
+    """Shows only its last flag in the help. The other flags are released spellings, which keep working."""
 
     def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
         """The option's line in the help."""
         shown = copy(self)
-        shown.opts = self.opts[:1]
+        shown.opts = self.opts[-1:]
         return click.Option.get_help_record(shown, ctx)
 
 
@@ -39,3 +45,25 @@ def round_selector(default: str, metavar: str = "[N|latest]") -> Callable[[Funct
         return cast("Function", click.argument("number", metavar=metavar, default=default)(option(with_round)))
 
     return decorate
+
+
+def dataset_name(home: "Home", reference: str) -> str:
+    """The name of the registered dataset that `--data` gives by name, by its stored file or by its folder.
+
+    Raises:
+        CommandError: the path is not a registered dataset. Importing it is a step of its own, with a policy.
+    """
+    from bflnode.fl.data.samples import DatasetError
+    from bflnode.node.data.datasets import summary
+    from bflnode.node.privacy.datasets.store import DatasetStore
+
+    if not os.access(reference, os.F_OK) or reference in (store := DatasetStore.of(home)).names():
+        return reference
+    for name in store.names():
+        with suppress(DatasetError, OSError):
+            if (summary(store.path(name)).folder or store.path(name)).samefile(reference):
+                return name
+    raise CommandError(
+        f"there is no dataset at {reference}: give its name from `bflnode data list`, or first import it with "
+        f"`bflnode data add NAME {shlex.quote(reference)}`"
+    )

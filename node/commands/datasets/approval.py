@@ -18,6 +18,7 @@ from bflnode.node.commands.console.options import (
     rpc_url,
 )
 from bflnode.node.commands.console.output import emit, facts, printable
+from bflnode.node.commands.console.spellings import dataset_name
 from bflnode.node.formatting import short
 from bflnode.node.stewardship.descriptions import MAX_REASON
 from bflnode.node.stewardship.descriptions import NEXT_ROUND as NEXT_ROUND
@@ -140,7 +141,7 @@ def task_approve(
             raise CommandError(f"task {printable(task.specification.name)} pools no metrics: omit --share-metrics")
         allow = tuple(dict.fromkeys((*allow, *shared)))
     with refusals(f"cannot approve task {task.specification.name}"):
-        prepared = prepare_approval(gate, context, task, Choices(name, consent, allow))
+        prepared = prepare_approval(gate, context, task, Choices(dataset_name(home, name), consent, allow))
         answer, when = prepared.offer, prepared.next_step(when)
         query = answer.get("query")
         if query and query["warnings"] and has_terminal() and not (yes or as_json):

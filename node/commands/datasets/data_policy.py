@@ -177,29 +177,32 @@ def _account(home: "Home", text: str, option: str) -> str:
     from bflnode.node.config.account_names import known_names, matching_accounts
 
     known = known_names(home)
-    found = matching_accounts(text, known)
+    members, removed = _chain_accounts(home)
+    found = matching_accounts(text, known, [*members, *removed])
     try:
         account = found[0] if len(found) == 1 else account_text(parse_account(text))
     except ValueError as error:
         names = f", or one of {', '.join(sorted(known))}" if known else ""
         raise click.BadParameter(f"{error}: give a full account id{names}", param_hint=option) from error
-    if account in _removed_accounts(home):
+    if account in removed:
         fault = f"a decision has removed or replaced the key of {text}"
         raise click.BadParameter(f"{fault}: give a current id from `bflnode decision list`", param_hint=option)
     return account
 
 
-def _removed_accounts(home: "Home") -> list[str]:
+def _chain_accounts(home: "Home") -> tuple[list[str], list[str]]:
+    """The accounts of the members, and the removed ones."""
     from bflnode.node.api.errors import RpcError, UnreachableError
     from bflnode.node.queries.reader import open_reader
 
     if not home.chain.exists():
-        return []
+        return [], []
     try:
         with open_reader(home) as reader:
-            return reader.decisions()["removed"]
+            chain = reader.decisions()
+        return [member["account"] for member in chain["members"]], chain["removed"]
     except (RpcError, UnreachableError):  # a node of an earlier version, or one that is starting
-        return []
+        return [], []
 
 
 @click.command(

@@ -32,7 +32,7 @@ def source_options(function: Function) -> Function:
         "--text", default="", metavar="COLUMN", help="For a text encoder: the column of the table that has the text."
     )
     labels = click.option(
-        "--labels", type=OwnPath(), help="For images: a table with each image's file name and class (see --target)."
+        "--labels", type=OwnPath(), help="For images: a table with each image's file name and class (see --outcome)."
     )
     image_column = click.option(
         "--image-column", default="", metavar="COLUMN", help="For images: the labels table's column of file names."

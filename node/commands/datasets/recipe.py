@@ -25,6 +25,7 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, printable, size_text, table
 from bflnode.node.commands.console.recipe_settings import recipe_settings_option
+from bflnode.node.commands.console.spellings import dataset_name
 
 from .approval import open_gate
 from .data_policy import changed_policy
@@ -228,6 +229,7 @@ def recipe_add(
     if options["samples"] and len(datasets) != 1:
         raise click.UsageError("--samples needs exactly one --data.")
     store, accounts = RecipeStore(home if home.network_file.is_file() else home.require()), None
+    datasets = tuple(dataset_name(home, reference) for reference in datasets)
     if requesters is not None:
         accounts = [parse_account(text) for text in changed_policy(home, "", requesters=requesters).requesters]
     with recipe_errors():

@@ -20,6 +20,7 @@ from bflnode.node.commands.console.options import (
     require_free,
 )
 from bflnode.node.commands.console.output import emit, printable, reading_bar
+from bflnode.node.commands.console.spellings import RenamedOption
 
 from .text_check import check_texts, class_counts
 
@@ -47,11 +48,18 @@ unit_option = click.option(
 
 
 def table_options(function: Function) -> Function:
-    """`--schema`, `--target` and `--answers`, for verbs that take any kind of data; `known_table` reads them."""
+    """`--schema`, `--outcome` and `--answers`, for verbs that take any kind of data; `known_table` reads them."""
     schema = click.option(
         "--schema", type=FILE, help="For tables: the shared schema or data dictionary; default: the network's."
     )
-    target = click.option("--target", default="", metavar="COLUMN", help="For tables: the name of the target column.")
+    target = click.option(
+        "--target",
+        "--outcome",
+        cls=RenamedOption,
+        default="",
+        metavar="COLUMN",
+        help="For tables: the name of the target column.",
+    )
     return schema(target(answers_option(function)))
 
 
@@ -126,7 +134,7 @@ def known_table(
     if not is_table:
         if schema or target or answers:
             raise click.UsageError(
-                "--schema, --target and --answers apply only to tables: give your data as table:FILE."
+                "--schema, --outcome and --answers apply only to tables: give your data as table:FILE."
             )
         if unit:
             raise click.UsageError("--unit names a column of a table: name your data as table:FILE.")
@@ -153,17 +161,19 @@ def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableO
     "schema",
     epilog=examples(
         "bflnode data schema patients.csv --unit patient_id -o dictionary.toml",
-        "bflnode data schema patients.csv --target diagnosis -o schema.toml",
-        "bflnode data schema visits.csv --target diagnosis --unit patient_id",
-        "bflnode data schema patients.csv --target glucose --cut 100 --cut 126 --classes normal,raised,high",
-        "bflnode data schema houses.csv --target price --regression --exclude agent",
-        "bflnode data schema trial.csv --target died --time days --columns age,sex,arm --for-analysis",
-        "bflnode data schema trial.csv --target status --time days --event 2 --reference arm=placebo --for-analysis",
+        "bflnode data schema patients.csv --outcome diagnosis -o schema.toml",
+        "bflnode data schema visits.csv --outcome diagnosis --unit patient_id",
+        "bflnode data schema patients.csv --outcome glucose --cut 100 --cut 126 --classes normal,raised,high",
+        "bflnode data schema houses.csv --outcome price --regression --exclude agent",
+        "bflnode data schema trial.csv --outcome died --time days --columns age,sex,arm --for-analysis",
+        "bflnode data schema trial.csv --outcome status --time days --event 2 --reference arm=placebo --for-analysis",
     ),
 )
 @click.argument("file", type=FILE)
 @click.option(
     "--target",
+    "--outcome",
+    cls=RenamedOption,
     default="",
     metavar="COLUMN",
     help="Name of the target column, which the model predicts; omit it to draft a data dictionary.",
@@ -194,7 +204,7 @@ def data_schema(
     """Draft a network's data dictionary, or one task's schema, from your table.
 
     A data dictionary defines the columns, their units, scaling and categorical levels. Each site registers its table
-    with it once, and tasks name their target. With --target, the draft is a schema for one task and has the classes.
+    with it once, and tasks name their target. With --outcome, the draft is a schema for one task and has the classes.
 
     The draft is outside the differential privacy guarantee: it has rounded statistics, and values that at least five
     persons have, without noise. Review and correct it, then give all sites that file.

@@ -115,11 +115,11 @@ def _with_dictionary(home: "Home", request: JoinRequest) -> "NewHome":
     wanted = describe_home(home, replace(request, reading=reading), home.genesis_file)
     kind, path = wanted.data or ("", None)
     if kind == TABLE and (wanted.table.target or wanted.text):
-        raise click.UsageError("the network has no first task: leave out --target and --text, which each task names.")
+        raise click.UsageError("the network has no first task: leave out --outcome and --text, which each task names.")
     if file is not None:
         dictionary = read_schema(file)
         if not dictionary.is_dictionary:
-            raise CommandError(f"{file} is one task's schema: draft it with `bflnode data schema`, without --target")
+            raise CommandError(f"{file} is one task's schema: draft it with `bflnode data schema`, without --outcome")
     elif kind == TABLE and path is not None:
         dictionary, file = _draft_dictionary(path, wanted, request.yes), None
         wanted = replace(wanted, columns=(), exclude=())

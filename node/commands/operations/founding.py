@@ -21,6 +21,7 @@ from bflnode.node.commands.console.options import (
     require_terminal,
 )
 from bflnode.node.commands.console.output import emit, facts, printable, reading_bar, table
+from bflnode.node.commands.console.spellings import RenamedOption
 from bflnode.node.commands.datasets.approval import approval_facts, approval_json, approval_option
 from bflnode.node.formatting import listed, short
 
@@ -50,7 +51,7 @@ _FOR_FILES = frozenset(
         "bflnode found --draft > network.toml",
         "bflnode found --draft=imagefolder:photos > network.toml",
         "bflnode found --draft=schema.toml --founders north,south,east > network.toml",
-        "bflnode found --draft=tickets.csv --encoder minilm --text text --target label > network.toml",
+        "bflnode found --draft=tickets.csv --encoder minilm --text text --outcome label > network.toml",
         "bflnode found --draft --recipe my-recipe > network.toml",
         "bflnode found network.toml north.member south.member east.member -o genesis.json",
         "bflnode found --continue --founders north,south -o north.consent",
@@ -85,7 +86,13 @@ _FOR_FILES = frozenset(
 )
 @click.option("--encoder", metavar="NAME", help="Installed pretrained encoder, for --draft.")
 @click.option("--text", metavar="COLUMN", help="Column that a text encoder reads, for --draft.")
-@click.option("--target", metavar="COLUMN", help="Column to predict, or with each text's or image's class.")
+@click.option(
+    "--target",
+    "--outcome",
+    cls=RenamedOption,
+    metavar="COLUMN",
+    help="Column to predict, or with each text's or image's class.",
+)
 @click.option("--labels", type=FILE, help="Table with each image's file name and class, for --draft.")
 @click.option("--image-column", metavar="COLUMN", help="Column of file names in the labels table, for --draft.")
 @click.option(
@@ -196,7 +203,7 @@ def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
         if kind == TABLE:
             raise CommandError(
                 f"tables need a schema first: draft one with `bflnode data schema {shlex.quote(str(path or 'FILE'))} "
-                "--target COLUMN -o schema.toml`, then give --draft=schema.toml"
+                "--outcome COLUMN -o schema.toml`, then give --draft=schema.toml"
             )
         with reading_bar() as progress:
             shard = read_data(data, LoadOptions(progress=progress, is_for_new_model=True, labels=labels))

@@ -37,7 +37,7 @@ FILE = OwnPath()
     epilog=examples(
         "bflnode init --home mine --genesis genesis.json --shard own.npz --peer /ip4/192.0.2.7/tcp/26656/p2p/12D3KooW…",
         "bflnode init --home mine --genesis genesis.json --data imagefolder:photos --classes cat,dog,other",
-        "bflnode init --home mine --genesis genesis.json --data tickets.csv --text message --target intent",
+        "bflnode init --home mine --genesis genesis.json --data tickets.csv --text message --outcome intent",
         "bflnode init --home mine --genesis genesis.json --admission-key admission.key --data digits",
         "bflnode init --home mine --network network.toml --name north --data imagefolder:photos --address 192.0.2.7",
     )

@@ -16,10 +16,11 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.encoders import BUILT_IN
 from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.fl.sums.analysis_registry import analyses_with
-from bflnode.fl.support.text_file import parse_toml_text
 from bflnode.node.commands.console.node_config import parse_node_config
 from bflnode.node.commands.console.option_groups import OptionGroups
 from bflnode.node.commands.console.options import FiniteRange, OwnPath
+from bflnode.node.commands.console.recipe_settings import parse_assignment
+from bflnode.node.commands.console.spellings import RenamedOption
 from bflnode.node.commands.datasets.tables import EVENT_HELP, REFERENCE_HELP
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import parse_table, read_bytes
@@ -61,12 +62,13 @@ class _ClusterRange(click.IntRange):
 
 
 def _option(flags: str, name: str, kind: Any, text: str, **extra: Any) -> click.Option:
-    """An option for the field `name` of `TestnetOptions`."""
+    """An option for the field `name` of `TestnetOptions`. Of several long flags, the help shows the last."""
     if not isinstance(kind, click.Path) and not extra.get("multiple"):
         extra.setdefault("default", getattr(_DEFAULTS, name, None))
     if isinstance(kind, click.IntRange | click.FloatRange):
         extra["metavar"] = "N" if isinstance(kind, click.IntRange) else "NUMBER"
-    return click.Option([*flags.split(), name], type=kind, help=text, show_default=bool(extra.get("default")), **extra)
+    option = RenamedOption if flags.startswith("--") else click.Option
+    return option([*flags.split(), name], type=kind, help=text, show_default=bool(extra.get("default")), **extra)
 
 
 def _setting(key: str, text: str, alias: str = "", **bounds: int) -> click.Option:
@@ -81,7 +83,7 @@ def _setting(key: str, text: str, alias: str = "", **bounds: int) -> click.Optio
     elif "minimum" in schema:
         kind = (click.IntRange if schema["type"] == "integer" else FiniteRange)(schema["minimum"], schema["maximum"])
     default = option_values(_DEFAULTS).get(key)
-    return _option(f"{flag_spelling(key)} {alias}", key.rpartition(".")[2], kind, text, default=default)
+    return _option(f"{alias} {flag_spelling(key)}", key.rpartition(".")[2], kind, text, default=default)
 
 
 def _by_rule(field: str) -> str:
@@ -154,7 +156,7 @@ def _site_options() -> list[click.Option]:
     }
     return [
         _option("--sites", "sites", OwnPath(exists=True, file_okay=False), sites),
-        _option("--target", "target", str, "Column to predict in the sites' tables.", metavar="COLUMN"),
+        _option("--target --outcome", "target", str, "Column to predict in the sites' tables.", metavar="COLUMN"),
         _option("--text", "text", str, "Column that a text encoder reads from the sites' tables.", metavar="COLUMN"),
         _option("--unit", "unit", str, unit, metavar="COLUMN"),
         _option("--cut", "cuts", FiniteRange(), cut, multiple=True),
@@ -192,7 +194,13 @@ def _task_options() -> list[click.Option]:
     assignment = "Any task-file setting, such as reward=5 or settings.lr=0.1; repeatable. Overrides other options."
     minimum = "Minimum number of clients in a round. Default: more than two thirds of the nodes."
     return [
-        _option("--task", "task", OwnPath(), "Task file with settings; other options override it.", metavar="FILE"),
+        _option(
+            "--task --task-file",
+            "task",
+            OwnPath(),
+            "Task file with settings; other options override it.",
+            metavar="FILE",
+        ),
         _option("--set", "assignments", str, assignment, multiple=True, metavar="KEY=VALUE"),
         _setting("rounds", "Number of learning rounds.", maximum=10_000),
         _setting(
@@ -201,7 +209,7 @@ def _task_options() -> list[click.Option]:
         ),
         _option("--initial", "initial", OwnPath(), "Pretrained weights. Default: random weights.", metavar="FILE"),
         _setting("seed", "Random seed for the data partition and the initial weights.", maximum=2**31 - 1),
-        _setting("min_participants", minimum, minimum=0, maximum=MAX_CLIENTS),
+        _setting("min_participants", minimum, "--min-clients", minimum=0, maximum=MAX_CLIENTS),
         _setting("wait_for_all", "Wait for slow nodes until the deadline of each round."),
         _setting("compression", "int8: nodes send 8-bit updates, a quarter of the model's size."),
     ]
@@ -249,7 +257,7 @@ def _analysis_options() -> list[click.Option]:
         "and this gives every site's consent to results without differential privacy."
     )
     curves = " and ".join(sorted(analyses_with("report_times")))
-    time = f"Column with the follow-up time, for {curves}; --target is then the event."
+    time = f"Column with the follow-up time, for {curves}; --outcome is then the event."
     return [
         _setting("analysis", analysis),
         _option("--time", "time", str, time, metavar="COLUMN"),
@@ -332,7 +340,7 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
     if flags.get("min_participants") == 0:
         del flags["min_participants"]
     given["drafting"] = {name: given.pop(name) for name in _DRAFT_OPTIONS if name in given}
-    assigned = with_absolute_paths(dict(map(_parse_assignment, given.pop("assignments", ()))), Path())
+    assigned = with_absolute_paths(dict(map(parse_assignment, given.pop("assignments", ()))), Path())
     for key, fault in value_faults(TaskSettings, {key: flags[key] for key in flags if key not in assigned}):
         raise HomeError(f"{flag_spelling(key)}: {fault}")
     typed = flags | assigned
@@ -366,16 +374,3 @@ def _read_task(path: Path, typed: Mapping[str, Any], has_sites: bool) -> dict[st
     table = with_inline_schema(parse_table(read_bytes(path, "task"), path, "task"), path.parent)
     require_valid_values(NetworkFile if has_sites else TaskSettings, table, path, overridden=typed)
     return flatten(with_absolute_paths(table, path.parent))
-
-
-def _parse_assignment(text: str) -> tuple[str, Any]:
-    """The key and the TOML value in KEY=VALUE; text needs no quotes."""
-    key, separator, value = (part.strip() for part in text.partition("="))
-    schemas = setting_schemas()
-    if not separator or not (key in schemas or key.startswith("settings.")):
-        raise click.UsageError(f"--set {text!r}: write KEY=VALUE with one of the keys {', '.join(schemas)}.")
-    try:
-        parsed = parse_toml_text(f"value = {value}")["value"]
-    except (ValueError, RecursionError):
-        return key, value
-    return key, value if schemas.get(key, {}).get("type") == "string" and not isinstance(parsed, str) else parsed

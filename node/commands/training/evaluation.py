@@ -9,8 +9,9 @@ import click
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.commands.console.comparison import print_comparison
 from bflnode.node.commands.console.measures import area, recalls
-from bflnode.node.commands.console.options import CommandError, examples, home_option, json_option
+from bflnode.node.commands.console.options import CommandError, examples, home_option, json_option, reading
 from bflnode.node.commands.console.output import emit, facts, printable, reading_bar
+from bflnode.node.commands.console.spellings import RenamedOption
 from bflnode.node.commands.datasets.tables import show_findings, table_of_task
 from bflnode.node.formatting import percent
 
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
     epilog=examples(
         "bflnode model eval",
         "bflnode model eval --cluster 0 --round 3 --on global --json",
-        "bflnode model eval --data test.csv --text text --target label --no-prior",
+        "bflnode model eval --data test.csv --text text --outcome label --no-prior",
     ),
 )
 @choice_options
@@ -55,10 +56,18 @@ if TYPE_CHECKING:
     "source",
     default="",
     metavar="SOURCE",
-    help="Evaluate on all samples of this labelled table, image folder or .npz file instead.",
+    help="Evaluate on all samples of this labelled table, image folder or .npz file instead, or on the test split of "
+    "the dataset with this name.",
 )
 @click.option("--text", default="", metavar="COLUMN", help="With --data: the column that a text encoder reads.")
-@click.option("--target", default="", metavar="COLUMN", help="With --data: the label column of texts or images.")
+@click.option(
+    "--target",
+    "--outcome",
+    cls=RenamedOption,
+    default="",
+    metavar="COLUMN",
+    help="With --data: the label column of texts or images.",
+)
 @click.option(
     "--prior/--no-prior",
     default=None,
@@ -100,7 +109,7 @@ def model_eval(
     if data == "global" and source:
         raise click.UsageError("--on global and --data contradict each other: give one of them.")
     if (text or target) and not source:
-        raise click.UsageError("--text and --target need --data.")
+        raise click.UsageError("--text and --outcome need --data.")
     found = find_model(home, **choice)
     is_built_in = found["defines_inputs"]
     if not is_built_in and (data == "global" or source or prior or memory):
@@ -112,11 +121,14 @@ def model_eval(
         if not is_built_in:
             measured = _measure_recipe(home, found)
         else:
-            samples = _read_labelled(home, found, source, text, target) if source else _test_set(home, found, data)
+            samples = _registered_test_set(home, found, source) if source and not (text or target) else None
+            is_file = bool(source) and samples is None
+            if samples is None:
+                samples = _read_labelled(home, found, source, text, target) if source else _test_set(home, found, data)
             if prior is False and memory is None and data == "own" and not source:  # the released meaning of the flag
                 memory = memory_of(found, is_wanted=None) is not None
             predictor = choose_predictor(home, found, False if data == "global" else prior, memory)
-            if source:
+            if is_file:
                 _warn_of_differences(predictor, source)
             measured = _measure(home, found, predictor, samples)
     except MisfitError as error:
@@ -139,6 +151,20 @@ def _test_set(home: "Home", found: "learning_types.Model", data: str) -> "Labell
             else "global test set (`bflnode init --test-set`)"
         )
         raise CommandError(f"this home has no {what}: {path} is missing; --data evaluates on a file")
+    return require_fit(load_shard(path, exact=False), path, found).test
+
+
+def _registered_test_set(home: "Home", found: "learning_types.Model", name: str) -> "LabelledData | None":
+    """The test split of a registered dataset; None if `name` is no dataset's, or is also a path or a public dataset."""
+    from bflnode.fl.data.samples import load_shard
+    from bflnode.fl.loaders.datasets import KINDS
+    from bflnode.node.commands.datasets.data import fitting_data
+    from bflnode.node.privacy.datasets.store import DatasetStore
+
+    if name not in DatasetStore.of(home).names() or name in KINDS or Path(name).exists():
+        return None
+    with reading(home) as reader:
+        path = fitting_data(home, reader.task(reference=found["task"]), name)
     return require_fit(load_shard(path, exact=False), path, found).test
 
 

@@ -1,5 +1,8 @@
 """The verbs about tasks: see them, order a model, take part in one, and get the result."""
 
+import json
+from contextlib import nullcontext, redirect_stdout
+from io import StringIO
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -19,8 +22,8 @@ from bflnode.node.commands.console.options import (
     require_terminal,
 )
 from bflnode.node.commands.console.output import emit, notify, reading_bar, table
-from bflnode.node.commands.console.recipe_settings import recipe_settings_option
 from bflnode.node.commands.console.sending import emit_sent, require_running, send, sending_options, wait_seconds
+from bflnode.node.commands.console.spellings import dataset_name
 from bflnode.node.formatting import moment, short, task_label
 
 from .task_result import task_result
@@ -116,13 +119,15 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
 @task.command(
     "publish",
     epilog=examples(
+        "bflnode task publish --name risk --set outcome=died --approve",
+        "bflnode task publish --name effect --set analysis=logistic --set formula='died == yes ~ arm'",
         "bflnode task publish examples/orders/digits.toml --dry-run",
         "bflnode task publish task.toml",
         "bflnode task publish task.toml --yes --json",
         "bflnode task publish task.toml --name lr-0.01 --set settings.lr=0.01",
     ),
 )
-@click.argument("file", metavar="FILE.toml", type=OwnPath())
+@click.argument("file", metavar="[FILE.toml]", type=OwnPath(), required=False)
 @click.option(
     "--dry-run",
     is_flag=True,
@@ -138,16 +143,34 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
     help="Local .npz or folder, for a Flower client that reads its data before it builds its model. Not published.",
 )
 @node_config_option
-@recipe_settings_option
+@click.option(
+    "--set",
+    "assignments",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Any task-file setting, such as rounds=5 or settings.lr=0.1; repeatable. Overrides the file.",
+)
+@click.option("--approve", is_flag=True, help="Also approve the task for this node's data, as `task approve` does.")
+@click.option("--exact", is_flag=True, help="With --approve: consent to exact sums, without differential privacy.")
+@click.option("--allow", multiple=True, metavar="RISK", help="With --approve: accept a named risk. Repeatable.")
+@click.option(
+    "--data",
+    "dataset",
+    default="",
+    metavar="NAME",
+    help="Dataset for --approve and for the default dictionary; needed if this node has several.",
+)
 @sending_options
 @command_errors()
 def task_publish(
-    file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home", as_json: bool, **for_recipe: Any
+    file: Path | None, dry_run: bool, yes: bool, wait: bool, home: "Home", as_json: bool, **options: Any
 ) -> None:
     """Publish a task and pay for all its learning rounds.
 
-    FILE.toml is the task file. Validators must accept the task. This node serves the task's files until the validators
-    have them; then it may go offline.
+    The settings come from the task file FILE.toml, from --set, or from both. The reward defaults to 0.01 tokens per
+    round. A task on tables defaults to the dictionary of this node's table, or else the network's.
+
+    Validators must accept the task. This node serves the task's files until they have them; then it may go offline.
 
     If the file names a recipe's folder, this command runs that code to build the initial model, also with --dry-run.
     """
@@ -155,18 +178,16 @@ def task_publish(
     from bflnode.node.operations.publishing import publish_draft, require_publishable, wait_for_acceptance
     from bflnode.node.operations.quote import unprotected_text
     from bflnode.node.operations.review import review_draft
-    from bflnode.node.tasks.task_file import Order, read_order, value_faults
+
+    from .publish_settings import publish_settings
 
     if as_json and not (yes or dry_run):
         raise click.UsageError("--json cannot prompt for confirmation: give --yes, or --dry-run.")
-    settings = read_order(file)
-    if (name := for_recipe.pop("name", None)) is not None:
-        for _, fault in value_faults(Order, {"name": name}):
-            raise click.BadParameter(fault, param_hint="--name")
-        settings = settings.model_copy(update={"name": name})
-    if assigned := for_recipe.pop("recipe_settings", None):
-        settings = settings.model_copy(update={"settings": settings.settings | assigned})
-    order = draft_for_chain(settings, file.parent, home, dry_run, for_recipe)
+    approval = _approval_options(home, options, wait=wait)
+    settings = publish_settings(home, file, options["assignments"], options["name"], approval["name"])
+    order = draft_for_chain(settings, file.parent if file else Path(), home, dry_run, options)
+    if options["approve"]:
+        _require_consent(order, approval)
     with reading(home) as reader:
         plan = review_draft(reader, home, order)
         if dry_run:
@@ -185,7 +206,56 @@ def task_publish(
                 click.echo(line, err=True)
         sent = publish_draft(reader, home, order, wait_s=wait_seconds(wait), notify=notify)
         answer = {**sent, "task": wait_for_acceptance(reader, sent["id"], notify)} if wait else {**sent}
-    emit(answer | ({"notes": plan["notes"]} if plan["notes"] else {}), as_json, _render_published)
+    answer |= {"notes": plan["notes"]} if plan["notes"] else {}
+    if options["approve"]:
+        _emit_and_approve(answer, home, as_json, yes=yes, **approval)
+    else:
+        emit(answer, as_json, _render_published)
+
+
+def _approval_options(home: "Home", options: dict[str, Any], *, wait: bool) -> dict[str, Any]:
+    """The arguments for `task approve`, checked before anything is paid."""
+    from bflnode.node.privacy.datasets.store import DatasetStore
+
+    if (options["exact"] or options["allow"]) and not options["approve"]:
+        raise click.UsageError("--exact and --allow need --approve.")
+    if options["approve"] and not wait:
+        raise click.UsageError("--approve needs the task in a block: leave out --no-wait.")
+    name = dataset_name(home, options["dataset"])
+    if name and name not in DatasetStore.of(home).names():
+        raise CommandError(f"there is no dataset {name!r}: `bflnode data list` shows them")
+    if options["approve"] and not DatasetStore.of(home.require()).names():
+        raise CommandError("this node has no dataset: leave out --approve, or import one with `bflnode data add`")
+    return {"name": name, "exact": options["exact"], "allow": options["allow"]}
+
+
+def _require_consent(order: "Draft", approval: dict[str, Any]) -> None:
+    from bflnode.node.task_profile import profile_of
+
+    is_needed = profile_of(order.body).needs_exact_consent
+    if is_needed and not (approval["exact"] or "exact" in approval["allow"]):
+        raise click.UsageError("this task publishes exact sums, without differential privacy: add --exact to consent.")
+    if approval["exact"] and not is_needed:
+        raise click.UsageError("this task publishes no exact sums: omit --exact.")
+
+
+def _emit_and_approve(answer: dict[str, Any], home: "Home", as_json: bool, **approval: Any) -> None:
+    """Report the published task, also if its approval fails. In JSON, the approval is the key `approval`."""
+    from bflnode.node.commands.datasets.approval import task_approve
+    from bflnode.node.config.home import HomeError
+
+    task_id, printed = answer["task"]["id"], StringIO()
+    if not as_json:
+        emit(answer, as_json, _render_published)
+    try:
+        with redirect_stdout(printed) if as_json else nullcontext():
+            click.get_current_context().invoke(task_approve, reference=task_id, home=home, as_json=as_json, **approval)
+    except (click.ClickException, HomeError) as error:
+        retry = f"do not publish it again, but use `bflnode task approve {short(task_id)}`"
+        raise CommandError(f"{str(error).rstrip('.')}. The task is published: {retry}") from error
+    finally:
+        if as_json:
+            emit({**answer, "approval": json.loads(printed.getvalue() or "null")}, as_json, _render_published)
 
 
 @command_errors()
@@ -263,7 +333,7 @@ def task_register(reference: str, name: str, wait: bool, home: "Home", as_json: 
         require_open(found)
         if _takes_part(found, own["account"]):
             raise CommandError(f"this node already takes part in task {found['name']}")
-        answer = send(reader, home, _registration(home, reader, found, name), own, wait=wait)
+        answer = send(reader, home, _registration(home, reader, found, dataset_name(home, name)), own, wait=wait)
     emit_sent(answer, as_json)
 
 

@@ -78,7 +78,7 @@ def test_unmatched_rows_and_images_are_reported(tmp_path: Path, write: Callable[
         ("a.png", "image,label\na,x\na,y", "gives a.png several classes"),
         ("a.png", "image,label\na,x|y", "gives a.png several classes"),
         ("a.png masks/a.png", "image,label\na,x", "'a' matches several images"),
-        ("a.png", "image,age,ill\na,5,1", "with --target.* age, ill"),
+        ("a.png", "image,age,ill\na,5,1", "with --outcome.* age, ill"),
         ("a.png", "image,label\nb,x", "names none of the images.* --image-column"),
         ("a.png b.png", "image,label,patient\na,x,1\nb,x,", "is missing for b.png"),
         ("a.png", "image,label,split\na,x,3", "write train, val or test"),

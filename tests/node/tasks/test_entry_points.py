@@ -396,7 +396,7 @@ def test_a_testnet_names_the_task_file_with_the_mistake(folder, entry, settings)
         ("--sites sites --combination krum --weighting samples", "krum counts .* --weighting samples"),
         ("--sites sites --clip 2", "--clip has no effect without --combination norm-clipping"),
         ("--sites sites --min-clients 20", "min_participants is above the 7 founders and newcomers"),
-        ("--secure-aggregation --min-clients 2", "secure aggregation needs .* --min-clients is 2"),
+        ("--secure-aggregation --min-clients 2", "secure aggregation needs .* --min-participants is 2"),
     ],
 )
 def test_errors_name_what_was_typed_and_no_file(folder, monkeypatch, flags, reason):

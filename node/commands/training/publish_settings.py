@@ -1,0 +1,80 @@
+"""The settings of `task publish`: an optional task file, `--set` and `--name`, and the defaults of studies."""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+from pydantic import ValidationError
+
+from bflnode.node.commands.console.recipe_settings import parse_assignment
+from bflnode.node.config.account_names import known_names
+from bflnode.node.config.home import Home, expanded
+from bflnode.node.config.toml_file import TomlFileError, first_fault, parse_table, read_bytes
+from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary
+from bflnode.node.tasks.publish import with_absolute_paths
+from bflnode.node.tasks.schema_file import with_inline_schema
+from bflnode.node.tasks.task_file import Order, merge_settings, nest, value_faults
+
+_COLUMN_KEYS = frozenset({"analysis", "analyses", "formula", "outcome"})
+"""Settings that refer to the columns of a table."""
+
+_INPUT_KEYS = frozenset({"schema", "encoder", "recipe", "evaluate"})
+"""Settings that define a task's inputs themselves."""
+
+
+def publish_settings(
+    home: Home, file: Path | None, assignments: Sequence[str], name: str | None, dataset: str = ""
+) -> Order:
+    """The task's settings. `dataset` is the registered table whose dictionary is the default.
+
+    Raises:
+        click.UsageError: an option is invalid.
+        HomeError: the file or the combined settings are invalid.
+    """
+    assigned = _assigned(home, assignments, name)
+    if file is None and "name" not in assigned:
+        raise click.UsageError("give a task file, or --name NAME and the settings with --set KEY=VALUE.")
+    table = {"reward": DEFAULT_REWARD, **merge_settings(_file_settings(home, file, assigned), nest(assigned))}
+    if table.keys() & _COLUMN_KEYS and not table.keys() & _INPUT_KEYS and not isinstance(table.get("columns"), Mapping):
+        remedy = "give --set schema=FILE.toml, or a registered table with --data NAME"
+        table["schema"] = default_dictionary(home.require(), dataset or str(table.get("name")), remedy)
+    if file is None and not table.keys() & {"architecture", *_INPUT_KEYS}:
+        raise click.UsageError("say what to compute: --set outcome=COLUMN, analysis=KIND or architecture=ID.")
+    try:
+        return Order.model_validate(table)
+    except ValidationError as error:
+        raise TomlFileError(": ".join(filter(None, (str(file or "--set"), *first_fault(error))))) from error
+
+
+def _assigned(home: Home, assignments: Sequence[str], name: str | None) -> dict[str, Any]:
+    """The options' settings by dotted key. Their paths are relative to the working directory."""
+    typed = _with_centre_ids(home, dict(map(parse_assignment, assignments)))
+    assigned = with_absolute_paths(typed, Path())
+    for key in typed.keys() & {"initial", "evaluate"}:
+        if not expanded(typed[key]).is_file():  # it may name a task
+            assigned[key] = typed[key]
+    for key, fault in value_faults(Order, assigned):
+        raise click.BadParameter(f"{key}: {fault}", param_hint="--set")
+    if name is None:
+        return assigned
+    for _, fault in value_faults(Order, {"name": name}):
+        raise click.BadParameter(fault, param_hint="--name")
+    return {**assigned, "name": name}
+
+
+def _file_settings(home: Home, file: Path | None, assigned: Mapping[str, Any]) -> dict[str, Any]:
+    if file is None:
+        return {}
+    table = parse_table(read_bytes(file, "task"), file, "task")
+    if assigned and isinstance(table.get("times"), list) and "report_times" not in table:
+        table["report_times"] = table.pop("times")  # otherwise `--set times.training` would replace them
+    kept = {key: value for key, value in table.items() if key not in assigned}
+    return with_inline_schema(_with_centre_ids(home, kept), file.parent)
+
+
+def _with_centre_ids(home: Home, table: dict[str, Any]) -> dict[str, Any]:
+    if not isinstance(centres := table.get("centres"), list):
+        return table
+    names = known_names(home)
+    return {**table, "centres": [names.get(str(centre), centre) for centre in centres]}

@@ -492,3 +492,8 @@ def test_init_says_which_folder_became_which_of_the_networks_classes(
     save_shard(network.folder / "test.npz", Shard(empty, empty))
     result = network.init("--data", f"imagefolder:{network.folder / 'photos'}")
     assert f"classes   {said}\n" in result.stdout
+
+
+def test_a_model_is_evaluated_on_a_dataset_given_by_name(learned: Path) -> None:
+    evaluate = ("model", "eval", "--home", learned)
+    assert read(*evaluate, "--data", "shard") == {**read(*evaluate), "on": "shard"}

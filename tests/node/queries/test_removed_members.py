@@ -8,8 +8,10 @@ import pytest
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.commands.training.task_plan import draft_for_chain
+from bflnode.node.queries.tasks import expected_sites
 from bflnode.node.tasks.task_file import read_order
-from tests.consensus.deciding import decision, removal, replace_key
+from tests.consensus.deciding import decision, member, new_actor, removal, replace_key
+from tests.consensus.economy.contract_harness import ordered
 from tests.consensus.harness import Harness, learned
 from tests.node.command_line import read, run
 from tests.node.stored_homes import home_of
@@ -46,3 +48,12 @@ def test_account_and_validator_commands_name_the_removal(tmp_path: Path) -> None
     assert "a decision has removed or replaced this key" in run("account", account, "--home", home).stdout
     assert "does not exist yet" in run("account", account_text(bytes(32)), "--home", home).stdout
     assert read("validator", "show", account, "--home", home)["standing"] == "removed"
+
+
+def test_a_validator_that_let_a_task_pass_is_not_expected_but_a_new_one_is() -> None:
+    harness = ordered(clients=(0, 1, 2), rounds=1)
+    assert expected_sites(harness.tree, harness.genesis, {}) == len(harness.validators) > 3
+    harness.play_round()
+    assert expected_sites(harness.tree, harness.genesis, {}) == 3
+    harness.block(decision(harness, member(harness, new_actor(harness), 10)))
+    assert expected_sites(harness.tree, harness.genesis, {}) == 4

@@ -61,7 +61,7 @@ async def test_a_task_whose_models_are_too_large_for_a_validator_is_not_accepted
         assert order(node).status is TaskStatus.PROPOSED
         shown = (await by_command(node, "task", "show", "order")).stdout
         assert "tasks.largest_model is 1000" in shown
-        assert re.search(f"not accepted by +{node.key.account.hex()[:12]}", shown)
+        assert re.search("not accepted by +node0", shown)
 
 
 @pytest.mark.slow

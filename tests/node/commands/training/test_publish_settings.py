@@ -1,0 +1,88 @@
+"""`task publish --set` on a founded network with one table."""
+
+import json
+import shlex
+from pathlib import Path
+
+import pytest
+
+from bflnode.node.commands.training.publish_settings import publish_settings
+from bflnode.node.config.home import Home
+from tests.node.command_line import complaint, read, run
+from tests.node.nodes import by_command, running
+
+
+def do(line):
+    result = run(*shlex.split(line))
+    assert result.exit_code == 0, result.output
+
+
+def found(**data):
+    rows = (f"{30 + row % 53},{'yes' if row % 3 else 'no'}\n" for row in range(200))
+    Path("rows.csv").write_text("age,died\n" + "".join(rows))
+    do("data schema rows.csv -o dictionary.toml")
+    task = 'name = "first"\nschema = "dictionary.toml"\noutcome = "died"\nrounds = 1\n'
+    Path("network.toml").write_text(f"{task}founders = {json.dumps(list(data))}")
+    for port, (name, option) in enumerate(data.items(), 20_000):
+        do(f"init --home {name} --network network.toml --name {name} --port {port} --rpc-port 0 {option}")
+    do("found network.toml -o genesis.json " + " ".join(f"{name}/{name}.member" for name in data))
+    for name in data:
+        do(f"join genesis.json --home {name} --yes --approval manual")
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def test_set_overrides_the_file_and_keeps_its_other_keys():
+    Path("task.toml").write_text(
+        'name = "a"\narchitecture = "mlp"\ntimes = [5]\n[training]\nepochs = 2\nbatch_size = 7'
+    )
+    assignments = ["training.epochs=3", "times.training=9", "initial=4"]
+    settings = publish_settings(Home(Path("none")), Path("task.toml"), assignments, None)
+
+    assert (settings.training.epochs, settings.training.batch_size, settings.times.training) == (3, 7, 9)
+    assert (settings.report_times, settings.initial, settings.reward) == ((5,), "4", 0.01)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("", "give a task file, or --name"),
+        ("--name a", "say what to compute"),
+        ("--name a --set round=1", "one of the keys"),
+        ("--name a --set rounds=0", "--set: rounds"),
+        ("--name a --exact", "need --approve"),
+        ("--name a --approve --no-wait", "leave out --no-wait"),
+    ],
+)
+def test_invalid_options_are_refused(options, message):
+    assert message in complaint(run("task", "publish", *options.split(), "--home", "none"), 2)
+
+
+@pytest.mark.slow
+def test_a_founder_without_data_uses_the_networks_dictionary_and_is_not_expected():
+    found(north="--data rows.csv", hub="")
+    plan = read("task", "publish", "--name", "risk", "--set", "outcome=died", "--dry-run", "--home", "hub")
+    assert (plan["validators"], plan["participants"][1], plan["reward"]) == (2, 1, 10_000)
+
+    Home(Path("hub")).names_file.unlink()
+    assert read("account", "north", "--home", "hub")["account"] == read("keys", "--home", "north")["account"]
+    assert read("queue", "--home", "hub")["role"] == "alternates"
+
+
+@pytest.mark.slow
+async def test_one_command_publishes_and_approves():
+    found(north="--data rows.csv")
+    home = Home(Path("north").absolute())
+    publish = ("task", "publish", "--set", "outcome=died", "--set", "rounds=1", "--approve", "--yes", "--json")
+    async with running([home], p2p={"port": 0}) as [node]:
+        unregistered = await by_command(node, *publish, "--name", "risk", "--data", "rows.csv")
+        approved = await by_command(node, *publish, "--name", "risk", "--data", home.shard)
+        refused = await by_command(node, *publish, "--name", "costly", "--set", "epsilon=9")
+
+    assert "bflnode data add NAME rows.csv" in complaint(unregistered, 1)
+    assert json.loads(approved.stdout)["approval"]["dataset"] == "shard", approved.output
+    assert (refused.exit_code, json.loads(refused.stdout)["approval"]) == (1, None)
+    assert "do not publish it again" in refused.stderr

@@ -57,6 +57,7 @@ nav:
   - Consortium:
       - how-to/founding.md
       - how-to/joining.md
+      - how-to/inspecting.md
       - how-to/governance.md
       - how-to/proofs.md
   - Operating:

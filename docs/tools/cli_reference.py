@@ -15,6 +15,7 @@ import click
 
 from bflnode.node.cli import bflnode
 from bflnode.node.commands.console.option_groups import GroupedCommand
+from bflnode.node.commands.console.spellings import RenamedOption
 
 PAGE = Path(__file__).parents[1] / "reference" / "cli.md"
 MARKER = "<!-- `make docs` generates the rest of this page from the commands' help texts. -->"
@@ -77,6 +78,9 @@ def _option_tables(command: click.Command, context: click.Context) -> Iterator[s
     for heading, options in {"option": [option for option in own if option not in common], **groups}.items():
         if rows := [_row(*_record(option, context)) for option in _options(options)]:
             yield "\n".join([f"| {heading} | description |", "|---|---|", *rows])
+    for option in command.params:
+        if isinstance(option, RenamedOption):
+            yield from (f"`{flag}` is the former spelling of `{option.opts[-1]}`." for flag in option.opts[:-1])
     if common:
         yield f"[Common options](#common-options): {', '.join(sorted(f'`{option.opts[0]}`' for option in common))}."
 

@@ -628,7 +628,7 @@ QUEUE_ROLES = {
     "alternates": "elects this task's aggregators, and proposes every second block while the task runs",
     "elects": "only elects this task's aggregators; it does not propose blocks",
     "unused": "none: this task draws its aggregators from all validators",
-    "ended": "none: the task has ended",
+    "ended": "none: the task's learning rounds are over",
     "no_task": "none: this chain has no tasks yet, so block proposers are drawn by stake",
 }
 """The possible effects of a packing queue."""

@@ -128,7 +128,7 @@ def queue_role(task: Task | None) -> str:
         return "proposes"
     if task.terms is not None and task.terms.election is not Election.CACC:
         return "unused"
-    if not task.is_open:
+    if task.status in (TaskStatus.VALUING, TaskStatus.DONE, TaskStatus.CANCELLED):
         return "ended"
     return "alternates" if task.alternates_proposers else "elects"
 

@@ -214,6 +214,8 @@ def _latest_own(reader: "Reader") -> str:
     if not mine and len(tasks) == 1 and not tasks[0]["has_model"]:  # a network that was founded for it
         return tasks[0]["id"]
     if not mine:
+        if not reader.tasks():
+            raise CommandError("this chain has no tasks yet: publish one with `bflnode task publish`")
         raise CommandError("you have published no task: name one, `bflnode task list` shows them")
     latest: str = mine[-1]["id"]
     return latest

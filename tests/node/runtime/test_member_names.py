@@ -39,8 +39,9 @@ async def test_a_node_stores_the_names_for_commands_that_do_not_read_the_chain(t
     add_names(home, {"south": ids[1]})
     home.chain_names_file.write_text("damaged")
     async with running([home]):
-        with trio.fail_after(60):
-            while len(known_names(home)) == 1:
-                await trio.sleep(0.01)
+        for _ in range(3000):
+            if len(known_names(home)) > 1:
+                break
+            await trio.sleep(0.01)
 
     assert known_names(home) == {f"site{newcomer}": ids[newcomer], "south": ids[heir], "south (old key 1)": ids[1]}

@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from bflnode.node.cli import bflnode
 from bflnode.node.commands.console.command_list import SectionedRoot
+from bflnode.node.commands.console.spellings import RenamedOption
 from tests.node.command_line import run
 
 
@@ -81,4 +82,5 @@ def test_every_option_is_shown_with_its_help(path: str) -> None:
         if isinstance(option, click.Option) and not option.hidden:
             assert option.help, option.opts
             assert unspaced(option.help) in text
-            assert all(flag in text for flag in option.opts)
+            shown = option.opts[-1:] if isinstance(option, RenamedOption) else option.opts
+            assert all(flag in text for flag in shown)

@@ -21,7 +21,7 @@ def found(**data):
     rows = (f"{30 + row % 53},{'yes' if row % 3 else 'no'}\n" for row in range(200))
     Path("rows.csv").write_text("age,died\n" + "".join(rows))
     do("data schema rows.csv -o dictionary.toml")
-    task = 'name = "first"\nschema = "dictionary.toml"\noutcome = "died"\nrounds = 1\n'
+    task = 'name = "first"\nschema = "dictionary.toml"\noutcome = "died"\nrounds = 1\nelection = "cacc"\n'
     Path("network.toml").write_text(f"{task}founders = {json.dumps(list(data))}")
     for port, (name, option) in enumerate(data.items(), 20_000):
         do(f"init --home {name} --network network.toml --name {name} --port {port} --rpc-port 0 {option}")

@@ -179,6 +179,6 @@ def table(method: PriorRows, combinations: Sequence[str] = ("mean", "median", "t
 
 
 if __name__ == "__main__":
-    for chosen in (PriorRows(), PriorRows(shared=1.0)):
+    for chosen in (PriorRows(clusters=2, local_training="regularised", shared=shared) for shared in (0.3, 1.0)):
         print(f"\nshared {chosen.shared:g}\n")
         table(chosen)

@@ -29,7 +29,7 @@ SETTINGS = ((10, 0.1, 0.01), (8, 0.02, 0.01), (6, 0.05, 0.001))
 
 SPREADS, ROUNDS, SHOWN = 8, 10, (3, 5, 10)
 MLP = architecture("mlp/1x8x8/10")
-METHOD = make_method("prior-rows", {"clusters": 2})
+METHOD = make_method("prior-rows", {"clusters": 2, "local_training": "regularised"})
 
 
 def populations(clients: int, alpha: float) -> Iterator[tuple[Population, set[int]]]:

@@ -367,6 +367,20 @@ class TransactionLine(TypedDict):
     size_bytes: int
 
 
+class AccountTransaction(TransactionLine):
+    """A transaction that an account sent, or a transfer to it."""
+
+    height: int
+    time_ms: int
+
+
+class AccountTransactions(TypedDict):
+    """A page of transactions, newest first. `before` asks for the next page, and is None on the last."""
+
+    transactions: list[AccountTransaction]
+    before: int | None
+
+
 class TransactionDetails(TransactionLine):
     """All of a transaction."""
 

@@ -435,6 +435,34 @@ class Clusters(TypedDict):
     aggregate: str
 
 
+class TimelineCell(TypedDict):
+    """A member's part in one round. `exclusion` is `no_client` if it was not registered."""
+
+    cluster: int | None
+    is_centroid: bool
+    is_aggregator: bool
+    exclusion: str
+
+
+class TimelineMember(TypedDict):
+    """A member's part in each round of a timeline, and its pay for them as a client and as aggregator."""
+
+    account: str
+    cells: list[TimelineCell]
+    pay: int
+    contribution_pay: int
+    """For the whole task, once its contributions are evaluated."""
+
+
+class Timeline(TypedDict):
+    """Consecutive settled rounds of a task, by member."""
+
+    task: str
+    has_clusters: bool
+    rounds: list[int]
+    members: list[TimelineMember]
+
+
 # Rewards
 
 

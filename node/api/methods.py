@@ -12,6 +12,7 @@ from .analysis_types import AnalysisInfo
 from .chain_types import (
     Account,
     AccountLine,
+    AccountTransactions,
     Agreement,
     Ban,
     Block,
@@ -52,6 +53,7 @@ from .learning_types import (
     RoundLine,
     Task,
     TaskLine,
+    Timeline,
 )
 
 
@@ -165,6 +167,10 @@ class Questions(Protocol):
         """An account, by default the node's own."""
         return self.call("account", reference=reference)
 
+    def account_transactions(self, reference: str = "", before: int | None = None) -> AccountTransactions:
+        """What an account sent, and the transfers to it, below a height: about 25, from at most 300 blocks."""
+        return self.call("account_transactions", reference=reference, before=before)
+
     def accounts(self) -> list[AccountLine]:
         """All accounts."""
         return self.call("accounts")
@@ -229,9 +235,13 @@ class Questions(Protocol):
         """The clusters of a learning round, and how similar its clients are."""
         return self.call("clusters", number=number, task=task)
 
-    def journal(self, count: int | None = None) -> list[JournalEntry]:
-        """What the node measured in each learning round, or in the last ones."""
-        return self.call("journal", **_given(count=count))
+    def timeline(self, task: int | str = "", before: int | None = None) -> Timeline:
+        """Each member's cluster, role and pay in a task's last 20 settled rounds below a number."""
+        return self.call("timeline", task=task, before=before)
+
+    def journal(self, count: int | None = None, task: int | str | None = None) -> list[JournalEntry]:
+        """What the node measured in each learning round, or in the last ones; by default of all tasks."""
+        return self.call("journal", **_given(count=count, task=task))
 
     # Rewards
 
@@ -270,6 +280,6 @@ class Questions(Protocol):
         return self.call("model", identifier=identifier, client=client, cluster=cluster, number=number, task=task)
 
 
-def _given(**params: int | None) -> dict[str, int]:
+def _given(**params: int | str | None) -> dict[str, int | str]:
     """Parameters that older nodes don't know, without those that aren't needed."""
     return {name: value for name, value in params.items() if value is not None}

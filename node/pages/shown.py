@@ -1,15 +1,17 @@
 """How values look on pages: amounts, times, shares, and the sentences that say whether taking part is worth it."""
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
 from markupsafe import Markup, escape
 
+from bflnode.consensus.codec.types import TOKEN
 from bflnode.fl.scoring.evaluation import Evaluation, margin
-from bflnode.node.api.comparison_text import verdict
+from bflnode.node.api.comparison_text import METRICS, main_metrics, metric_text, named_scores, verdict
 from bflnode.node.api.learning_types import OPEN, Clusters, JournalEntry, TaskLine
-from bflnode.node.api.named_metrics import has_custom_metrics, metric_names, stage_values
+from bflnode.node.api.named_metrics import format_metric, has_custom_metrics, metric_names, stage_metrics, stage_values
 from bflnode.node.formatting import duration, percent, plain_tokens, short
 from bflnode.node.privacy.guarantee import budget_text, cost_text, told_text
 
@@ -82,6 +84,45 @@ def _recipe_summary(journal: Sequence[JournalEntry]) -> str:
     return f"Test {name}: {after} after round {last['number']}, from {before} before round {first['number']}."
 
 
+def score(journal: Sequence[JournalEntry]) -> str:
+    """A task's main metric at this node, beside the local-only baseline; empty if nothing was measured."""
+    if comparisons := [found for entry in journal if (found := entry.get("comparison"))]:
+        metric, scores = main_metrics(comparisons[-1])[0], named_scores(comparisons[-1])
+        alone = scores.get("local-only baseline")
+        text = f"{METRICS[metric]} {metric_text(scores.get('fine-tuned model', scores['global model']), metric)}"
+        return text if alone is None else f"{text} (alone {metric_text(alone, metric)})"
+    # The baseline of the last round may still be training.
+    entries = [entry for entry in journal if stage_metrics(entry, "control")] or journal
+    name = next(iter(metric_names(entries)), "")
+    for entry in reversed(entries):
+        if (value := stage_metrics(entry, "post").get(name)) is not None:
+            text, baseline = f"{name} {format_metric(name, value)}", stage_metrics(entry, "control").get(name)
+            return text if baseline is None else f"{text} (alone {format_metric(name, baseline)})"
+    return ""
+
+
+def progress(task: TaskLine) -> str:
+    """A task's round. One that is done may have needed fewer rounds than its limit."""
+    if task["status"] == "done":
+        return f"{task['round']} round{'s' * (task['round'] != 1)}"
+    return f"round {task['round']} of {'' if task['has_model'] else 'at most '}{task['rounds']}"
+
+
+def rounded_tokens(amount: int) -> str:
+    """An amount with two decimals, unless that would hide it."""
+    return f"{amount / TOKEN:,.2f}" if amount >= TOKEN // 10 else tokens(amount)
+
+
+def kind(name: str) -> str:
+    """A transaction's kind in words."""
+    return name.lower().replace("_", " ")
+
+
+def counted_kinds(names: Sequence[str]) -> str:
+    """A block's transactions, such as `4 commit, 1 reveal`."""
+    return ", ".join(f"{count} {kind(name)}" for name, count in Counter(names).items()) or "none"
+
+
 def ranked(tasks: Sequence[TaskLine]) -> dict[str, Any]:
     """Tasks in the order of what they pay this node, those that it can't learn or that are over last; and the best."""
 
@@ -131,6 +172,10 @@ def heat_map(found: Clusters, said: Callable[[str], str]) -> Markup:
 
 
 FILTERS: Mapping[str, Callable[..., str]] = {
+    "counted_kinds": counted_kinds,
+    "kind": kind,
+    "progress": progress,
+    "rounded_tokens": rounded_tokens,
     "budget": budget_text,
     "privacy_cost": cost_text,
     "spent": told_text,

@@ -3,9 +3,9 @@
     /                   is all well, and what is going on
     /me                 is taking part worth it for this node
     /rounds/N?task=T    a learning round: who was left out and why
-    /tasks, /tasks/T    orders and other tasks
+    /tasks, /tasks/T    a task's metric, model, clusters, packing queue, pay and rounds
     /tasks/T/files/F    a table or a figure of an analysis
-    /validators, /accounts/A, /blocks/H, /tx/T    the records, linked with each other
+    /members, /accounts/A, /blocks/H, /tx/T    the records, linked with each other
     /search?q=…         leads to any of these by id, number or name
 
 Here belong addresses, headers, and what a page asks the node. How values look is in `shown`, how pages look in the
@@ -13,7 +13,7 @@ templates. Keys, samples, paths and peers' addresses never get here: templates n
 """
 
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import quote
@@ -23,12 +23,13 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from bflnode.node.api import comparison_text
+from bflnode.node.api.chain_types import QUEUE_ROLES
 from bflnode.node.api.errors import InspectionError, ParameterError
-from bflnode.node.api.learning_types import JournalEntry
+from bflnode.node.api.learning_types import OPEN, JournalEntry, Task, TaskLine
 from bflnode.node.api.methods import Questions
 from bflnode.node.api.named_metrics import format_metric, has_custom_metrics, metric_names, stage_values
 from bflnode.node.api.selection_types import selection_facts
-from bflnode.node.config.account_names import with_names
+from bflnode.node.config.account_names import account_label, with_names
 from bflnode.node.reports import analysis_files
 from bflnode.node.reports.sections import report_sections
 from bflnode.storage.task_archives import MissingArchiveError
@@ -37,6 +38,8 @@ from . import contribution, shown
 from .calibration import calibration_plot
 from .chart import chart, pooled_chart
 from .forms import USER
+from .links import linked_content
+from .mechanisms import member_rows, natural_order
 
 Call = Callable[[str, dict[str, Any]], Awaitable[Any]]
 """Asks the node by a method's name, as JSON-RPC does."""
@@ -72,6 +75,8 @@ MEASURED_ROUNDS = 200
 SHOWN_CHARTS = 4
 """Metrics of a recipe that get a chart; the table has all of them."""
 
+SHOWN_TASKS = 10
+
 SHOWN_ROUNDS = 10
 """On pages that lead to the list of all."""
 
@@ -106,7 +111,7 @@ class Pages:
             lstrip_blocks=True,
         )
         self._templates.filters |= {**shown.FILTERS, "said": self._said}
-        self._templates.globals.update(contribution=contribution, stage_values=stage_values)
+        self._templates.globals.update(contribution=contribution, stage_values=stage_values, queue_roles=QUEUE_ROLES)
         self._templates.globals.update(
             selection_facts=selection_facts, pooled_chart=pooled_chart, format_metric=format_metric
         )
@@ -119,7 +124,8 @@ class Pages:
             "/rounds/{number}": self._round,
             "/tasks": self._tasks,
             "/tasks/{task}": self._task,
-            "/validators": self._validators,
+            "/members": self._members,
+            "/validators": self._members,
             "/accounts/{account}": self._account,
             "/blocks": self._blocks,
             "/blocks/{block}": self._block,
@@ -182,6 +188,9 @@ class Pages:
         """The account with a name; else what was given, which may be its digits."""
         return self._accounts().get(name, name)
 
+    def _name(self, account: str) -> str:
+        return account_label(account, self._accounts())
+
     def _said(self, text: str) -> str:
         """What the node says, for everybody: accounts by their names, files without their folders."""
         return FOLDERS.sub("", with_names(text, self._accounts()))
@@ -208,21 +217,45 @@ class Pages:
             return None
 
     async def _home(self, _: Request) -> Context:
-        rounds = await self._maybe(lambda node: node.rounds(count=SHOWN_ROUNDS)) or []
+        tasks = await self._ask(Questions.tasks)
+        recent = sorted(tasks, key=lambda task: (task["status"] not in OPEN, -task["number"]))[:SHOWN_TASKS]
+        found = await self._maybe(Questions.task)
         return {
             "health": await self._ask(Questions.health),
-            "rounds": rounds[::-1],
-            **await self._measured(),
+            "recent": recent,
+            "has_more": len(tasks) > len(recent),
+            "scores": await self._scores(recent),
+            **({"found": None} if found is None else await self._overview(found)),
         }
 
-    async def _measured(self) -> Context:
-        """What this node measured in the task that it learned last: those of several can't be compared."""
-        now = await self._ask(Questions.status)
-        latest = now["accuracy"]
-        tasks = await self._ask(Questions.tasks)
-        found = await self._ask(lambda node: node.journal(count=MEASURED_ROUNDS))
-        journal = [entry for entry in found if entry["task"] == latest["task"]] if latest else []
-        learned = next((task for task in tasks if latest and task["id"] == latest["task"]), None)
+    async def _overview(self, found: Task, before: int | None = None) -> Context:
+        """A task's metrics at this node, its pictures and its last rounds."""
+        task = found["id"]
+        timeline = await self._maybe(lambda node: node.timeline(task, before))
+        return {
+            "found": found,
+            "task": task,
+            "rounds": (await self._maybe(lambda node: node.rounds(task, count=SHOWN_ROUNDS)) or [])[::-1],
+            "timeline": timeline,
+            "members": [] if timeline is None else member_rows(timeline, found["participants"], self._name),
+            "queue": await self._maybe(lambda node: node.queue(task)),
+            **await self._measured(found),
+        }
+
+    async def _journal(self, task: TaskLine, count: int) -> list[JournalEntry]:
+        return await self._ask(lambda node: node.journal(count, task["id"]))
+
+    async def _scores(self, tasks: Sequence[TaskLine]) -> dict[str, str]:
+        """Each task's metric at this node, or else its pooled one. Only the latest tasks' journals are read."""
+        scores = {task["id"]: task.get("best_label", "") for task in tasks}
+        for task in sorted(tasks, key=lambda task: -task["number"])[:LISTED]:
+            if task["has_model"] and (own := shown.score(await self._journal(task, SHOWN_ROUNDS))):
+                scores[task["id"]] = own
+        return scores
+
+    async def _measured(self, task: TaskLine | None) -> Context:
+        """What this node measured in one task."""
+        journal = [] if task is None else await self._journal(task, MEASURED_ROUNDS)
         custom = metric_names(journal) if any(map(has_custom_metrics, journal)) else []
         compared = _last_compared(journal)
         plotted = custom[:SHOWN_CHARTS] or ["accuracy"]
@@ -230,9 +263,7 @@ class Pages:
             plotted = list(comparison_text.main_metrics(compared["comparison"]))
         charts = [chart(journal, name) for name in plotted]
         return {
-            "status": now,
-            "tasks": tasks,
-            "learned": learned,
+            "learned": task,
             "charts": [one for one in charts if one is not None],
             "custom_metrics": custom,
             "compared": compared,
@@ -241,20 +272,25 @@ class Pages:
         }
 
     async def _me(self, _: Request) -> Context:
+        now, account = await self._ask(Questions.status), await self._ask(Questions.account)
+        tasks = {task["id"]: task for task in await self._ask(Questions.tasks)}
+        own_tasks = [tasks[one["task"]] for one in reversed(account["tasks"])][:SHOWN_TASKS]
+        last = now["accuracy"]["task"] if now["accuracy"] else ""
         return {
-            **await self._measured(),
-            "account": await self._ask(Questions.account),
+            **await self._measured(tasks.get(last)),
+            "status": now,
+            "account": account,
+            "own_tasks": own_tasks,
+            "scores": await self._scores(own_tasks),
             "validator": await self._ask(Questions.validator),
-            "reward": await self._maybe(Questions.reward),
+            "reward": await self._maybe(lambda node: node.reward(task=last)),
             "model": await self._maybe(Questions.model),
         }
 
     async def _rounds(self, request: Request) -> Context:
-        task = request.query_params.get("task", "")
-        return {
-            "rounds": (await self._ask(lambda node: node.rounds(task, count=LISTED, before=_before(request))))[::-1],
-            "task": task,
-        }
+        found = await self._ask(lambda node: node.task(request.query_params.get("task", "")))
+        rounds = await self._ask(lambda node: node.rounds(found["id"], count=LISTED, before=_before(request)))
+        return {"rounds": rounds[::-1], "found": found, "task": found["id"]}
 
     async def _round(self, request: Request) -> Context:
         number, task = request.path_params["number"], request.query_params.get("task", "")
@@ -278,17 +314,15 @@ class Pages:
         }
 
     async def _tasks(self, _: Request) -> Context:
-        own = await self._ask(Questions.account)
-        return {"joined": {one["task"] for one in own["tasks"]}, **shown.ranked(await self._ask(Questions.tasks))}
+        own, tasks = await self._ask(Questions.account), await self._ask(Questions.tasks)
+        joined = {one["task"] for one in own["tasks"]}
+        return {"joined": joined, "scores": await self._scores(tasks), **shown.ranked(tasks)}
 
     async def _task(self, request: Request) -> Context:
         found = await self._ask(lambda node: node.task(request.path_params["task"]))
-        journal = await self._ask(lambda node: node.journal(count=MEASURED_ROUNDS))
         return {
-            "compared": _last_compared([entry for entry in journal if entry["task"] == found["id"]]),
-            "found": found,
-            "task": found["id"],
-            "rounds": (await self._maybe(lambda node: node.rounds(found["id"], count=SHOWN_ROUNDS)) or [])[::-1],
+            **await self._overview(found, _before(request)),
+            "model": await self._maybe(lambda node: node.model(task=found["id"])),
             "result": await self._maybe(lambda node: node.result(found["id"])),
             "analysis": await self._maybe(lambda node: node.analysis(found["id"])),
         }
@@ -305,14 +339,21 @@ class Pages:
         headers = {**HEADERS, "content-disposition": f"attachment; filename*=UTF-8''{quote(name)}"}
         return Response(files[name], headers=headers, media_type=analysis_files.MEDIA_TYPES[suffix])
 
-    async def _validators(self, _: Request) -> Context:
-        return {"validators": await self._ask(Questions.validators)}
+    async def _members(self, _: Request) -> Context:
+        accounts, governance = await self._ask(Questions.accounts), await self._ask(Questions.decisions)
+        return {
+            "accounts": sorted(accounts, key=lambda one: natural_order(self._name(one["account"]))),
+            "voters": {member["account"] for member in governance["members"] if member["votes"]},
+            "can_invite": governance["is_retired"],
+            "validators": await self._ask(Questions.validators),
+        }
 
     async def _account(self, request: Request) -> Context:
         reference = self._account_called(request.path_params["account"])
         return {
             "account": await self._ask(lambda node: node.account(reference)),
             "validator": await self._ask(lambda node: node.validator(reference)),
+            "sent": await self._ask(lambda node: node.account_transactions(reference, _before(request))),
         }
 
     async def _blocks(self, request: Request) -> Context:
@@ -322,7 +363,10 @@ class Pages:
         return {"block": await self._ask(lambda node: node.block(request.path_params["block"]))}
 
     async def _transaction(self, request: Request) -> Context:
-        return {"transaction": await self._ask(lambda node: node.tx(request.path_params["transaction"]))}
+        found = await self._ask(lambda node: node.tx(request.path_params["transaction"]))
+        accounts = {one["account"]: self._name(one["account"]) for one in await self._ask(Questions.accounts)}
+        tasks = {task["id"]: task["name"] for task in await self._ask(Questions.tasks)}
+        return {"transaction": found, "content": linked_content(found["body"], accounts, tasks)}
 
     async def _search(self, request: Request) -> Response:
         """Lead to the record that somebody names: the first that there is."""

@@ -78,7 +78,7 @@ from .tasks import (
     task_json,
     task_line,
 )
-from .transactions import transaction_details, transaction_line
+from .transactions import account_transactions, transaction_details, transaction_line
 from .validators import offences_json, validator_json, validators_away, validators_json
 
 MAX_LISTED = 100
@@ -323,6 +323,10 @@ class Inspector:
             ],
         }
 
+    def account_transactions(self, reference: str = "", before: int | None = None) -> chain_types.AccountTransactions:
+        """A page of an account's transactions, below a height."""
+        return account_transactions(self._store, self.resolve_account(reference), before)
+
     def accounts(self) -> list[chain_types.AccountLine]:
         """All accounts, in order of key."""
         return [
@@ -517,6 +521,12 @@ class Inspector:
         found = (SETTLED.get(self._state, settled_key(owner.id, number)) for number in range(first, end))
         return [inspection_rounds.round_line(settled) for settled in found if settled is not None]
 
+    def timeline(self, task: str = "", before: int | None = None) -> learning_types.Timeline:
+        """Each member's part in a task's last settled rounds, or in those below a number."""
+        owner = self.resolve_task(task)
+        last = self._last_settled(owner)
+        return inspection_rounds.timeline_json(self._state, owner, last if before is None else min(last, before - 1))
+
     def clusters(self, number: str = "latest", task: str = "") -> learning_types.Clusters:
         """The clusters of a learning round and the similarities that they come from.
 
@@ -674,9 +684,9 @@ class Inspector:
         by_prefix(prefix, [bytes.fromhex(line["id"]) for _, line in found], "model")  # refuses none and several
         return found[0]
 
-    def journal(self, count: int | None = None) -> list[learning_types.JournalEntry]:
+    def journal(self, count: int | None = None, task: str | None = None) -> list[learning_types.JournalEntry]:
         """What this node measured in each learning round, or in so many last ones, by task and round."""
-        entries = self._sources.journal.entries(count)
+        entries = self._sources.journal.entries(count, None if task is None else self.resolve_task(task).id)
         lines = [inspection_rounds.entry_json(entry) for entry in entries]
         if len({entry.task for entry in entries}) > 1:
             for entry, line in zip(entries, lines, strict=True):

@@ -25,7 +25,8 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.rounds.clustering import matrix_from_triangle
 from bflnode.consensus.rounds.screening import after_screening, verdicts_of
 from bflnode.consensus.rounds.sums import has_failed
-from bflnode.consensus.store.tables import TASKS, current_round, running_rounds
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, current_round, running_rounds, settled_key
+from bflnode.consensus.store.task_tables import WORTH
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api import learning_types
 from bflnode.node.api.chain_types import RoundProgress, RunningRoundLine
@@ -62,6 +63,8 @@ NO_ROUND: RoundProgress = {
     "attested": 0,
 }
 """What is said between two learning rounds."""
+
+TIMELINE_ROUNDS = 20
 
 
 def verification_text(validators: int) -> str:
@@ -254,6 +257,54 @@ def clusters_json(found: LearningRound | SettledRound, aggregation: Aggregation)
         "aggregator": account_text(aggregation.aggregator),
         "aggregate": aggregation.transaction.hex(),
     }
+
+
+def timeline_json(state: StateReader, task: Task, last: int) -> learning_types.Timeline:
+    """The `TIMELINE_ROUNDS` settled rounds up to `last`, for every participant and aggregator."""
+    numbers = range(max(1, last - TIMELINE_ROUNDS + 1), last + 1)
+    rounds = [found for number in numbers if (found := SETTLED.get(state, settled_key(task.id, number))) is not None]
+    accounts = {participant.account for _, participant in PARTICIPANTS.scan(state, task.id)}
+    accounts.update(client.account for settled in rounds for client in settled.clients)
+    accounts.update(settled.aggregation.aggregator for settled in rounds if settled.aggregation is not None)
+    members: dict[AccountId, learning_types.TimelineMember] = {}
+    for account in sorted(accounts):
+        valued = WORTH.get(state, task.id + account)
+        contribution_pay = 0 if valued is None else valued.amount
+        members[account] = {
+            "account": account_text(account),
+            "cells": [],
+            "pay": 0,
+            "contribution_pay": contribution_pay,
+        }
+    for settled in rounds:
+        _add_round(members, settled)
+    return {
+        "task": task.id.hex(),
+        "has_clusters": profile_of(task).has_clusters,
+        "rounds": [settled.slot.number for settled in rounds],
+        "members": list(members.values()),
+    }
+
+
+def _add_round(members: Mapping[AccountId, learning_types.TimelineMember], settled: SettledRound) -> None:
+    clients, aggregation = {client.account: client for client in settled.clients}, settled.aggregation
+    places = () if aggregation is None else aggregation.centroids
+    centroids = {settled.clients[settled.included[place]].account for place in places}
+    for account, member in members.items():
+        client = clients.get(account)
+        is_aggregator = aggregation is not None and aggregation.aggregator == account
+        member["cells"].append(
+            {
+                "cluster": None if client is None or client.cluster < 0 else client.cluster,
+                "is_centroid": account in centroids,
+                "is_aggregator": is_aggregator,
+                "exclusion": learning_types.NO_CLIENT if client is None else client.exclusion.name.lower(),
+            }
+        )
+        if client is not None:
+            member["pay"] += client.gross - client.fee
+        if is_aggregator:
+            member["pay"] += settled.aggregator_income
 
 
 def _client_json(

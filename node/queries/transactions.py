@@ -1,9 +1,16 @@
 """Transactions as JSON-ready values."""
 
-from bflnode.consensus.chain.transaction import Transaction
+from bflnode.consensus.chain.transaction import Transaction, Transfer
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
+from bflnode.consensus.codec.types import AccountId
 from bflnode.node.api import chain_types
+from bflnode.storage.chain_store import ChainStore
+
+PAGE_SIZE = 25
+
+SEARCHED_BLOCKS = 300
+"""Blocks that one page may read: there is no index by sender."""
 
 
 def transaction_line(transaction: Transaction) -> chain_types.TransactionLine:
@@ -26,3 +33,18 @@ def transaction_details(transaction: Transaction) -> chain_types.TransactionDeta
         "body": record_to_json(transaction.body),
         "signature": transaction.signature.hex(),
     }
+
+
+def account_transactions(store: ChainStore, account: AccountId, before: int | None) -> chain_types.AccountTransactions:
+    """What an account sent, and the transfers to it. A page ends with a whole block."""
+    last = store.tip().height if before is None else min(before - 1, store.tip().height)
+    found: list[chain_types.AccountTransaction] = []
+    for searched, height in enumerate(range(last, store.base, -1)):
+        if len(found) >= PAGE_SIZE or searched >= SEARCHED_BLOCKS:
+            return {"transactions": found, "before": height + 1}
+        block = store.block(height)
+        for transaction in reversed(block.transactions):
+            is_recipient = isinstance(transaction.body, Transfer) and transaction.body.to == account
+            if is_recipient or transaction.sender == account:
+                found.append({**transaction_line(transaction), "height": height, "time_ms": block.header.time_ms})
+    return {"transactions": found, "before": None}

@@ -122,12 +122,15 @@ class Journal:
                 self._remembered[path] = entry
         return entry
 
-    def entries(self, count: int | None = None) -> tuple[RoundEntry, ...]:
-        """All entries, or those that were written last, by task, round and attempt."""
+    def entries(self, count: int | None = None, task: bytes | None = None) -> tuple[RoundEntry, ...]:
+        """All entries or a task's, or those that were written last, by task, round and attempt."""
         with self._changing:
             if self._remembered is None:
                 self._remembered = self._read_all()
             found = list(self._remembered.values())
+        if task is not None:
+            wanted = task.hex()
+            found = [entry for entry in found if entry.task == wanted]
         last = found if count is None else found[max(0, len(found) - count) :]
         return tuple(sorted(last, key=attrgetter("task", "number", "attempt")))
 

@@ -26,7 +26,7 @@ TRAINED, FEW, TESTED = 40, 12, 300
 """Samples of a node, of the one with few, and those that each is measured on."""
 
 ROUNDS = 4
-PAGES = ("/", "/me", "/rounds/3", "/tasks", "/tasks/0", "/validators", "/accounts/node3")
+PAGES = ("/", "/me", "/rounds/3", "/tasks", "/tasks/0", "/members", "/blocks", "/accounts/node3")
 
 COLOURS = 64
 """Of a picture for the docs: a page has few."""
@@ -142,7 +142,7 @@ def keep(pytestconfig: pytest.Config) -> Callable[[Any, str], None]:
 
 
 def test_the_first_page_says_that_all_is_well(visit: Callable[..., Any], keep: Callable[[Any, str], None]) -> None:
-    page = visit(width=960, height=820)
+    page = visit(width=960, height=1400)
 
     assert page.locator("h1").inner_text() == "All health checks pass"
     keep(page, "network")
@@ -151,7 +151,7 @@ def test_the_first_page_says_that_all_is_well(visit: Callable[..., Any], keep: C
 def test_a_node_with_few_data_is_told_that_taking_part_is_worth_it(
     visit: Callable[..., Any], keep: Callable[[Any, str], None]
 ) -> None:
-    page = visit("node2", width=960, height=705)
+    page = visit("node2", width=960, height=900)
     page.get_by_role("link", name="This node").click()
 
     assert page.locator("h1").inner_text().startswith("Federated learning is better: ")
@@ -160,7 +160,7 @@ def test_a_node_with_few_data_is_told_that_taking_part_is_worth_it(
 
 def test_a_round_says_why_a_node_got_nothing(visit: Callable[..., Any]) -> None:
     page = visit()
-    page.get_by_role("link", name="3", exact=True).click()
+    page.get_by_role("link", name="3", exact=True).last.click()
     row = page.get_by_role("row").filter(has=page.get_by_role("link", name="node3", exact=True))
 
     assert re.search("The client sent no COMMIT before the phase closed", row.inner_text())
@@ -179,11 +179,11 @@ def test_the_keyboard_is_enough(visit: Callable[..., Any]) -> None:
     page = visit()
     focused = "document.activeElement.textContent || document.activeElement.name"
     order = []
-    for _ in range(7):
+    for _ in range(6):
         page.keyboard.press("Tab")
         order.append(page.evaluate(focused))
         assert page.evaluate("getComputedStyle(document.activeElement).outlineStyle") == "solid"
-    assert order == ["Network", "This node", "Rounds", "Tasks", "Validators", "Blocks", "q"]
+    assert order == ["Network", "Tasks", "Members", "Blocks", "This node", "q"]
 
     page.keyboard.type("node3")
     page.keyboard.press("Enter")
@@ -205,14 +205,16 @@ def test_without_a_script_a_page_is_complete_and_with_it_times_are_the_readers(v
     plain = visit(java_script_enabled=False)
     with_script = visit(timezone_id="Asia/Tokyo", locale="de-DE")
 
-    assert plain.get_by_role("row").count() == ROUNDS + 1
+    assert plain.get_by_role("table").last.get_by_role("row").count() == ROUNDS + 1
     assert plain.locator("time").first.inner_text().endswith(" UTC")
     assert re.match(r"\d+\.\d+\.\d{4}, ", with_script.locator("time").first.inner_text())
 
 
 def test_a_refresh_keeps_the_scroll_position_of_a_table(visit: Callable[..., Any]) -> None:
     page = visit(width=360, height=640)
-    table = "document.querySelector('.wide')"
+    page.goto("/me")
+    page.evaluate("document.querySelector('details').open = true")
+    table = "document.querySelector('details .wide')"
     page.evaluate(f"window.before = {table}; before.scrollLeft = 50; follow()")
 
     assert page.evaluate(f"[before.isConnected, {table}.scrollLeft]") == [False, 50]
@@ -224,7 +226,7 @@ def test_a_name_is_text_whatever_is_in_it(visit: Callable[..., Any], network: Ne
     page = visit()
     page.goto("/validators")
 
-    assert page.get_by_role("link", name=hostile, exact=True).count() == 1
+    assert page.get_by_role("link", name=hostile, exact=True).count() == 2
     assert page.locator("img").count() == 0
 
 

@@ -89,8 +89,8 @@ def test_every_page_that_a_page_leads_to_answers_and_is_for_everybody(browser: T
             found = re.findall(r'(?:href|src)="([^"]+)"', answer.text)
             behind_proxy = [urljoin(f"/node{address}", unescape(link)) for link in found if link != "data:,"]
             assert all(link.startswith("/node/") for link in behind_proxy)
-            waiting += [link.removeprefix("/node") for link in behind_proxy if link != "/node/model"]
-    assert {"/", "/me", "/rounds/N?task=N", "/tasks/N", "/validators", "/accounts/N", "/blocks/N", "/tx/N"} <= seen
+            waiting += [link.removeprefix("/node") for link in behind_proxy if not link.startswith("/node/model")]
+    assert {"/", "/me", "/rounds/N?task=N", "/tasks/N", "/members", "/accounts/N", "/blocks/N", "/tx/N"} <= seen
 
 
 def test_pages_show_what_the_models_of_each_client_have_told(tmp_path: Path) -> None:
@@ -98,7 +98,7 @@ def test_pages_show_what_the_models_of_each_client_have_told(tmp_path: Path) -> 
     harness.play_round()
     with visitor(home_of(tmp_path / "home", harness, REQUESTER)) as browser:
         for address in "/tasks/order", "/rounds/1":
-            assert browser.get(address).text.count("<td>1.39</td>") == 3
+            assert browser.get(address).text.count(">1.39</td>") == 3
         told = "epsilon 1.39 spent at delta 1e-05, 2 including reserved budget"
         assert told in browser.get(f"/accounts/{harness.account(0).hex()}").text
 
@@ -140,7 +140,7 @@ def entry(number: int, post: float | None, alone: float | None, samples: int = 0
 def test_the_list_of_tasks_says_what_pay_goes_by(browser: TestClient) -> None:
     text = browser.get("/tasks").text
 
-    assert "<td>cluster size</td>" in text
+    assert ">cluster size</td>" in text
     assert "None" not in text
 
 

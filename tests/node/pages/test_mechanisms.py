@@ -1,0 +1,90 @@
+"""A task's pictures and an account's transactions agree with the chain."""
+
+import re
+
+import pytest
+
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.keys import account_text
+from bflnode.node.queries import rounds, transactions
+from bflnode.node.queries.reader import open_reader
+from bflnode.node.state.journal import Journal
+from tests.consensus.economy.contract_harness import TERMS, ordered
+from tests.consensus.rounds.test_screening import FAULTY, FOUR, play
+from tests.node.stored_homes import home_of
+
+from .test_site import visitor
+
+
+@pytest.fixture(scope="module")
+def harness():
+    """Four settled rounds. Site 0 is rejected three times and expelled, and then gets a transfer."""
+    harness = ordered(TERMS, FOUR, rounds=6)
+    for norms in (FAULTY, FAULTY, FAULTY, FAULTY[1:]):
+        play(harness, norms)
+    harness.block(harness.transfer(1, harness.account(0), 2_500_000))
+    return harness
+
+
+@pytest.fixture(scope="module")
+def home(harness, tmp_path_factory):
+    return home_of(tmp_path_factory.mktemp("mechanisms") / "home", harness)
+
+
+def test_the_timeline_agrees_with_each_rounds_clusters_and_payouts(home, monkeypatch):
+    monkeypatch.setattr(rounds, "TIMELINE_ROUNDS", 3)
+    with open_reader(home) as reader:
+        timeline = reader.timeline("order")
+        assert timeline["rounds"] == [2, 3, 4]
+        assert [reader.timeline("order", before)["rounds"] for before in (2, -1, 2**70)] == [[1], [], [2, 3, 4]]
+        assert sum(one["pay"] for one in timeline["members"]) == sum(reader.rewards(n)["paid"] for n in (2, 3, 4))
+        for column, number in enumerate(timeline["rounds"]):
+            found = reader.clusters(number)
+            labels = dict(zip(found["clients"], found["labels"], strict=True))
+            for member in timeline["members"]:
+                account, cell = member["account"], member["cells"][column]
+                assert cell["cluster"] == labels.get(account)
+                assert cell["is_centroid"] == (account in [one["centroid"] for one in found["clusters"]])
+                assert cell["is_aggregator"] == (account == found["aggregator"])
+
+
+@pytest.mark.parametrize("limit", ["PAGE_SIZE", "SEARCHED_BLOCKS"])
+def test_an_accounts_pages_have_each_of_its_transactions_once(home, harness, monkeypatch, limit):
+    monkeypatch.setattr(transactions, limit, 4)
+    with open_reader(home) as reader:
+        account = account_text(harness.account(0))
+        every = [one for height in range(1, harness.height + 1) for one in reader.block(height)["transactions"]]
+        pages = [reader.account_transactions(account)]
+        while pages[-1]["before"]:
+            pages.append(reader.account_transactions(account, pages[-1]["before"]))
+        assert reader.account_transactions(account, -5) == {"transactions": [], "before": None}
+    expected = [one["id"] for one in every if one["sender"] == account or one is every[-1]]
+    assert len(pages) > 2
+    assert [one["id"] for page in pages for one in page["transactions"]] == expected[::-1]
+
+
+def test_a_tasks_page_shows_its_own_metric_and_the_faulty_site(home, harness):
+    Journal(home.rounds).update(Slot(harness.task_id, 1, 0), post_accuracy=0.9, control_accuracy=0.7)
+    with visitor(home) as browser:
+        page = browser.get("/tasks/order").text
+        assert "70.0 % local-only" in page
+        assert "local-only" not in browser.get("/tasks/0").text
+        assert browser.get("/tasks").text.count("accuracy 90.0 % (alone 70.0 %)") == 1
+    assert re.findall(r'title="round (\d): update rejected as oversized', page) == ["1", "2", "3"]
+    assert page.count(">expelled</span>") == 1
+    assert "it does not propose blocks" in page
+
+
+def test_a_transaction_is_found_by_its_printed_id_and_links_to_what_it_names(home, harness):
+    with open_reader(home) as reader:
+        blocks = [reader.block(height) for height in range(1, harness.height + 1)]
+    ids = {one["kind"]: one["id"] for block in blocks for one in block["transactions"]}
+    with visitor(home) as browser:
+        pages = {kind: browser.get(f"/tx/{one}").text for kind, one in ids.items()}
+        assert browser.get("/search", params={"q": ids["COMMIT"][:12]}).url.path == f"/tx/{ids['COMMIT']}"
+    assert [kind for kind, page in pages.items() if "<h2>Content</h2>" not in page] == []
+    content = {kind: page.split("<h2>Content</h2>")[1] for kind, page in pages.items()}
+    assert f'/accounts/{account_text(harness.account(0))}">alice</a>' in content["TRANSFER"]
+    assert "2.5 tokens" in content["TRANSFER"]
+    assert f"/rounds/4?task={harness.task_id.hex()}" in content["REVEAL"]
+    assert "/model?identifier=" in content["REVEAL"]

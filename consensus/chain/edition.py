@@ -189,6 +189,13 @@ class Rules:
     has_third_analysis_version: bool = False
     """Analyses check imputations and propensity weights, and find tied quartiles. Else these can be wrong."""
 
+    compares_same_sites: bool = False
+    """New tasks with `select` score the models that sites received, from the initial one on, and compare only metrics
+    of the same sites. Else they score the global model, and a late or absent site can stop training."""
+
+    renews_committees: bool = False
+    """A validator that a decision retires leaves all open committees. Else rounds wait for it until their deadline."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -254,6 +261,8 @@ _SIXTH = replace(
     has_proposing_tasks=True,
     has_closed_founding=True,
     has_third_analysis_version=True,
+    compares_same_sites=True,
+    renews_committees=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

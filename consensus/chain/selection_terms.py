@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Annotated
 
 from bflnode.consensus.codec.records import Record
-from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_INTEGER, AtMost, Between, BlobId, Unsigned
+from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_INTEGER, AtMost, Between, BlobId, Hash, Unsigned
 
 MILLIONTHS = 10**6
 """Units of a metric per 1."""
@@ -16,7 +16,7 @@ MAX_METRIC_NAME = 64
 """Characters, as for a recipe's metrics."""
 
 MAX_SELECTION_BYTES = 128
-"""A name and three small fields."""
+"""A name and five small fields."""
 
 WORD_BYTES = 16
 """A report has two words. The sum of a squared error over many samples, in millionths, does not fit into 64 bits."""
@@ -39,19 +39,38 @@ class SelectionTerms(Record):
     """Training stops once this many rounds after the best have brought no better model; 0 never stops it."""
     trains: bool
     """False for a task that only evaluates its initial model."""
+    compares_same_sites: bool = False
+    """Set by the chain: whether the task was published under `Rules.compares_same_sites`."""
+    min_test_samples: Annotated[int, Between(0, 1_000_000)] = 0
+    """The test samples that a report without noise needs; 0 for the nodes' default. Sites enforce it."""
 
 
 @dataclass(frozen=True, slots=True)
 class PooledMetric(Record):
-    """The metric of one global model over the sites that reported it."""
+    """The metric of one round's models over the sites that reported it."""
 
     round: Annotated[int, Between(0, 1_000_000)]
     """The round that made the model; 0 for the initial model."""
     model: BlobId
+    """That round's global model."""
     value: Annotated[int, Between(-MAX_INTEGER, MAX_INTEGER)]
     """In millionths."""
     samples: Unsigned
     sites: Annotated[int, Between(1, MAX_CLIENTS)]
+    reporters: Hash | None = None
+    """The hash of those sites' accounts, in a task that compares only metrics of the same sites."""
+
+
+@dataclass(frozen=True, slots=True)
+class MetricSeries(Record):
+    """Pooled metrics of one set of sites, which can be compared with each other."""
+
+    best: PooledMetric
+    first_round: Unsigned
+    last_round: Unsigned
+    length: Unsigned
+    since_best: Unsigned
+    """The number of its metrics after the best one."""
 
 
 @dataclass(frozen=True, slots=True)

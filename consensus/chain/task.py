@@ -29,7 +29,7 @@ from bflnode.consensus.codec.types import (
 
 from .block import Validator
 from .screen_records import RECENT_ROUNDS, AgreementSum, Norm, ScreenContext, ScreenedUpdate
-from .selection_terms import PooledMetric, ReportBytes
+from .selection_terms import MetricSeries, PooledMetric, ReportBytes
 from .specification import TaskSpecification
 from .terms import NO_BLOB, Terms, selection_of
 from .transaction import MAX_BITMAP_BYTES, MAX_TRIANGLE_BYTES, Fault, ProbeOpening, Slot, SumOutcome
@@ -149,6 +149,10 @@ class Task(Record):
     proposes_blocks: bool = False
     """As in its `GenesisTask`, as is the next."""
     alternates_proposers: bool = False
+    series: MetricSeries | None = None
+    """The metrics from which `best` is chosen, in a task that compares only metrics of the same sites."""
+    rival_series: MetricSeries | None = None
+    """The latest consecutive metrics of another set of sites, which may replace `series`."""
 
     @classmethod
     def begin(

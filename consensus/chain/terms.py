@@ -248,6 +248,8 @@ def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
         terms = replace(terms, local_training=LocalTraining.REGULARISED)
     if rules.screens_updates and terms.screen is Screen.UNSET and terms.sums is None:
         terms = replace(terms, screen=Screen.AUTO)
+    if rules.compares_same_sites and terms.selection is not None:
+        terms = replace(terms, selection=replace(terms.selection, compares_same_sites=True))
     return replace(
         terms,
         has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0,
@@ -283,6 +285,11 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
     unknown = (name for name, is_known in supported.items() if not is_known)
     if name := next((name for name in unknown if terms and getattr(terms, name) != getattr(BFLN_TERMS, name)), ""):
         return name
+    if (selection := selection_of(terms)) is not None and not rules.compares_same_sites:
+        if selection.min_test_samples:
+            return "min_test_samples"
+        if selection.compares_same_sites:
+            return "compares_same_sites"
     sums = sums_of(terms)
     if sums is not None and not METHOD_RULES[sums.method].is_enabled(rules):
         return "sums.method"
@@ -324,6 +331,19 @@ def optimiser_of(terms: Terms | None) -> OptimiserTerms | None:
 def selection_of(terms: Terms | None) -> SelectionTerms | None:
     """How a task chooses its best model, if it does."""
     return None if terms is None else terms.selection
+
+
+def scores_received_models(terms: Terms | None) -> bool:
+    """Whether each site scores its own base model for selection, rather than the global model."""
+    selection = selection_of(terms)
+    return selection is not None and selection.compares_same_sites
+
+
+def scores_initial_model(terms: Terms | None) -> bool:
+    """Whether sites report a metric of the requester's weights. With noise, no update has paid for that report."""
+    if terms is None or terms.selection is None:
+        return False
+    return not terms.selection.trains or (terms.selection.compares_same_sites and not terms.epsilon_milli)
 
 
 def screen_of(specification: TaskSpecification, terms: Terms | None) -> Screen:

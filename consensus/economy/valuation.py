@@ -124,19 +124,23 @@ def expire(work: Workspace) -> None:
                 raise AssertionError("a finished evaluation has no deadline")
 
 
-def renew_committee(work: Workspace, task: Hash, removed: AccountId) -> None:
+def renew_committee(work: Workspace, task: Hash, removed: AccountId, *, stays_centre: bool = False) -> None:
     """Go on without a removed key, as a judge and as a computing centre that has not handed in its losses."""
     valuation, validators = VALUATIONS.get(work.view, task), current_validators(work.view)
     if valuation is None or valuation.stage not in (Stage.VALUE, Stage.JUDGE):
         return
     acting, *others = valuation.centres
-    valuation = replace(valuation, centres=(acting, *(centre for centre in others if centre != removed)))
+    dismissed = None if stays_centre else removed
+    others = [centre for centre in others if centre != dismissed]
+    if work.rules.renews_committees and dismissed in valuation.centres and not others:
+        others = [account for account in validators.accounts if account not in valuation.centres][:1]
+    valuation = replace(valuation, centres=(acting, *others))
     if any(member.account == removed for member in valuation.committee):
         judgements = tuple(vote for vote in valuation.judgements if vote.account in validators)
         valuation = replace(valuation, committee=validators.validators, judgements=judgements)
     VALUATIONS.put(work.view, task, valuation)
     committee, good, bad = _weigh(valuation)
-    if committee.is_quorum(good) or committee.exceeds_third(bad) or (acting == removed and valuation.value is None):
+    if committee.is_quorum(good) or committee.exceeds_third(bad) or (acting == dismissed and valuation.value is None):
         _set_deadline(work, task, 0)
 
 

@@ -44,7 +44,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import EventKind, Workspace
 from bflnode.consensus.validators.staking import choose_validators, refresh_validators, set_stake
 
-from .succession import STOPPABLE, remove_account, stop_task
+from .succession import STOPPABLE, remove_account, retire_validator, stop_task
 from .votes import decision_votes, members_after, tally
 from .votes import electorate as electorate
 
@@ -90,9 +90,14 @@ def decide(work: Workspace, body: Decide, transaction: TransactionId) -> None:
     if (members := members_after(work.genesis, work.view, body.actions)) is not None:
         MEMBERS.put(work.view, Members(members))
     _fund(work, body.actions)
+    bonded = [AccountId(key) for key, stake in STAKES.scan(work.view) if stake.bonded]
     for action in sorted(body.actions, key=lambda action: action.kind):
         _apply(work, action)
     refresh_validators(work)
+    if work.rules.renews_committees:
+        for account in bonded:
+            if not stake_of(work.view, account).bonded and not is_removed(work.view, account):
+                retire_validator(work, account)
     GOVERNANCE.put(work.view, replace(governance(work.view), decisions=body.number))
     applied = AppliedDecision(body.number, work.context.height, work.context.time_ms, transaction, body.actions)
     DECISIONS.put(work.view, body.number.to_bytes(8, "big"), applied)

@@ -48,6 +48,16 @@ def remove_account(work: Workspace, account: AccountId, heir: AccountId | None) 
     dismiss(work, account, "removed")
 
 
+def retire_validator(work: Workspace, account: AccountId) -> None:
+    """Take a member that no longer validates out of all open committees and aggregator failover orders."""
+    for current in work.rounds:
+        work.put_round(_renew_committee(work, current, account))
+    for task in open_tasks(work.view):
+        is_named = task.terms is not None and account in task.terms.centres  # a named centre need not validate
+        valuation.renew_committee(work, task.id, account, stays_centre=is_named)
+    dismiss(work, account, "retired")
+
+
 def stop_task(work: Workspace, identifier: Hash) -> None:
     """Cancel a task unless it has ended. A round past COMMIT is finished and paid first: its models may be known."""
     task, current = work.task(identifier), work.round_of(identifier)

@@ -13,7 +13,7 @@ or the block's transactions. All of it is canonical bytes with bounds, since fil
 What belongs here: the records, and what they prove. Collecting one is `node`'s, which has the chain.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Annotated, TypeAlias, TypeVar
 
@@ -146,6 +146,8 @@ class ResultClaim(Record):
     number: Unsigned
     settled_state: StateProof
     task_state: StateProof
+    model: BlobId = NO_BLOB
+    """A cluster model of the round, or the task's initial model, that is proven instead of the global model."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,6 +255,8 @@ class ProvenResult:
         output: id of the common model.
         members: how many clients' models it was made of.
         approvals: committee members that attested the aggregation as good.
+        cluster: its number, if `output` is a cluster model instead.
+        is_initial: whether `output` is the task's initial model instead.
     """
 
     task: Task
@@ -260,6 +264,13 @@ class ProvenResult:
     output: BlobId
     members: int
     approvals: int
+    cluster: int | None = None
+    is_initial: bool = False
+
+    @property
+    def round(self) -> int:
+        """The learning round that made `output`; 0 for the initial model."""
+        return 0 if self.is_initial else self.settled.slot.number
 
 
 @dataclass(frozen=True, slots=True)
@@ -339,7 +350,7 @@ def _proven(header: Header, claim: Claim, archived: EntryProof | None = None) ->
         return _proven_analysis(header, claim, archived)
     task, settled = _proven_round(header, claim, archived)
     return (
-        describe_result(task, settled)
+        describe_result(task, settled, claim.model)
         if isinstance(claim, ResultClaim)
         else describe_model(task, settled, claim.client)
     )
@@ -377,23 +388,31 @@ def _proven_round(
     return _read(Task, task_value), _read(SettledRound, settled_value)
 
 
-def describe_result(task: Task, settled: SettledRound) -> ProvenResult:
-    """What a settled learning round gave a task's requester.
+def describe_result(task: Task, settled: SettledRound, model: BlobId = NO_BLOB) -> ProvenResult:
+    """What a settled learning round gave a task's requester; `model` is as in `ResultClaim`.
 
     Raises:
-        Rejection: WRONG_ROUND if it made no common model.
+        Rejection: WRONG_ROUND if it made no global model, WRONG_HASH if `model` is neither of the two.
     """
     aggregation = settled.aggregation
     if task.terms is None or aggregation is None or not aggregation.outputs:
         why = "a genesis task has none" if task.terms is None else "no attempt was aggregated"
         raise Rejection(Reason.WRONG_ROUND, fault=f"there is no global model: {why}", number=settled.slot.number)
-    return ProvenResult(
+    found = ProvenResult(
         task=task,
         settled=settled,
         output=aggregation.outputs[-1],
         members=len(settled.included),
         approvals=_approvals(settled),
     )
+    if model == NO_BLOB:
+        return found
+    if model == task.specification.initial_model:
+        return replace(found, output=model, members=0, is_initial=True)
+    labels = [label for label in aggregation.labels if aggregation.outputs[label : label + 1] == (model,)]
+    if not labels:
+        raise Rejection(Reason.WRONG_HASH, fault="the model is neither the initial one nor a cluster's of this round")
+    return replace(found, output=model, members=len(labels), cluster=labels[0])
 
 
 def describe_model(task: Task, settled: SettledRound, account: AccountId) -> ProvenModel:

@@ -21,7 +21,7 @@ from bflnode.consensus.chain.task import (
     Task,
     TaskStatus,
 )
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_masked
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_masked, scores_received_models
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash, TransactionId
 from bflnode.consensus.economy.reputation import is_barred
@@ -460,7 +460,8 @@ def _train_duty(current: LearningRound, task: Task, participant: Participant | N
     base, deadline_ms = current.clients[position].base, current.deadline_header_ms
     data = participant.data_commitment
     duty = Train(current.slot, base, task.specification, deadline_ms, task.terms, data, current.state)
-    return [replace(duty, scored=current.scored, only_evaluates=task.only_evaluates)]
+    scored = base if current.scored != NO_BLOB and scores_received_models(task.terms) else current.scored
+    return [replace(duty, scored=scored, only_evaluates=task.only_evaluates)]
 
 
 def _reveal_duty(current: LearningRound, task: Task, account: AccountId) -> list[Duty]:

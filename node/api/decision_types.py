@@ -1,6 +1,6 @@
 """The JSON responses about decisions. Amounts are micro-tokens."""
 
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 
 class Decision(TypedDict):
@@ -11,6 +11,8 @@ class Decision(TypedDict):
     time_ms: int
     transaction: str
     trust: str | None
+    earliest_trust: NotRequired[str]
+    """The first block from the decision on that the node still has: `trust`, or a later anchor that serves as well."""
     actions: list[dict[str, Any]]
     summary: list[str]
 

@@ -731,6 +731,8 @@ class Model(Consequences):
     method: str
     """As in `TaskLine`."""
     origin: str
+    cautions: NotRequired[list[str]]
+    """Sentences to read before using the model, such as that its task was cancelled."""
     personalisation: str
     """How a site adapts the model to its data: `none`, `label-prior`, `fine-tuning`, `newton-steps` or `blend`."""
     has_prior: bool

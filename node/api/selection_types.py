@@ -11,12 +11,15 @@ REPORTING_RULE = (
 
 NO_REPORTS = f"no pooled metric. {REPORTING_RULE}"
 
+BEST = "best"
+"""Selects the best round, where a result takes a round's number."""
+
 
 class PooledRound(TypedDict):
-    """The metric of one global model over the sites that reported it."""
+    """The metric of one round's models over the sites that reported it."""
 
     round: int
-    """The round that made the model; 0 for the model of a task that only evaluates."""
+    """The round that made the model; 0 for the initial model."""
     model: str
     value: float
     samples: int
@@ -39,6 +42,9 @@ class Selection(TypedDict):
     best: PooledRound | None
     rounds: list[PooledRound]
     """Oldest first, at most the latest 1,000."""
+    not_compared: NotRequired[list[int]]
+    """The `rounds` that could not become the best, because the reporting sites changed."""
+    cautions: NotRequired[list[str]]
 
 
 def selection_facts(selection: Selection) -> list[tuple[str, str]]:
@@ -59,4 +65,6 @@ def selection_facts(selection: Selection) -> list[tuple[str, str]]:
         lines.append(("evaluation", "the sites are scoring the last model"))
     if selection["stopped_early"]:
         lines.append(("stopped early", "the remaining rounds were refunded"))
-    return lines
+    if best is None and not selection.get("is_pending") and not selection["is_noisy"]:
+        lines.append(("small test sets", "a task can lower the minimum with min_test_samples"))
+    return lines + [("caution", text) for text in selection.get("cautions", ())]

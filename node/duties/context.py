@@ -4,7 +4,7 @@ import re
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -67,6 +67,8 @@ class Tools:
     """The chain facts and settings for the gate, as of now."""
     update_scale: float = 1.0
     """The setting `training.update_scale`."""
+    report_problems: dict[bytes, str] = field(default_factory=dict, compare=False)
+    """By task, why the site reported no metric in its last round; for the owner only."""
 
     def scratch_file(self, purpose: str, slot: Slot) -> Path:
         """A path for a job's output that no other task or attempt uses."""

@@ -1,4 +1,4 @@
-"""A client's part in model selection: it scores the round's global model, and passes the result through the gate."""
+"""A client's part in model selection: it scores the duty's model, and passes the result through the gate."""
 
 import logging
 from dataclasses import replace
@@ -19,6 +19,7 @@ from bflnode.node.workers.trainer import JobError
 from bflnode.node.workers.worker_protocol import ScoreJob
 
 from .context import Tools, Work, look_at_data
+from .failures import error_line
 from .models import approved_recipe, fetch_task_model
 
 _log = logging.getLogger(__name__)
@@ -41,8 +42,11 @@ class Reporting(Work):
             try:
                 if not await self.stored(duty.slot):
                     await self._score(duty)
+                self._tools.report_problems.pop(duty.slot.task, None)
             except (NoReportError, JobError) as error:
                 _log.warning("learning round %d: this site reports no metric: %s", duty.slot.number, error)
+                task = f"round {duty.slot.number} of task {duty.slot.task.hex()[:12]}"
+                self._tools.report_problems[duty.slot.task] = f"no metric was reported in {task}: {error_line(error)}"
         return await self.stored(duty.slot)
 
     async def stored(self, slot: Slot) -> bytes:
@@ -91,7 +95,7 @@ class Reporting(Work):
         data = await look_at_data(specification, partial(recipe_input, Path(job.data_path)))
         recipe = replace(
             recipe,
-            round=max(1, duty.slot.number - 1),
+            round=duty.slot.number - 1 if selection.trains else 1,
             timeout_s=specification.deadlines.commit_ms / 1000,
             rounds=specification.rounds,
         )

@@ -145,7 +145,17 @@ def check_continuation(home: Home, continuation: Continuation) -> None:
     founders = [validator.account for validator in genesis.validators]
     with open_store(home) as store:
         tip, state = store.tip(), store.load_state()
-        require_third(state, founders)
+        try:
+            require_third(state, founders)
+        except FoundingError as error:
+            if tip.height >= origin.height:
+                raise
+            raise FoundingError(
+                f"this home's chain is behind, at block {tip.height} of {origin.height}, where the founders do not "
+                f"hold more than a third of the stake. Have a member that has joined run `bflnode chain export "
+                f"old.chain --home HOME/{_previous_home(home, continuation).root.relative_to(home.root)}`, run "
+                "`bflnode chain import old.chain` here, and join again"
+            ) from error
         if tip.height > origin.height + 1:  # votes from before the halt can finalise one block
             raise FoundingError(
                 f"the genesis continues block {origin.height}, but this home has block {tip.height}, so it would undo "
@@ -156,13 +166,17 @@ def check_continuation(home: Home, continuation: Continuation) -> None:
             raise FoundingError("the genesis does not follow from this home's chain: use the founders' version")
 
 
+def _previous_home(home: Home, continuation: Continuation) -> Home:
+    return Home(home.chain.parent / "previous" / continuation.origin.chain_id.hex()[:16])
+
+
 def switch_chain(home: Home, continuation: Continuation) -> Home:
     """Install a checked continuation, and return the home of the old chain. Can be repeated after a crash.
 
     The genesis changes first and the block store moves last. Between the two the node refuses to start, so it never
     has the old genesis without the closed WAL.
     """
-    previous = Home(home.chain.parent / "previous" / continuation.origin.chain_id.hex()[:16])
+    previous = _previous_home(home, continuation)
     moved = (home.admission_file, choice_file(home), home.snapshots, home.joining_chain, home.evidence, home.rounds)
     with disk_errors(previous.root, "moving the old chain aside"):
         if home.load_genesis().chain_id != continuation.genesis.chain_id:

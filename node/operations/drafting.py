@@ -132,6 +132,8 @@ def _export_result(home: Home, reference: str, folder: Path, key: str, notify: N
                 f"{task['number']} -o FILE`, and name that file in {key}"
             )
         found = fetch_result(reader, task["id"], notify=notify)
+    for caution in found.get("cautions", ()):
+        notify(caution)
     path = folder / f"task {task['number']}"
     weights = BlobStore(home.blobs, is_shared=True).get(BlobId(bytes.fromhex(found["id"])))
     with disk_errors(path, "copying the model"):

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Any
 
-from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.specification import unsupported_choice
 from bflnode.consensus.chain.terms import INITIAL_MODEL, WHOLE, task_files, terms_in_force
 from bflnode.consensus.chain.transaction import TaskPublish
@@ -21,7 +21,7 @@ from bflnode.node.queries.reader import Reader
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.builder import unsupported_setting
 from bflnode.node.tasks.conflicts import missing_rule
-from bflnode.node.tasks.notes import participation_notes, publishing_notes, task_notes, visibility_text
+from bflnode.node.tasks.notes import participation_notes, publishing_notes, selection_notes, task_notes, visibility_text
 from bflnode.node.tasks.publish import Draft, waiting_text
 from bflnode.node.tasks.sizing import footprint
 
@@ -62,8 +62,9 @@ def has_settings_of(task: Task, body: TaskPublish) -> bool:
             **dict.fromkeys(("validation_set", "seal", "has_fixed_delta", "input_version")),
         }
 
-    wanted = settings(record_to_json(body.specification), record_to_json(body.terms))
-    return settings(task["specification"], task["terms"]) == wanted
+    stored = (terms_in_force(body.terms, rules_of(edition)) for edition in range(1, LATEST_EDITION + 1))
+    wanted = [settings(record_to_json(body.specification), record_to_json(terms)) for terms in stored if terms]
+    return settings(task["specification"], task["terms"]) in wanted
 
 
 def duplicate_warning(task: str) -> str:
@@ -82,6 +83,7 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
     yield from task_notes(specification, terms, manifest)
     yield from participation_notes(manifest)
     yield from publishing_notes(specification, terms)
+    yield from selection_notes(terms, rules_of(reader.edition()["edition"]))
     profile = profile_of(order.body)
     if profile.offers_shared_noise:
         yield "A site adds its full noise unless `bflnode data policy NAME --peers` lists all other participants."

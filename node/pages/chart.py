@@ -158,4 +158,4 @@ def pooled_chart(selection: Selection | None) -> Chart | None:
         for one in rounds
     )
     ticks = tuple(Point(left, height(value), text) for value, text in axis.items())
-    return Chart((Line("global model", "network", points),), ticks, first, last, left=left, title=f"Pooled {metric}")
+    return Chart((Line("all sites", "network", points),), ticks, first, last, left=left, title=f"Pooled {metric}")

@@ -202,7 +202,9 @@ class StewardViews:
             proof = self._reader.proof(kind="analysis", reference=state or "", task=task["id"])
             return f"{_stem(task)}.proof", bytes.fromhex(proof["proof"])
         found = self._reader.result(task["id"], number)
-        proof = self._reader.proof(kind="result", reference=found["id"], number=str(found["round"]), task=task["id"])
+        proof = self._reader.proof(
+            kind="result", reference=found["id"], number=number or str(found["round"]), task=task["id"]
+        )
         return f"{_stem(task)}-round-{found['round']}.safetensors.proof", bytes.fromhex(proof["proof"])
 
 

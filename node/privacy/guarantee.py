@@ -19,6 +19,7 @@ from bflnode.consensus.chain.terms import (
     Terms,
     is_analysis,
     is_masked,
+    scores_initial_model,
     selection_of,
     sends_statistics,
     sums_of,
@@ -320,7 +321,12 @@ def metrics_text(terms: Terms | None) -> str:
         return ""
     whose = "The sites' pooled" if is_masked(terms) else "Each site's own"
     noise = f"with noise that takes {METRIC_SHARE:.0%} of the budget" if epsilon_asked(terms) else "without noise"
-    return f"{whose} test count and {selection.metric} of every global model are published permanently, {noise}"
+    text = f"{whose} test count and {selection.metric} of every round's model are published permanently, {noise}"
+    if selection.trains and scores_initial_model(terms):
+        text += ". This includes the initial model, whose weights the requester chose"
+    if selection.min_test_samples:
+        text += f". The minimum size of a site's test set is only {selection.min_test_samples}"
+    return text
 
 
 def _masking_text(terms: Terms | None, clients: int) -> str:

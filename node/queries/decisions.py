@@ -83,13 +83,15 @@ def display_names(state: StateReader, own: Mapping[str, str]) -> Mapping[str, st
 
 def _decision_json(inspector: Inspector, record: AppliedDecision) -> decision_types.Decision:
     store = inspector.sources.store
-    header = store.header(record.height) if record.height >= store.base else None
+    header = store.header(max(record.height, store.base))
+    anchor = f"{header.height}:{header.id.hex()}"
     return {
         "number": record.number,
         "height": record.height,
         "time_ms": record.time_ms,
         "transaction": record.transaction.hex(),
-        "trust": None if header is None else f"{header.height}:{header.id.hex()}",
+        "trust": anchor if header.height == record.height else None,
+        "earliest_trust": anchor,
         "actions": [record_to_json(action) for action in record.actions],
         "summary": [describe(action) for action in record.actions],
     }
@@ -169,5 +171,8 @@ def _votes(work: Workspace, body: Decide) -> Iterator[str]:
     shares = (f"{short(one.account.hex())} {percent(one.stake / after.total)}" for one in after.validators)
     is_by_stake = members_after(work.genesis, work.view, body.actions) is None
     yield f"{'Voting power' if is_by_stake else 'Validators'} afterwards: {', '.join(shares)}."
+    retired = [one.account for one in body.actions if one.kind is ActionKind.ADD_MEMBER and not one.amount]
+    if not work.rules.renews_committees and any(account in before for account in retired):
+        yield "Before edition 6, open rounds still need a retired validator: keep its node running until they settle."
     if not after.is_quorum(after.weight_of(before.accounts)):
         yield "The new key must approve too, and the chain halts after the decision until its node runs."

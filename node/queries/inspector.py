@@ -21,7 +21,7 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlockId, Hash, TransactionId
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.governance.votes import decision_votes
-from bflnode.consensus.lightclient.proof_file import describe_result
+from bflnode.consensus.lightclient.proof_file import ProvenResult, describe_result
 from bflnode.consensus.rounds.aggregators import packing_queue
 from bflnode.consensus.rounds.duties import last_part, last_settled
 from bflnode.consensus.rounds.registration import newcomers_base
@@ -46,6 +46,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.validators.staking import standing
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.errors import InspectionError
+from bflnode.node.api.selection_types import BEST
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import SHORT_ID
 from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, public_json
@@ -53,7 +54,8 @@ from bflnode.node.runtime.member_names import MemberNames, founders_of
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.participation import task_notes
-from bflnode.node.state.served_task import last_successful_round, served_task
+from bflnode.node.state.results import attendance_cautions
+from bflnode.node.state.served_task import last_successful_round, served_task, was_cancelled
 from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
@@ -65,6 +67,7 @@ from . import rounds as inspection_rounds
 from .contribution import prospect_json
 from .manifests import manifest_json
 from .references import by_prefix, completed_id, find_account, find_task
+from .selection import best_cautions, best_result, result_origin
 from .tasks import (
     expected_sites,
     expelled_accounts,
@@ -386,30 +389,41 @@ class Inspector:
         return publishing(state, self.account_id, architecture, names, sites)
 
     def result(self, task: str = "", number: str = "") -> learning_types.Result:
-        """The common model of a published task's learning round, by default the last settled one, and its file if here.
+        """The global model of a published task's learning round, by default the last settled one, and its file if here.
+
+        The number "best" selects the round with the best pooled metric, and at a site the model that it scored.
 
         Raises:
             InspectionError: there is none.
         """
+        found = self.find_result(task, number)
+        answer = inspection_models.model_json(self._sources.blobs, found.task, found.output.hex(), result_origin(found))
+        answer["cautions"] += attendance_cautions(self._state, found.task)
+        if number == BEST:
+            answer["cautions"] += best_cautions(self._state, found, self.account_id)
+        return {**answer, "round": found.round, "rounds": found.task.specification.rounds}
+
+    def find_result(self, task: str, number: str) -> ProvenResult:
+        """The records behind `result`; raises `InspectionError`."""
         owner = self.result_task(task)
         name, last = owner.specification.name, last_successful_round(self._state, owner)
         if reason := status_reason(self._state, owner):
             raise InspectionError(f"task {name} has no result: {reason}")
         if last == 0:
             remedy = f"see `bflnode task show {owner.number}`"
-            lacking = "has a result" if settled_rounds(self._state, owner) else "is settled yet"
-            raise InspectionError(f"no learning round of task {name} {lacking}: {remedy}")
+            lacking = "has a result" if settled_rounds(self._state, owner) or was_cancelled(owner) else "is settled yet"
+            cause = ", and the task was cancelled" if was_cancelled(owner) else ""
+            raise InspectionError(f"no learning round of task {name} {lacking}{cause}: {remedy}")
+        if number == BEST:
+            return best_result(self._state, owner, self.account_id)
         settled, _ = self.find_round(number or str(last), owner.id.hex())
         if isinstance(settled, LearningRound):
             raise InspectionError(f"learning round {number} of task {name} is still running: {last} are settled")
         try:
-            found = describe_result(owner, settled)
+            return describe_result(owner, settled)
         except Rejection as rejection:
             fault = rejection.values["fault"]
             raise InspectionError(f"task {name}: {fault}; `bflnode model list` shows its models") from rejection
-        origin = f"global model of learning round {settled.slot.number} of task {name}"
-        answer = inspection_models.model_json(self._sources.blobs, owner, found.output.hex(), origin)
-        return {**answer, "round": settled.slot.number, "rounds": owner.specification.rounds}
 
     def resolve_task(self, reference: str = "") -> Task:
         """A task by its number, name or the first digits of its id; by default the one that runs, else the latest.

@@ -24,6 +24,7 @@ from bflnode.node.api.task_kinds import consequences
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.outputs.personal_models import personal_memory
+from bflnode.node.state.results import result_cautions
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.blob_store import BlobStore
 
@@ -152,6 +153,7 @@ def model_json(
         "method": profile.method,
         **consequences(profile),  # type: ignore[typeddict-item]  # mypy asks for the optional `base_path` here
         "origin": origin,
+        "cautions": result_cautions(task),
         "is_initial": blob == task.specification.initial_model,
         "personalisation": profile.personalisation.value,
         "has_prior": profile.personalisation is not Personalisation.NONE,

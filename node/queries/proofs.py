@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from bflnode.consensus.chain.block import Header
 from bflnode.consensus.chain.task import LearningRound
+from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.merkle import inclusion_proof
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import Hash, TransactionId
@@ -186,9 +187,12 @@ def _model(inspector: Inspector, reference: str, number: str, task: str) -> Mode
 
 
 def _result(inspector: Inspector, number: str, task: str) -> ResultClaim:
-    result = inspector.result(task, "" if number == "latest" else number)
-    owner, settled = Hash(bytes.fromhex(result["task"])), result["round"]
-    return ResultClaim(owner, settled, *_round_states(inspector, owner, settled))
+    found = inspector.find_result(task, "" if number == "latest" else number)
+    owner, settled = found.task.id, found.settled.slot.number
+    is_global = found.cluster is None and not found.is_initial
+    return ResultClaim(
+        owner, settled, *_round_states(inspector, owner, settled), NO_BLOB if is_global else found.output
+    )
 
 
 def _analysis(inspector: Inspector, task: str) -> AnalysisClaim:

@@ -1,12 +1,22 @@
 """A task's pooled metrics and its best model, as JSON."""
 
+from collections.abc import Iterator, Sequence
+
 from bflnode.consensus.chain.selection_terms import MILLIONTHS, PooledMetric
-from bflnode.consensus.chain.task import Task, TaskStatus
-from bflnode.consensus.chain.terms import selection_of
-from bflnode.consensus.store.tables import METRICS
+from bflnode.consensus.chain.task import SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.terms import NO_BLOB, scores_initial_model, scores_received_models, selection_of
+from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.lightclient.proof_file import ProvenResult, describe_result
+from bflnode.consensus.rounds.registration import largest_cluster
+from bflnode.consensus.rounds.screening import SCREENED_OUT
+from bflnode.consensus.store.membership import lineage
+from bflnode.consensus.store.tables import METRICS, PARTICIPANTS, SETTLED, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
+from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.named_metrics import format_metric
-from bflnode.node.api.selection_types import PooledRound, Selection
+from bflnode.node.api.selection_types import NO_REPORTS, PooledRound, Selection
+from bflnode.node.state.results import has_cluster_models
+from bflnode.node.state.served_task import last_successful_round
 
 MAX_ROUNDS = 1000
 """The latest rounds that an answer lists."""
@@ -22,6 +32,7 @@ def selection_json(state: StateReader, task: Task) -> Selection | None:
     rounds = [pooled for _, pooled in METRICS.scan(state, task.id)]
     has_ended = task.status in (TaskStatus.DONE, TaskStatus.VALUING) and not task.is_cancelled
     is_open = task.status not in (TaskStatus.DONE, TaskStatus.VALUING, TaskStatus.CANCELLED)
+    first_reporting_round = 1 if scores_initial_model(task.terms) else FIRST_REPORTING_ROUND
     return {
         "metric": selection.metric,
         "direction": "max" if selection.is_maximised else "min",
@@ -29,11 +40,106 @@ def selection_json(state: StateReader, task: Task) -> Selection | None:
         "trains": selection.trains,
         "is_noisy": task.terms.epsilon_milli > 0,
         "is_evaluating": task.only_evaluates and task.status is TaskStatus.RUNNING,
-        "is_pending": is_open and task.best is None and task.round <= FIRST_REPORTING_ROUND,
+        "is_pending": is_open and task.best is None and task.round <= first_reporting_round,
         "stopped_early": has_ended and task.round < task.specification.rounds,
         "best": None if task.best is None else pooled_json(task.best),
         "rounds": [pooled_json(pooled) for pooled in rounds[-MAX_ROUNDS:]],
+        "not_compared": _not_compared(task, rounds[-MAX_ROUNDS:]),
+        "cautions": list(_cautions(state, task, rounds[-MAX_ROUNDS:])),
     }
+
+
+def _not_compared(task: Task, rounds: Sequence[PooledMetric]) -> list[int]:
+    if (series := task.series) is None:
+        return []
+    return [one.round for one in rounds if one.round < series.first_round or one.reporters != series.best.reporters]
+
+
+def _cautions(state: StateReader, task: Task, rounds: Sequence[PooledMetric]) -> Iterator[str]:
+    selection, series = selection_of(task.terms), task.series
+    if selection is None or not selection.trains or task.best is None:
+        return
+    if series is None:
+        yield from _earlier_rule_cautions(state, task, rounds)
+        return
+    if rounds[0].round < series.first_round:
+        yield f"The reporting sites changed, so selection and patience restarted at round {series.first_round}."
+    if skipped := [number for number in _not_compared(task, rounds) if number > series.first_round]:
+        yield f"Other sites scored {len(skipped)} of the rounds, last round {skipped[-1]}: these were not compared."
+    if task.best.round == 0 and series.since_best:
+        yield "No round has improved on the initial model."
+    if not scores_initial_model(task.terms):
+        yield "With differential privacy the initial model is not scored."
+
+
+def _earlier_rule_cautions(state: StateReader, task: Task, rounds: Sequence[PooledMetric]) -> Iterator[str]:
+    """The known faults of edition 5 that affect a task."""
+    remedy = "Its best round and any early stop are unreliable: run it again under edition 6."
+    reporters = {_reporters(state, task, one.round + 1) for one in rounds} - {frozenset()}
+    if len(reporters) > 1 or len({one.sites for one in rounds}) > 1:
+        yield f"This task compared the metrics of different sites. {remedy}"
+    if any(has_cluster_models(SETTLED.get(state, settled_key(task.id, one.round))) for one in rounds):
+        yield f"This task scored the global model, although its sites use cluster models. {remedy}"
+    if task.best is not None and task.best.round == 1 and len(rounds) > 1:
+        yield "No round improved on the first, and the initial model was not scored: it may be better still."
+
+
+def _reporters(state: StateReader, task: Task, number: int) -> frozenset[AccountId]:
+    """Empty for the evaluation round, which leaves no record."""
+    settled = SETTLED.get(state, settled_key(task.id, number))
+    clients = () if settled is None else settled.clients
+    return frozenset(one.account for one in clients if one.revealed and one.revealed.report)
+
+
+def best_result(state: StateReader, task: Task, account: AccountId) -> ProvenResult:
+    """The best round's model for an account: the one that it scored, or else the global one.
+
+    Raises:
+        InspectionError: the task has no best model.
+    """
+    if task.best is None:
+        raise InspectionError(f"task {task.specification.name} has {NO_REPORTS}")
+    settled = SETTLED.get(state, settled_key(task.id, task.best.round or last_successful_round(state, task)))
+    assert settled is not None, "metrics are recorded for settled rounds"
+    if task.best.round == 0:
+        return describe_result(task, settled, task.best.model)
+    scored = _received_model(state, settled, account) if scores_received_models(task.terms) else NO_BLOB
+    return describe_result(task, settled, NO_BLOB if scored == task.best.model else scored)
+
+
+def _received_model(state: StateReader, settled: SettledRound, account: AccountId) -> BlobId:
+    """The model that a round gave an account; `NO_BLOB` if it is no site of the task."""
+    keys, aggregation = lineage(state, account), settled.aggregation
+    is_site = any(PARTICIPANTS.get(state, participant_key(settled.slot.task, key)) for key in keys)
+    if aggregation is None or not is_site:
+        return NO_BLOB
+    if any(one.account in keys and one.exclusion in SCREENED_OUT for one in settled.clients):
+        return aggregation.outputs[-1]
+    members = zip(settled.included, aggregation.labels, strict=True)
+    own = (label for position, label in members if settled.clients[position].account in keys)
+    return aggregation.outputs[next(own, largest_cluster(aggregation.labels))]
+
+
+def best_cautions(state: StateReader, found: ProvenResult, account: AccountId) -> list[str]:
+    """The selection's cautions, and another if `best_result` is not one of the models that were scored."""
+    task, selection = found.task, selection_json(state, found.task)
+    cautions = [] if selection is None else selection["cautions"]
+    is_of_clusters = scores_received_models(task.terms) and not found.is_initial and has_cluster_models(found.settled)
+    if is_of_clusters and _received_model(state, found.settled, account) == NO_BLOB:
+        cautions.append(
+            "The sites scored their cluster models, and this global model may be much worse: write those with "
+            f"`bflnode model get --task {task.number} --round {found.round} --cluster N -o FILE`."
+        )
+    return cautions
+
+
+def result_origin(found: ProvenResult) -> str:
+    """A result's model in words."""
+    name = found.task.specification.name
+    if found.is_initial:
+        return f"initial model of task {name}"
+    model = "global model" if found.cluster is None else f"model of cluster {found.cluster}"
+    return f"{model} of learning round {found.round} of task {name}"
 
 
 def best_text(task: Task) -> str:
@@ -45,7 +151,7 @@ def best_text(task: Task) -> str:
 
 
 def pooled_json(pooled: PooledMetric) -> PooledRound:
-    """One global model's pooled metric."""
+    """One round's pooled metric."""
     return {
         "round": pooled.round,
         "model": pooled.model.hex(),

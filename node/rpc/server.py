@@ -12,6 +12,7 @@ import json
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
 from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
@@ -252,7 +253,8 @@ def make_application(methods: RpcMethods, token: str | None = None, host_names: 
     async def model(request: Request) -> Response:
         choice: dict[str, Any] = dict(request.query_params)
         if choice.get("cluster", "").isdecimal():
-            choice["cluster"] = int(choice["cluster"])
+            with suppress(ValueError):  # too many digits: refused below, like any other text
+                choice["cluster"] = int(choice["cluster"])
         try:
             found = await _called(lambda _, params: methods.model_file(params), "model", choice)
         except RequestError as error:

@@ -29,7 +29,8 @@ def verify_node(node: Node, *, reexecute: bool) -> chain_types.Verification:
             trio.from_thread.check_cancelled()
             blobs.release()
 
-        start = base_state(node.chain.store, node.snapshots.store)
-        return verify_chain(node.chain.store, blobs, reexecute=reexecute, progress=progress, start=start).to_json()
+        with node.snapshots.holding_blocks():
+            start = base_state(node.chain.store, node.snapshots.store)
+            return verify_chain(node.chain.store, blobs, reexecute=reexecute, progress=progress, start=start).to_json()
     finally:
         shutil.rmtree(folder, ignore_errors=True)

@@ -304,7 +304,7 @@ class Node:
             test_set = self.home.test_set if self.home.test_set.exists() else None
             background = make_trainer(self.home.run / "control", starter, stack, self.trainer.gpus)
             controls = Controls(tools, background, test_set)
-        self._controls = controls
+        self._controls, self._report_problems = controls, tools.report_problems
         self.scorer = Scorer(self.chain, tools, background, test_set)
         return DutyRunner(
             self.chain,
@@ -327,7 +327,9 @@ class Node:
 
     def evaluation_problems(self) -> list[str]:
         """Why local metrics are missing; for the owner only."""
-        return [part.problem for part in (self.scorer, self._controls) if part is not None and part.problem]
+        problems = [part.problem for part in (self.scorer, self._controls) if part is not None and part.problem]
+        unreported = (self._report_problems.get(task.id) for task in open_tasks(self.chain.tree))
+        return [*problems, *filter(None, unreported)]
 
     @property
     def is_synchronised(self) -> bool:

@@ -1,18 +1,29 @@
-"""The results of ended tasks that a node keeps however old they are, and the files that using them takes."""
+"""A task's result: the files that nodes fetch and keep however old they are, and the cautions that go with them."""
 
+from collections import Counter
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
 from bflnode.consensus.chain.genesis import Genesis
-from bflnode.consensus.chain.task import Task
-from bflnode.consensus.chain.terms import NO_BLOB, compresses, manifest_id, optimiser_of, plan_id
+from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.chain.terms import (
+    NO_BLOB,
+    compresses,
+    has_solver_state,
+    manifest_id,
+    optimiser_of,
+    plan_id,
+    scores_received_models,
+)
 from bflnode.consensus.codec.types import AccountId, BlobId
-from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.rounds.duties import last_part
+from bflnode.consensus.rounds.sums import state_among
+from bflnode.consensus.store.membership import current_key
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
+from bflnode.node.task_profile import profile_of
 
-from .served_task import last_successful_round
+from .served_task import has_stopped_training, last_successful_round, was_cancelled
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,17 +35,60 @@ class KeptResult:
         name: the task's name, which another member may have chosen.
         is_own: whether this account published the task, or the genesis has it. Otherwise the node trained for it.
         files: final and best models, schema and manifest; not all of them need to be on this disk.
+        shared: the `files` that make up the result for every member, and that a node fetches if it lacks them.
     """
 
     number: int
     name: str
     is_own: bool
     files: frozenset[BlobId]
+    shared: frozenset[BlobId] = frozenset()
 
 
 def final_outputs(reader: StateReader, task: Task) -> tuple[BlobId, ...]:
     """The outputs of the last round with a result; the last one is the global model of a task with terms."""
-    settled = SETTLED.get(reader, settled_key(task.id, last_successful_round(reader, task)))
+    return _round_outputs(reader, task, last_successful_round(reader, task))
+
+
+def best_outputs(reader: StateReader, task: Task) -> tuple[BlobId, ...]:
+    """The models of the best round, and of the round that a change of sites may still make the best."""
+    candidates = [] if task.best is None else [task.best]
+    if task.rival_series is not None and not has_stopped_training(task):
+        candidates.append(task.rival_series.best)
+    models = [one.model for one in candidates]
+    if scores_received_models(task.terms):
+        models += [model for one in candidates for model in _round_outputs(reader, task, one.round)]
+    return tuple(models)
+
+
+def has_cluster_models(settled: SettledRound | None) -> bool:
+    """Whether any client received another model from a round than its global model."""
+    if settled is None or (aggregation := settled.aggregation) is None:
+        return False
+    return any(model != aggregation.outputs[-1] for model in aggregation.outputs[: len(aggregation.centroids)])
+
+
+def result_cautions(task: Task) -> list[str]:
+    """Sentences for everybody who uses a model of the task."""
+    if not was_cancelled(task):
+        return []
+    where = f"round {task.round} of {task.specification.rounds}"
+    return [f"Task {task.number} was cancelled in {where}, so its result is unfinished."]
+
+
+def attendance_cautions(reader: StateReader, task: Task) -> list[str]:
+    """A sentence if sites joined late, missed rounds or left, so that the result reflects their data less."""
+    rounds, included = last_successful_round(reader, task), Counter[AccountId]()
+    for _, participant in PARTICIPANTS.scan(reader, task.id):
+        included[current_key(reader, participant.account)] += participant.included
+    if not (partial := sum(count < rounds for count in included.values())):
+        return []
+    sites = f"{partial} of {len(included)} sites"
+    return [f"{sites} did not contribute to every round: see `bflnode task show {task.number}`."]
+
+
+def _round_outputs(reader: StateReader, task: Task, number: int) -> tuple[BlobId, ...]:
+    settled = SETTLED.get(reader, settled_key(task.id, number))
     if settled is None or settled.aggregation is None:
         return ()
     outputs = settled.aggregation.outputs
@@ -43,16 +97,22 @@ def final_outputs(reader: StateReader, task: Task) -> tuple[BlobId, ...]:
 
 def kept_result(genesis: Genesis, reader: StateReader, task: Task, keys: Collection[AccountId]) -> KeptResult | None:
     """The result of an ended task that an account published or trained for; `keys` are its present and earlier keys."""
-    if task.status not in ENDED:
+    if not has_stopped_training(task):
         return None
     is_own = task.requester in keys or task.number < len(genesis.tasks)
     personal = {blob for key in keys for blob in _personal_models(reader, task, key)}
     if not (is_own or personal) or not (outputs := final_outputs(reader, task)):
         return None
-    outputs += () if task.best is None else (task.best.model,)
+    files = frozenset({*outputs, *best_outputs(reader, task), *description_files(task)})
+    state = {state_among(outputs)} if has_solver_state(task.terms) else set()
+    shared = files - state if profile_of(task).has_model else description_files(task) | state
+    return KeptResult(task.number, task.specification.name, is_own, (files | personal) - {NO_BLOB}, shared - {NO_BLOB})
+
+
+def description_files(task: Task) -> frozenset[BlobId]:
+    """A task's schema, manifest and analysis plan, without which its result cannot be read."""
     schema = NO_BLOB if task.terms is None else task.terms.schema
-    files = frozenset({*outputs, *personal, schema, manifest_id(task.terms), plan_id(task.terms)} - {NO_BLOB})
-    return KeptResult(task.number, task.specification.name, is_own, files)
+    return frozenset({schema, manifest_id(task.terms), plan_id(task.terms)} - {NO_BLOB})
 
 
 def _personal_models(reader: StateReader, task: Task, account: AccountId) -> Iterator[BlobId]:

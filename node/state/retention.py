@@ -24,7 +24,7 @@ from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import StoredBlob
 
 from .journal import RoundEntry
-from .results import final_outputs
+from .results import best_outputs, final_outputs
 
 NEEDED_ROUNDS = 1
 """Settled learning rounds whose models are needed: of the last one, what everybody trains from next, and what clients
@@ -180,8 +180,7 @@ class Retention:
         if task.id in self._forgotten:
             return
         yield from _files_of(task)
-        if task.best is not None:
-            yield task.best.model
+        yield from best_outputs(self._reader, task)
         if task.id in self._reduced:
             yield from _outputs(self._reader, task)
             return

@@ -63,6 +63,8 @@ def trusted_tasks(genesis: Genesis, tasks: Sequence[Task], account: AccountId, h
 def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: Home | None) -> Task | None:
     """The chosen task, else the newest trusted task with a trained model, else the first that may still get one.
 
+    A task that has finished comes before any that runs, and that before any that was cancelled.
+
     Returns:
         None if no task is chosen or trusted.
 
@@ -80,8 +82,19 @@ def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: 
         return chosen
     own = {task.id for key in lineage(state, account) for task in trusted_tasks(genesis, tasks, key, home)}
     trusted = [task for task in tasks if task.id in own and profile_of(task).has_model]
-    trained = next((task for task in reversed(trusted) if last_successful_round(state, task)), None)
+    preferred = sorted(trusted, key=lambda task: (was_cancelled(task), not has_stopped_training(task), -task.number))
+    trained = next((task for task in preferred if last_successful_round(state, task)), None)
     return trained or min(trusted, key=lambda task: task.status is TaskStatus.CANCELLED, default=None)
+
+
+def has_stopped_training(task: Task) -> bool:
+    """Whether a task's models are final. Contribution evaluation may still follow."""
+    return task.status in (TaskStatus.VALUING, TaskStatus.DONE, TaskStatus.CANCELLED)
+
+
+def was_cancelled(task: Task) -> bool:
+    """Whether a task has stopped without finishing."""
+    return task.status is TaskStatus.CANCELLED or (task.is_cancelled and has_stopped_training(task))
 
 
 def last_successful_round(state: StateReader, task: Task) -> int:

@@ -125,6 +125,15 @@ class Exchange:
         for blob in tuple(self._unsynced)[:-MAX_UNSYNCED]:
             del self._unsynced[blob]
 
+    def has_room(self, size_bytes: int) -> bool:
+        """Whether a download fits under the quota without displacing other files. Reads the disk."""
+        quota = self._blobs.quota
+        return quota is None or self._blobs.used_size() + size_bytes <= quota.limit_bytes
+
+    def has(self, blob: BlobId) -> bool:
+        """Whether a blob is in the store."""
+        return self._blobs.has(blob)
+
     async def attempt(self, blob: BlobId, *, max_bytes: int) -> bool:
         """Ask each of the peers once, and say whether the blob is in the store then; what came of it is kept.
 

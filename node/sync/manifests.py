@@ -1,8 +1,7 @@
 """Keeps the manifests, schemas and analysis plans of tasks in the blob store, on every node.
 
 A data owner needs a task's manifest before taking part: it says which encoder or recipe to install. The results of
-analyses are kept too, so that a stopped home can show them, and so is the result of a task that this node published:
-its peers need not keep that.
+analyses are kept too, so that a stopped home can show them.
 """
 
 import logging
@@ -23,11 +22,11 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.state.chain import Chain
-from bflnode.node.state.results import final_outputs
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.errors import QuotaError
 
 from .exchange import Exchange
+from .result_fetcher import ResultFetcher
 
 _log = logging.getLogger(__name__)
 
@@ -39,14 +38,21 @@ MAX_PAUSE_S = 10.0
 
 
 async def keep_manifests(chain: Chain, exchange: Exchange, account: AccountId | None = None) -> None:
-    """Fetch missing manifests, and the results of the tasks that `account` published, until cancelled."""
+    """Fetch missing manifests, and the results that `account` keeps, until cancelled."""
+    async with trio.open_nursery() as nursery:
+        if account is not None:
+            nursery.start_soon(ResultFetcher(chain, exchange, account).run)
+        await _keep_task_files(chain, exchange)
+
+
+async def _keep_task_files(chain: Chain, exchange: Exchange) -> None:
     pause_s, listed_at, limits = PAUSE_S, None, dict[BlobId, int]()
     while True:
         changed, is_complete = chain.changed, True
         index = OPEN_TASKS.get(chain.tree)
         stage = None if index is None else index.ended, [(task.id, task.status) for task in open_tasks(chain.tree)]
         if stage != listed_at:
-            limits = dict.fromkeys(_wanted(chain.tree), MAX_MANIFEST_BYTES) | dict(_own_results(chain.tree, account))
+            limits = dict.fromkeys(_wanted(chain.tree), MAX_MANIFEST_BYTES)
             limits |= dict.fromkeys(_schemas(chain.tree), MAX_SCHEMA_BYTES)
             limits.pop(NO_BLOB, None)
             listed_at = stage
@@ -60,18 +66,6 @@ async def keep_manifests(chain: Chain, exchange: Exchange, account: AccountId | 
         await trio.sleep(pause_s)
         if is_complete:
             await changed.wait()
-
-
-def _own_results(reader: StateReader, account: AccountId | None) -> Iterator[tuple[BlobId, int]]:
-    """The global models and schemas of an account's recently ended tasks, each with its size limit."""
-    if account is None or not current_rules(reader).has_contracts:
-        return
-    for task in (TASKS.get(reader, ended) for ended in task_index(reader).ended):
-        if task is None or task.terms is None or task.requester != account or not profile_of(task).has_model:
-            continue
-        if outputs := final_outputs(reader, task):
-            yield outputs[-1], task.specification.model_bytes
-            yield task.terms.schema, MAX_SCHEMA_BYTES
 
 
 def _schemas(reader: StateReader) -> Iterator[BlobId]:

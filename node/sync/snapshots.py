@@ -6,7 +6,9 @@ is, is said in `consensus.store.snapshot`, files are `storage.snapshot_store`'s,
 """
 
 import logging
+import threading
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 import trio
 
@@ -56,6 +58,13 @@ class Snapshots:
         self._settings = settings
         self._due, self._to_make = trio.open_memory_channel[FrozenState](0)
         self._making = trio.CapacityLimiter(1)
+        self._pruning = threading.Lock()
+
+    @contextmanager
+    def holding_blocks(self) -> Iterator[None]:
+        """Postpone pruning to the next snapshot after this context. It waits for a pruning that runs: use a thread."""
+        with self._pruning:
+            yield
 
     def note(self, height: int) -> None:
         """A block is final and its state is the store's: freeze it if its height is due."""
@@ -91,7 +100,11 @@ class Snapshots:
         def work() -> Snapshot:
             snapshot = self.store.create(frozen.header, frozen.commit, _interruptible(frozen))
             kept, step = self._settings.snapshots_kept, trio.from_thread.check_cancelled
-            prune(self.store, self._chain, kept, keep_blocks=self._keep_blocks, step=step)
+            if self._pruning.acquire(blocking=False):
+                try:
+                    prune(self.store, self._chain, kept, keep_blocks=self._keep_blocks, step=step)
+                finally:
+                    self._pruning.release()
             return snapshot
 
         with frozen:

@@ -317,7 +317,8 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             (_SCORING,),
             "the task trains no model",
         ),
-        Conflict(given("direction", "patience"), (without(_SELECT),), "", _NO_EFFECT),
+        Conflict(given("direction", "patience", "min_test_samples"), (without(_SELECT),), "", _NO_EFFECT),
+        Conflict(used("min_test_samples"), used("epsilon"), "reports with noise need no minimum"),
         Conflict(
             (
                 Condition(
@@ -700,7 +701,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "{setting} cannot be used, because {reason}" + _USE_TESTNET,
         ),
         Conflict(
-            (_SELECT, *given("direction", "patience")),
+            (_SELECT, *given("direction", "patience", "min_test_samples")),
             (ALWAYS,),
             "experiments report the metrics of every round",
             "{setting} cannot be used, because {reason}" + _USE_TESTNET,
@@ -744,6 +745,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_splines": (_SPLINES,),
     "has_convnet": (Condition("<architecture=convnet>", lambda s: s.model_kind == CONVNET),),
     "has_selection": (_SELECT,),
+    "compares_same_sites": tuple(used("min_test_samples")),
     "has_class_means": (equals("solver", "class-means"),),
     "has_regularised_training": (*used("local_training", "min_steps"), changed("image_shifts")),
     "screens_updates": tuple(used("screen")),

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.sum_terms import FIRST_VERSION, METHOD_RULES, Method
 from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_analysis, is_valued_by_recipe, sums_of
@@ -59,8 +60,9 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
             "task approve TASK --exact --allow histograms`."
         )
     if terms.selection is not None:
+        options = "--share-metrics" + (" --allow few-test-samples" if terms.selection.min_test_samples else "")
         yield (
-            "Each site must consent to reporting its metric, with `bflnode task approve --share-metrics`. "
+            f"Each site must consent to reporting its metric, with `bflnode task approve {options}`. "
             + (
                 "An unpaid evaluation round follows the last round."
                 if terms.selection.trains
@@ -77,6 +79,22 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
             f"Each computing centre gets {duration(terms.value_ms)} for contribution evaluation, so one that is "
             "offline delays payment by that long. This deadline grows with valued, participants and max_participants, "
             "and with a recipe's times.training."
+        )
+
+
+def selection_notes(terms: Terms, rules: Rules) -> Iterator[str]:
+    """The limits of model selection for a task that is published under these rules."""
+    if terms.selection is None:
+        return
+    if terms.epsilon_milli:
+        yield "With differential privacy the initial model is not scored, so the first metric comes in round 2."
+    elif not terms.selection.min_test_samples:
+        yield "A site with fewer than 20 test samples reports no metric, unless min_test_samples lowers that minimum."
+    if terms.selection.trains and not rules.compares_same_sites:
+        yield (
+            "Warning: before edition 6, select scores neither cluster models nor the initial model, and compares the "
+            "metrics of different sites. A late or absent site can then decide the best round and stop training. See "
+            "`bflnode chain upgrade status`."
         )
 
 

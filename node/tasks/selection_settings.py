@@ -17,4 +17,10 @@ def selection_terms(settings: TaskSettings) -> SelectionTerms | None:
     if not settings.select:
         return None
     direction = settings.direction or DIRECTIONS.get(settings.select)
-    return SelectionTerms(settings.select, direction == "max", settings.patience or 0, trains=not settings.evaluate)
+    return SelectionTerms(
+        settings.select,
+        direction == "max",
+        settings.patience or 0,
+        trains=not settings.evaluate,
+        min_test_samples=settings.min_test_samples or 0,
+    )

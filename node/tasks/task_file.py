@@ -331,6 +331,8 @@ class TaskSettings(Section):
     direction: Annotated[Literal["max", "min"] | None, _ANY_CASE] = None
     patience: Rounds | None = None
     """Training stops early once this many rounds after the best have brought no better model."""
+    min_test_samples: Annotated[int, Field(ge=1, lt=20)] | None = None
+    """Lowers the 20 test samples that a site needs to report its metric. Each site must consent to that."""
 
     secure_aggregation: bool = False
     colluders: Annotated[int, Field(ge=1, le=MAX_COHORT - 2)] = 1

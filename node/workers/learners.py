@@ -159,7 +159,8 @@ def _recipe_score(job: ScoreJob, model: TaskModel, threads: int) -> ScoreResult:
             obstacle=f"the recipe's evaluation has no {job.metric}, but {', '.join(metrics) or 'nothing'}"
         )
     if not samples:
-        return ScoreResult(obstacle="the recipe does not tell its number of test samples")
+        remedy = "state it with `bflnode recipe add --node-config test-samples=N`"
+        return ScoreResult(obstacle=f"the recipe does not tell its number of test samples: {remedy}")
     return ScoreResult(samples, metrics[job.metric])
 
 

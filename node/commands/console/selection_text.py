@@ -7,17 +7,17 @@ from .output import paragraph, printable, table
 
 
 def print_pooled_rounds(selection: Selection | None, sites: int = 0) -> None:
-    """One row for each global model that was scored, and a note if the best lacks some of the task's `sites`."""
+    """One row for each round that was scored, and a note if the best lacks some of the task's `sites`."""
     if selection is None or not selection["trains"] or not selection["rounds"]:
         return
-    metric = selection["metric"]
+    metric, skipped = selection["metric"], selection.get("not_compared", ())
     rows = [
         (
             one["round"],
             format_metric(metric, one["value"]),
             one["samples"],
             one["sites"],
-            "best" if one == selection["best"] else "",
+            "best" if one == selection["best"] else "not compared" if one["round"] in skipped else "",
         )
         for one in selection["rounds"]
     ]
@@ -29,4 +29,5 @@ def print_pooled_rounds(selection: Selection | None, sites: int = 0) -> None:
 def event_rows(selection: Selection) -> list[dict[str, object]]:
     """The pooled metrics as rows for `event_files`."""
     metric = selection["metric"]  # steps start at 1, also for the model of a task that only evaluates
-    return [{"number": max(1, one["round"]), "pooled": {metric: one["value"]}} for one in selection["rounds"]]
+    rounds = [one for one in selection["rounds"] if one["round"] or not selection["trains"]]
+    return [{"number": max(1, one["round"]), "pooled": {metric: one["value"]}} for one in rounds]

@@ -92,12 +92,12 @@ def task_pending(home: "Home", as_json: bool) -> None:
     "--allow",
     multiple=True,
     metavar="CONSENT",
-    help="With --exact: accept a further risk that `task show` names, such as per-site or histograms. Repeatable.",
+    help="Accept a named risk: few-test-samples or, with --exact, one such as per-site or histograms. Repeatable.",
 )
 @click.option(
     "--share-metrics",
     is_flag=True,
-    help="Consent to reporting this site's test count and the task's metric for every global model. They are "
+    help="Consent to reporting this site's test count and the task's metric for every round. They are "
     "published permanently: the site's own figures, or with secure aggregation only their sum over the sites.",
 )
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt that follows warnings at a terminal.")
@@ -119,11 +119,16 @@ def task_approve(
     The node registers as soon as it runs and the task is open. Approval never overrides a dataset's policy or budget.
     `task show` shows the query of a task on tables beforehand.
     """
-    from bflnode.node.privacy.disclosure.consent import METRICS_CONSENTS, NAMED_CONSENTS, needed_consents
+    from bflnode.node.privacy.disclosure.consent import (
+        FEW_TEST_SAMPLES,
+        METRICS_CONSENTS,
+        NAMED_CONSENTS,
+        needed_consents,
+    )
     from bflnode.node.privacy.owner.enrolment import Consent
     from bflnode.node.stewardship.approvals import Choices, prepare_approval
 
-    if (allow_differencing or allow) and not exact:
+    if (allow_differencing or set(allow) - {FEW_TEST_SAMPLES}) and not exact:
         raise click.UsageError(f"{'--allow-differencing' if allow_differencing else '--allow'} needs --exact.")
     consent = Consent.DIFFERENCING if allow_differencing else Consent.EXACT if exact else Consent.NONE
     with reading(home) as reader:

@@ -245,7 +245,9 @@ def _require_what_was_asked(proven: dict[str, Any], *, kind: str, reference: str
     """A node may prove something true that nobody asked for; the reference of a result is the id of its model."""
     name = {"balance": "account", "model": "client", "tx": "id", "result": "output", "analysis": "state"}[kind]
     is_right = str(proven.get(name, "")).startswith(reference.strip().lower())
-    if number.isdigit():
+    if number == "best":
+        is_right = is_right and "best" in proven
+    elif number.isdigit():
         is_right = is_right and proven.get("round") == int(number)
     if not is_right:
         raise CommandError("the node's proof does not match the request: ask another node", VERIFICATION_FAILED)
@@ -452,6 +454,8 @@ def _which_model(file: Path, answer: dict[str, Any]) -> str:
         raise CommandError(f"{file} is not a model of this network: {rejection}", VERIFICATION_FAILED) from rejection
     proven = answer["proven"]
     if found == proven["output"]:
+        if answer["kind"] == "result" and ("cluster" in proven or proven["round"] == 0):
+            return "cluster model" if proven["round"] else "initial model"
         return {"model": "global model", "result": "common model", "analysis": "evaluated model"}[answer["kind"]]
     if answer["kind"] != "model":
         raise CommandError(

@@ -23,6 +23,7 @@ from bflnode.consensus.lightclient.proof_file import (
 )
 from bflnode.node.formatting import tokens_text
 from bflnode.node.queries.sum_tasks import strategy_text
+from bflnode.node.state.results import has_cluster_models, result_cautions
 
 SHOWN_FIELD = 160
 """Characters of a field of a transaction's body in a terminal: a similarity matrix has 130,000."""
@@ -144,13 +145,15 @@ def _result_json(proven: ProvenResult) -> dict[str, Any]:
         "task": settled.slot.task.hex(),
         "task_name": specification.name,
         "architecture": specification.architecture,
-        "round": settled.slot.number,
+        "round": proven.round,
         "rounds": specification.rounds,
         "settled_height": settled.height,
         "settled_ms": settled.settled_header_ms,
         "members": proven.members,
         "reward": settled.reward,
         "approvals": proven.approvals,
+        **({} if proven.cluster is None else {"cluster": proven.cluster}),
+        **({"cautions": cautions} if (cautions := result_cautions(proven.task)) else {}),
         **_best_json(proven),
     }
 
@@ -158,11 +161,15 @@ def _result_json(proven: ProvenResult) -> dict[str, Any]:
 def _best_json(proven: ProvenResult) -> dict[str, Any]:
     """The task's record is part of the proof, and names the best model as of the proof's block."""
     best, selection = proven.task.best, selection_of(proven.task.terms)
-    if best is None or selection is None or best.model != proven.output:
+    if best is None or selection is None:
+        return {}
+    is_scored_cluster = selection.compares_same_sites and proven.round == best.round
+    if best.model != proven.output and not is_scored_cluster:
         return {}
     is_final = proven.task.status in (TaskStatus.DONE, TaskStatus.CANCELLED, TaskStatus.VALUING)
+    is_of_clusters = selection.compares_same_sites and not proven.is_initial and has_cluster_models(proven.settled)
     figures = {"value": best.value / MILLIONTHS, "samples": best.samples, "sites": best.sites}
-    return {"best": {"metric": selection.metric, **figures, "is_final": is_final}}
+    return {"best": {"metric": selection.metric, **figures, "is_final": is_final, "is_of_clusters": is_of_clusters}}
 
 
 def _transaction_json(proven: ProvenTransaction) -> dict[str, Any]:
@@ -229,13 +236,21 @@ def _result_facts(proven: dict[str, Any]) -> list[tuple[str, object]]:
     selected = []
     if best := proven.get("best"):
         figure = f"{best['metric']} {best['value']:g} on {best['samples']} samples, as {best['sites']} sites report"
-        selected = [("best", f"it is the task's best model{'' if best['is_final'] else ' so far'}: {figure}")]
-    return [
-        ("proven", f"this is the global model of learning round {proven['round']} of {proven['rounds']}"),
-        *selected,
-        ("model", f"{proven['output']}, aggregated from {proven['members']} clients"),
+        claim = "its round has the best cluster models" if best.get("is_of_clusters") else "it is the task's best model"
+        selected = [("best", f"{claim}{'' if best['is_final'] else ' so far'}: {figure}")]
+    selected += [("caution", text) for text in proven.get("cautions", ())]
+    task = [
         ("task", f"{proven['task_name']} ({proven['architecture']}), {proven['task']}"),
         ("requester", proven["requester"]),
+    ]
+    if proven["round"] == 0:
+        return [("proven", "this is the task's initial model"), *selected, ("model", proven["output"]), *task]
+    model = f"model of cluster {proven['cluster']}" if "cluster" in proven else "global model"
+    return [
+        ("proven", f"this is the {model} of learning round {proven['round']} of {proven['rounds']}"),
+        *selected,
+        ("model", f"{proven['output']}, aggregated from {proven['members']} clients"),
+        *task,
         ("paid", f"{tokens_text(proven['reward'])} for this learning round"),
         ("settled", f"in block {proven['settled_height']}; {approvals}"),
     ]

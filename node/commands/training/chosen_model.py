@@ -79,6 +79,8 @@ def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learnin
         )
     if found.get("is_initial"):  # nodes of version 0.1 don't say
         click.echo(f"? task {printable(found['task_name'])} {UNTRAINED}", err=True)
+    for caution in found.get("cautions", ()):
+        click.echo(f"? {caution}", err=True)
     return _decoded(found) if decodes and "base_path" in found else found
 
 
@@ -91,6 +93,8 @@ def _mention_best(reader: "Reader", found: "learning_types.Model") -> None:
             f"{best['round']}: see `bflnode task result {found['task'][:12]} --best`",
             err=True,
         )
+        for caution in selection.get("cautions", ()):
+            click.echo(f"? {caution}", err=True)
 
 
 def _decoded(found: "learning_types.Model") -> "learning_types.Model":

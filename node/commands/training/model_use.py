@@ -28,7 +28,8 @@ def model_use(reference: str, clear: bool, home: "Home", as_json: bool) -> None:
     """Choose or show the task whose model this node serves.
 
     TASK is a number, name or id. The choice applies at once to `model predict`, `eval`, `get` and `list`, and to
-    /model. The default is the newest task with a model that is in the genesis, or that you published or approved.
+    /model. The default is the newest finished task that is in the genesis, or that you published or approved. A running
+    or cancelled task is the default only while none has finished.
     """
     from bflnode.node.api.errors import InspectionError, RpcError
     from bflnode.node.state.served_task import read_choice, write_choice
@@ -48,6 +49,8 @@ def model_use(reference: str, clear: bool, home: "Home", as_json: bool) -> None:
     choice = read_choice(home)
     if choice and served is not None and served["task"] != choice:
         raise CommandError("the choice is stored, but the running node is too old to follow it: restart the node")
+    for caution in served.get("cautions", ()) if served else ():
+        click.echo(f"? {caution}", err=True)
     emit({"is_chosen": bool(choice), "model": served}, as_json, _render)
 
 
@@ -70,3 +73,4 @@ def _render(answer: dict[str, Any]) -> None:
         click.echo("you chose this task; `bflnode model use --clear` returns to the default")
     else:
         click.echo("by default: the newest task with a model that is in the genesis, or that you published or approved")
+        click.echo("finished tasks come before running and cancelled ones")

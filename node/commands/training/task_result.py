@@ -8,7 +8,7 @@ import click
 
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import ENDED
-from bflnode.node.api.selection_types import NO_REPORTS, Selection, selection_facts
+from bflnode.node.api.selection_types import BEST, NO_REPORTS, Selection, selection_facts
 from bflnode.node.commands.console.options import (
     NOT_READY,
     VERIFICATION_FAILED,
@@ -54,7 +54,9 @@ POLL_S = 0.5
 )
 @click.option("--force", is_flag=True, help="Overwrite existing files.")
 @click.option("--wait", is_flag=True, help="Wait until the task's last learning round is over.")
-@click.option("--best", is_flag=True, help="Fetch the model with the best pooled metric instead of the last one.")
+@click.option(
+    "--best", is_flag=True, help="Fetch the best round's model instead of the last; at a site, its cluster model."
+)
 @click.option(
     "--described",
     is_flag=True,
@@ -133,23 +135,30 @@ def task_result(
             request = FileRequest(tables, figures, terms, force)
             _analysis_result(reader, reference, output, request, start=start, as_json=as_json)
             return
-        found = wait_for_result(reader, reference, _chosen_round(selection, best))
+        number = _chosen_round(selection, best)
+        found = wait_for_result(reader, reference, number)
         target = output or Path(f"{_file_name(found['task_name'])}.safetensors")
         proof = target.with_name(target.name + ".proof")
         for path in (target, proof):
             require_free(path, force)
-        asked = {"reference": found["id"], "number": str(found["round"]), "task": found["task"]}
+        asked = {"reference": found["id"], "number": number or str(found["round"]), "task": found["task"]}
         proven = write_proof(reader, proof, kind="result", start=start, **asked)
         if described:
             export_model(home, found, target)
         else:
             copy_model(found, target)
-    answer = {**found, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
+        status = reader.task(reference=reference)["status"]
+    if status not in (*ENDED, "valuing"):
+        click.echo("? The task has not finished: --wait waits for its final model.", err=True)
+    for caution in found.get("cautions", ()):
+        if as_json or caution not in proven["proven"].get("cautions", ()):
+            click.echo(f"? {caution}", err=True)
+    answer = {**found, "status": status, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
     emit(answer | {key: proven[key] for key in ANCHOR_KEYS}, as_json, _render_result)
 
 
 def _chosen_round(selection: "Selection | None", wants_best: bool) -> str:
-    """The number of the best round if it is wanted; otherwise empty, for the last round."""
+    """A reference to the best round if it is wanted; otherwise empty, for the last round."""
     best = selection["best"] if selection else None
     if wants_best and selection and selection.get("is_pending"):
         raise CommandError("the sites have not scored a model yet: add --wait", NOT_READY)
@@ -157,7 +166,9 @@ def _chosen_round(selection: "Selection | None", wants_best: bool) -> str:
         raise CommandError(f"the task has {NO_REPORTS}. Leave out --best for the last model", NOT_READY)
     if best is not None and not wants_best:
         click.echo(f"fetching the last model; --best fetches the best one, that of round {best['round']}", err=True)
-    return str(best["round"]) if best is not None and wants_best else ""
+    if selection is None or best is None or not wants_best:
+        return ""
+    return BEST if "cautions" in selection else str(best["round"])  # a node of version 0.4.0 takes only numbers
 
 
 def _evaluation_result(task: "learning_types.Task", as_json: bool) -> None:
@@ -223,10 +234,15 @@ def _latest_own(reader: "Reader") -> str:
 
 def _wait_for_end(reader: "Reader", reference: str) -> None:
     """Follow a task through its learning rounds."""
-    said = ""
+    said, has_warned = "", False
     while (found := reader.task(reference=reference))["status"] not in ENDED:
         if not reader.is_running:
             raise CommandError(f"task {found['name']} is not over, and this node is stopped: start it")
+        selection = found.get("selection")
+        if selection and selection["best"] is None and not selection.get("is_pending") and not has_warned:
+            has_warned = True
+            remedy = f"`bflnode task cancel {found['number']}` refunds the remaining rounds"
+            click.echo(f"? So far the task has {NO_REPORTS}. {remedy}.", err=True)
         text = found.get("status_reason") or f"learning round {found['round']} of {found['rounds']}"
         if text != said:
             said = text

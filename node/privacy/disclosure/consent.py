@@ -42,6 +42,9 @@ class NamedConsent:
     is_needed: Callable[[TaskView, Request], bool]
 
 
+FEW_TEST_SAMPLES = "few-test-samples"
+"""The consent to a task's `min_test_samples`, which needs no `--exact`."""
+
 NAMED_CONSENTS: Mapping[str, NamedConsent] = MappingProxyType(
     {
         "per-site": NamedConsent(
@@ -53,12 +56,16 @@ NAMED_CONSENTS: Mapping[str, NamedConsent] = MappingProxyType(
             lambda task, _: task.profile.reveals_rows,
         ),
         "site-metrics": NamedConsent(
-            "this site's own test count and metric of every global model are published permanently",
+            "this site's own test count and metric of every round's model are published permanently",
             lambda task, _: selection_of(task.terms) is not None and task.profile.colluders is None,
         ),
         "pooled-metrics": NamedConsent(
-            "this site's test count and metric of every global model go into sums that are published permanently",
+            "this site's test count and metric of every round's model go into sums that are published permanently",
             lambda task, _: selection_of(task.terms) is not None and task.profile.colluders is not None,
+        ),
+        FEW_TEST_SAMPLES: NamedConsent(
+            "this site reports its metric even on fewer than 20 test samples, where it can show one person's result",
+            lambda task, _: (selection := selection_of(task.terms)) is not None and selection.min_test_samples > 0,
         ),
     }
 )
@@ -102,9 +109,10 @@ def check_metrics_consent(store: DatasetStore, task: TaskView, entry: Entry) -> 
     if entry.event is Event.COUNT:  # a founder's member file precedes the task
         return
     given = {one for approval in _decisions(store, task, entry) for one in approval.consents}
-    if lacking := [one for one in needed_consents(store, task) if one in METRICS_CONSENTS and one not in given]:
-        command = f"bflnode task approve {task.key[:12]} --share-metrics"
-        raise PolicyError(f"{NAMED_CONSENTS[lacking[0]].risk}, which needs your consent: run `{command}`")
+    needed = [one for one in needed_consents(store, task) if one in (*METRICS_CONSENTS, FEW_TEST_SAMPLES)]
+    if lacking := [NAMED_CONSENTS[one].risk for one in needed if one not in given]:
+        command = with_consents(f"bflnode task approve {task.key[:12]}", needed)
+        raise PolicyError(f"{' and '.join(lacking)}, which needs your consent: run `{command}`")
 
 
 def with_consents(command: str, names: Iterable[str]) -> str:

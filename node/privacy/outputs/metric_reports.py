@@ -1,6 +1,6 @@
 """A site's reports for model selection: at most one per round passes the gate, whatever the number of attempts.
 
-With an epsilon, a report on the global model of round r uses `METRIC_SHARE` of the charge for the site's own update of
+With an epsilon, a report on the model of round r uses `METRIC_SHARE` of the charge for the site's own update of
 round r, which that update has left unused. So the chain's account of a restored home covers reports too.
 
 With secure aggregation, a report is masked for the cohort of the round's first attempt, and never for a later one:
@@ -26,6 +26,7 @@ from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.gate import Gate, Plan
 from bflnode.node.privacy.guarantee import METRIC_SHARE
 from bflnode.node.privacy.held import HeldFiles
+from bflnode.node.privacy.policy import Policy
 from bflnode.node.state.privacy_ledger import Entry, Event
 
 from .masks import KEY_BYTES, masked_report, public_key, view_of
@@ -101,12 +102,17 @@ class Reporter:
         entry, selection = planned.plan.entry, selection_of(task.terms)
         assert selection is not None, "a report has been planned"
         planned.plan.require_unchanged()
-        needed = max(MIN_TEST_SAMPLES, self._gate.store.policy(entry.dataset).min_cell)
+        needed = selection.min_test_samples or MIN_TEST_SAMPLES
+        if (min_cell := self._gate.store.policy(entry.dataset).min_cell) > Policy().min_cell:
+            needed = max(needed, min_cell)
         if task.is_private:
             bound = metric_bound(selection.metric, task.specification.classes)
             report = noisy_report(samples, value, bound, planned.cost, secrets.token_bytes(32))
         elif samples < needed:
-            raise NoReportError(f"it has {samples} test samples, and a report needs {needed}")
+            remedy = "see the task's min_test_samples and the dataset's --min-cell"
+            if task.profile.needs_code_approval:
+                remedy += "; if an app counts batches, give `bflnode recipe add --node-config test-samples=N`"
+            raise NoReportError(f"it has {samples} test samples, and a report needs {needed}: {remedy}")
         elif not abs(value) * MILLIONTHS < MAX_INTEGER:
             raise NoReportError(f"its {selection.metric} is {value:g}, which is too large for the chain")
         else:

@@ -99,6 +99,7 @@ CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
         "select": ("loss", "terms.selection.metric", "loss"),
         "direction": ("Max", "terms.selection.is_maximised", True),
         "patience": (4, "terms.selection.patience", 4),
+        "min_test_samples": (3, "terms.selection.min_test_samples", 3),
     },
     "optimiser": {
         "server_optimiser": ("Yogi", "terms.optimiser.kind", Optimiser.YOGI),

@@ -82,7 +82,7 @@ def test_a_task_stops_early_and_delivers_the_best_model(tmp_path):
     assert f"in round {best['round']}" in run("task", "list", *place).output
     assert f"was in round {best['round']}" in run("model", "get", "-o", f"{output}.last", *place).stderr
     assert make_report(testnet).chain["selection"] == selection
-    assert [(one["round"], one["sites"]) for one in rounds] == [(number + 1, 3) for number in range(task["round"])]
+    assert [(one["round"], one["sites"]) for one in rounds] == [(number, 3) for number in range(task["round"] + 1)]
     assert best == max(rounds, key=lambda one: one["value"])
     assert (result["id"], result["round"]) == (best["model"], best["round"])
 

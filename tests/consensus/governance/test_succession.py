@@ -151,3 +151,28 @@ def test_stopped_task_ends_at_once_unless_models_may_be_known(phase: Phase, paid
 
     assert (harness.task.status, harness.task.round, harness.settled(1).reward) == (TaskStatus.CANCELLED, 1, paid)
     assert harness.rejection(decision(harness, stop)).reason is Reason.NOT_OPEN
+
+
+@pytest.mark.parametrize("phase", Phase)
+@pytest.mark.parametrize("edition", [5, 6])
+def test_a_retired_validator_leaves_open_rounds_from_edition_6(phase: Phase, edition: int) -> None:
+    harness = at_phase(phase, rounds=1, queue=(3,), edition=edition)
+
+    harness.block(decision(harness, member(harness, 3)))
+
+    assert len(harness.round.committee) == (3 if edition == 6 else 4)
+    assert (harness.account(3) in harness.round.places) == (edition == 5 or phase is Phase.ATTEST)
+    finish(harness)
+    assert (harness.task.status, len(harness.settled(1).included)) == (TaskStatus.DONE, 4)
+
+
+def test_valuation_finds_a_centre_although_all_its_stand_ins_are_retired() -> None:
+    harness = ordered(VALUED_TERMS, rounds=1)
+    harness.play_round()
+    harness.step()
+
+    for centre in valuation_of(harness).centres:
+        harness.block(decision(harness, member(harness, harness.actor(centre))))
+    finish(harness)
+
+    assert (len(valuation_of(harness).committee), valuation_of(harness).centre_income > 0) == (1, True)

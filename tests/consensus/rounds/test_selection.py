@@ -4,14 +4,16 @@ from dataclasses import replace
 
 import pytest
 
+from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.selection_terms import MILLIONTHS, Report, SelectionTerms
 from bflnode.consensus.chain.specification import Combination, Weighting
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.consensus.chain.terms import NO_BLOB, unsupported_term
 from bflnode.consensus.chain.transaction import Commit, model_commitment, reveal_body
 from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.rounds.duties import _train_duty
 from bflnode.consensus.store.tables import METRICS, SETTLED
-from tests.consensus.economy.contract_harness import ORDER, REQUESTER, TERMS, ordered
+from tests.consensus.economy.contract_harness import ORDER, REQUESTER, TERMS, accept, network, ordered, publish
 from tests.consensus.harness import MODEL_BYTES, at_phase, blob
 from tests.consensus.rounds import test_sums as sums
 
@@ -149,3 +151,72 @@ def test_masked_reports_count_only_if_the_whole_cohort_reports(reporting, expect
     harness.block(sums.aggregate(harness))
     harness.block(*(harness.attest(actor) for actor in sums.ALL))
     assert metrics(harness) == expected
+
+
+def in_edition(edition, patience=0, **changes):
+    harness = network(edition=edition)
+    harness.registers = False
+    publish(harness, replace(TERMS, selection=replace(ACCURACY, patience=patience)), **{"rounds": 20, **changes})
+    accept(harness)
+    harness.block(*(harness.register(actor, task=harness.task_id) for actor in CLIENTS))
+    return harness
+
+
+def play_history(harness, history):
+    """Each word has a round's reporting sites, and their accuracy in tenths."""
+    for *sites, tenths in history.split():
+        play(harness, [report(int(tenths) / 10) if site in sites else b"" for site in "abc"])
+
+
+@pytest.mark.parametrize(
+    ("history", "best", "stops"),
+    [
+        pytest.param("abc9 abc7 abc8", 0, True, id="the initial model is the best"),
+        pytest.param("abc1 abc2 ab9 abc3 abc4", 4, False, id="a site fails once"),
+        pytest.param("abc1 abc5 ab9 ab9 abc4", 1, False, id="an outage uses no patience"),
+        pytest.param("abc1 abc5 abc4 ab9 abc4", 1, True, id="an outage restores no patience"),
+        pytest.param("ab7 ab8 ab9 abc1 abc2", 2, False, id="a late site has not lasted yet"),
+        pytest.param("ab6 ab7 ab8 ab9 abc1 abc3 abc2", 5, False, id="a late site restarts selection"),
+        pytest.param("abc7 abc8 abc9 ab1 ab2 ab3", 5, False, id="a site leaves"),
+        pytest.param("ab1 ab2 bc9", 1, False, id="equally many other sites"),
+        pytest.param("ab9 abc1", 1, False, id="a short task with a late site"),
+        pytest.param("abc9 ab1 bc2", 2, False, id="no set lasts"),
+    ],
+)
+def test_only_metrics_of_the_same_sites_are_compared(history, best, stops):
+    harness = in_edition(6, patience=2)
+    play_history(harness, history)
+    assert (harness.task.best.round, harness.task.only_evaluates) == (best, stops)
+
+
+def test_a_set_of_sites_that_never_returns_is_given_up():
+    harness = in_edition(6, rounds=30)
+    play_history(harness, "abc9 " * 11 + "ab1 bc1 " * 4 + "ab1")
+    assert harness.task.best.round == 0
+    play_history(harness, "bc1")
+    assert harness.task.best.round == 20
+
+
+@pytest.mark.parametrize("edition", [5, 6])
+def test_sites_score_their_received_models_from_edition_6(edition):
+    harness = in_edition(edition)
+
+    def scored():
+        found = (_train_duty(harness.round, harness.task, harness.participant(n), harness.account(n)) for n in CLIENTS)
+        return [duty.scored for [duty] in found]
+
+    assert scored() == [ORDER.initial_model if edition == 6 else NO_BLOB] * 3
+    harness.play_round()
+    received, common = [harness.participant(n).base for n in CLIENTS], harness.settled(1).aggregation.outputs[-1]
+    assert common not in received
+    assert scored() == (received if edition == 6 else [common] * 3)
+
+
+def test_a_private_task_does_not_score_its_initial_model():
+    assert ordered(replace(TERMS, selection=ACCURACY, epsilon_milli=1_000)).round.scored == NO_BLOB
+
+
+@pytest.mark.parametrize(("name", "value"), [("compares_same_sites", True), ("min_test_samples", 5)])
+def test_edition_5_refuses_the_later_selection_terms(name, value):
+    terms = replace(TERMS, selection=replace(ACCURACY, **{name: value}))
+    assert [unsupported_term(terms, rules_of(edition)) for edition in (5, 6)] == [name, ""]

@@ -1,5 +1,6 @@
 """`found --continue` on stopped homes: who may continue a chain, what is carried over, and that the old one ends."""
 
+import re
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -170,3 +171,23 @@ def test_past_beyond_the_size_of_a_genesis_is_stored_and_cannot_be_dropped(harne
     for changed in (b"", large.past[:-1]):
         with pytest.raises(GenesisError, match="spent privacy would be forgotten"):
             genesis_state(replace(large, past=changed))
+
+
+def test_a_member_that_missed_a_change_of_validators_is_told_how_to_join(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    harness = Harness(actors=5, specifications=())
+    harness.block()
+    home_of(Path("absent"), harness, 1)
+    harness.block(harness.bond(4, 40))
+    harness.block()
+    home_of(Path("4"), harness, 4)
+    assert sign(harness, 4, 4).exit_code == 0
+    read("found", "--continue", "4.consent")
+    read("join", "genesis.json", "--yes", "--home", 4)
+
+    advice = complaint(run("join", "genesis.json", "--yes", "--home", "absent"), 1)
+
+    export, load = re.findall(r"`bflnode (.*?)`", advice)
+    read(*export.replace("HOME", "4").split())
+    read(*load.split(), "--home", "absent")
+    read("join", "genesis.json", "--yes", "--home", "absent")

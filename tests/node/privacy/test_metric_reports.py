@@ -131,3 +131,20 @@ def test_masks_cancel_and_need_a_cohort_that_hides_the_report(tmp_path):
 def test_unsupported_settings_are_refused_with_the_reason(settings, reason):
     with pytest.raises(OrderError, match=reason):
         resolve(parse_settings({"name": "t", "reward": 1, "architecture": "mlp/1x8x8/10", **settings}), PUBLISHED, True)
+
+
+def test_a_lower_minimum_needs_its_own_consent_and_yields_to_a_raised_min_cell(tmp_path):
+    site = Site(
+        tmp_path, settings='rounds = 3\nselect = "loss"\nepsilon = 0\nsolver = "gradient"\nmin_test_samples = 3'
+    )
+    with pytest.raises(AssertionError, match="--share-metrics --allow few-test-samples"):
+        site.command("task", "approve", 0, "--share-metrics")
+    site.command("task", "approve", 0, "--share-metrics", "--allow", "few-test-samples")
+    site.register(0)
+    reporter = Reporter(site.gate, CHAIN, OWN)
+    with pytest.raises(NoReportError, match="needs 3"):
+        submit(site, reporter, 1, samples=2)
+    assert Report.from_bytes(submit(site, reporter, 1, samples=3)[1]).samples == 3
+    site.command("data", "policy", "shard", "--min-cell", 10)
+    with pytest.raises(NoReportError, match="needs 10"):
+        submit(site, reporter, 2, samples=9)

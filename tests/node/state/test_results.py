@@ -23,8 +23,8 @@ from bflnode.consensus.store.task_tables import MAX_REMEMBERED_TASKS
 from bflnode.node.state import pruning
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.pruning import DOUBT_MS, Pruner
+from bflnode.node.state.results import kept_result
 from bflnode.node.state.served_task import write_choice
-from bflnode.node.sync.manifests import _own_results
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.ended import QUICK_TERMS, make_work, put_ended
 from tests.consensus.setups import make_keys, make_setup
@@ -158,9 +158,10 @@ def test_pruning_after_a_round_reads_no_more_tasks_on_a_longer_chain(site, monke
     assert reads() == reads() > 0
 
 
-def test_a_requester_fetches_the_global_model_and_the_schema_of_its_ended_task(site):
-    wanted = {blob for blob, _ in _own_results(site.work.view, site.account)}
-    assert wanted == {site.files["own"]["global"], site.files["own"]["schema"]}
+@pytest.mark.parametrize("name", ["own", "older"])
+def test_requesters_and_sites_fetch_all_models_and_the_schema_of_an_ended_task(site, name):
+    result = kept_result(site.work.genesis, site.work.view, site.tasks[name], [site.account])
+    assert result.shared == {site.files[name][kind] for kind in RESULT}
 
 
 def test_the_quota_takes_updates_of_recently_ended_tasks_then_foreign_results_and_never_an_own_one(site):

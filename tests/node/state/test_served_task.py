@@ -11,7 +11,7 @@ from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.references import find_task
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event, Ledger
 from bflnode.node.state.served_task import write_choice
-from tests.consensus.economy.contract_harness import REQUESTER, accept, network, ordered, publish
+from tests.consensus.economy.contract_harness import REQUESTER, accept, cancel, network, ordered, publish
 from tests.consensus.harness import Harness
 from tests.node.command_line import complaint, read, run
 from tests.node.stored_homes import home_of
@@ -78,3 +78,20 @@ def test_a_name_cannot_capture_another_tasks_name_number_or_id() -> None:
         with pytest.raises(InspectionError, match=f"matches 2 tasks.*{own}"):
             find_task(reference, tasks, harness.account(REQUESTER))
     assert find_task(own, tasks, harness.account(2)).number == 1
+
+
+def test_a_running_or_cancelled_task_replaces_no_finished_model(tmp_path: Path) -> None:
+    harness = ordered(rounds=1)
+    harness.play_round()
+    publish(harness, name="remnant", rounds=5)
+    accept(harness)
+    harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(3)))
+    harness.play_round()
+    with open_reader(home_of(tmp_path / "running", harness, REQUESTER)) as reader:
+        assert reader.model()["task_name"] == "order"
+    cancel(harness)
+    harness.play_round()
+    with open_reader(home_of(tmp_path / "cancelled", harness, REQUESTER)) as reader:
+        assert (reader.model()["task_name"], reader.model()["cautions"]) == ("order", [])
+        expected = ["Task 2 was cancelled in round 2 of 5, so its result is unfinished."]
+        assert reader.result("remnant")["cautions"] == reader.model(task="remnant")["cautions"] == expected

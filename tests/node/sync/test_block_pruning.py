@@ -1,6 +1,7 @@
 """A node with `storage.keep_blocks` deletes old blocks, and then works like one that joined by state sync."""
 
 import pytest
+import trio
 
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.ledger import validate_block
@@ -9,13 +10,14 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.messages import BlocksRequest
 from bflnode.node.state.stored_chain import open_store
-from bflnode.node.sync.snapshots import prune
+from bflnode.node.sync.snapshots import Snapshots, prune
 from bflnode.node.sync.synchroniser import FIRST_BLOCK, serve_blocks
 from bflnode.storage import block_pruning
 from bflnode.storage.chain_check import check_links
 from bflnode.storage.errors import MissingError
 from bflnode.storage.snapshot_store import SnapshotStore
 from tests.consensus import old_tasks
+from tests.consensus.deciding import RETIRE, decision
 from tests.consensus.harness import Harness
 from tests.node.command_line import read
 from tests.node.stored_homes import home_of, home_with
@@ -131,3 +133,26 @@ def test_archived_tasks_outlive_their_blocks(tmp_path):
 def test_pruning_without_snapshots_is_refused(home):
     with pytest.raises(HomeError, match=r"storage\.keep_blocks .* sync\.snapshot_interval cannot be 0"):
         load_configuration(home, {"sync": {"snapshot_interval": 0}})
+
+
+def test_pruning_waits_while_the_blocks_are_held(harness, tmp_path):
+    home = pruned_home(tmp_path / "home", harness)
+    with open_store(home) as store:
+        snapshots = Snapshots(SnapshotStore(home.snapshots), store, load_configuration(home).sync, keep_blocks=2)
+        with snapshots.holding_blocks():
+            trio.run(snapshots.create)
+            assert store.base == 32
+        trio.run(snapshots.create)
+        assert store.base == 38
+
+
+def test_a_pruned_decision_has_a_later_trust_anchor_that_proofs_start_from(tmp_path):
+    chain = Harness(specifications=())
+    chain.block(decision(chain, RETIRE))
+    for _ in range(2 * KEPT):
+        chain.block()
+    place, proof = ("--home", pruned_home(tmp_path / "home", chain).root), tmp_path / "proof"
+    [applied] = read("decision", "list", *place)["decisions"]
+    assert applied["trust"] is None
+    read("proof", "balance", "-o", proof, "--from", applied["earliest_trust"].partition(":")[0], *place)
+    read("proof", "check", proof, "--trust", applied["earliest_trust"], "--trusting-period", "any")

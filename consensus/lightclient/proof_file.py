@@ -52,6 +52,9 @@ ANALYSIS_VERSION = 3
 ARCHIVE_VERSION = 4
 """The file version of proofs about an archived task."""
 
+SELECTED_VERSION = 5
+"""A file with a `SelectedClaim`, which versions before 0.5.0 cannot check."""
+
 MAX_PROOF_FILE_BYTES = 8 * 1024 * 1024
 """Largest file: the largest genesis, all steps with 256 validators each, and a record of 256 clients fit."""
 
@@ -93,6 +96,14 @@ class ResultBody(Record):
 @dataclass(frozen=True, slots=True)
 class AnalysisBody(Record):
     """An `AnalysisClaim` and the chain to the header that it is proven under."""
+
+    chain: LightChain
+    claim: Annotated[bytes, AtMost(MAX_PROOF_FILE_BYTES)]
+
+
+@dataclass(frozen=True, slots=True)
+class SelectedBody(Record):
+    """A `SelectedClaim` and the chain to the header that it is proven under."""
 
     chain: LightChain
     claim: Annotated[bytes, AtMost(MAX_PROOF_FILE_BYTES)]
@@ -146,8 +157,6 @@ class ResultClaim(Record):
     number: Unsigned
     settled_state: StateProof
     task_state: StateProof
-    model: BlobId = NO_BLOB
-    """A cluster model of the round, or the task's initial model, that is proven instead of the global model."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,17 +192,29 @@ class ArchivedClaim(Record):
         return cls(_ROUND_CLAIMS.index(type(claim)), claim.to_bytes(), settled)
 
 
+@dataclass(frozen=True, slots=True)
+class SelectedClaim(Record):
+    """`model` is a cluster model of a result's round, or its task's initial model; `settled` is for archived rounds."""
+
+    result: ResultClaim
+    model: BlobId
+    settled: EntryProof | None
+
+
 RecordType = TypeVar("RecordType", bound=Record)
 
-Claim: TypeAlias = BalanceClaim | ModelClaim | TransactionClaim | ResultClaim | AnalysisClaim | ArchivedClaim
+Claim: TypeAlias = (
+    BalanceClaim | ModelClaim | TransactionClaim | ResultClaim | AnalysisClaim | ArchivedClaim | SelectedClaim
+)
 
-Body: TypeAlias = ProofBody | ResultBody | AnalysisBody | ArchivedBody
+Body: TypeAlias = ProofBody | ResultBody | AnalysisBody | ArchivedBody | SelectedBody
 
 _BODIES: dict[int, type[Body]] = {
     VERSION: ProofBody,
     RESULT_VERSION: ResultBody,
     ANALYSIS_VERSION: AnalysisBody,
     ARCHIVE_VERSION: ArchivedBody,
+    SELECTED_VERSION: SelectedBody,
 }
 
 CLAIMS: dict[ClaimKind, type[BalanceClaim] | type[ModelClaim] | type[TransactionClaim]] = {
@@ -296,6 +317,8 @@ def encode_proof(chain: LightChain, claim: Claim) -> bytes:
     """The bytes of a proof file."""
     if isinstance(claim, ArchivedClaim):
         return ProofFile(MAGIC, ARCHIVE_VERSION, ArchivedBody(chain, claim.to_bytes()).to_bytes()).to_bytes()
+    if isinstance(claim, SelectedClaim):
+        return ProofFile(MAGIC, SELECTED_VERSION, SelectedBody(chain, claim.to_bytes()).to_bytes()).to_bytes()
     if isinstance(claim, AnalysisClaim):
         return ProofFile(MAGIC, ANALYSIS_VERSION, AnalysisBody(chain, claim.to_bytes()).to_bytes()).to_bytes()
     if isinstance(claim, ResultClaim):
@@ -329,6 +352,8 @@ def check_proof(body: Body, trust: Trust, clock: Clock) -> CheckedProof:
     verified = verify_light_chain(body.chain, trust, clock)
     if isinstance(body, ArchivedBody):
         return CheckedProof(verified, _proven(verified.header, _read(ArchivedClaim, body.claim)))
+    if isinstance(body, SelectedBody):
+        return CheckedProof(verified, _proven(verified.header, _read(SelectedClaim, body.claim)))
     if isinstance(body, AnalysisBody):
         return CheckedProof(verified, _proven(verified.header, _read(AnalysisClaim, body.claim)))
     claim_type = ResultClaim if isinstance(body, ResultBody) else CLAIMS[body.kind]
@@ -340,6 +365,8 @@ def _proven(header: Header, claim: Claim, archived: EntryProof | None = None) ->
     if isinstance(claim, ArchivedClaim):
         inner = _ROUND_CLAIMS[claim.kind].from_bytes(claim.claim, max_bytes=len(claim.claim))
         return _proven(header, inner, claim.settled)
+    if isinstance(claim, SelectedClaim):
+        return describe_result(*_proven_round(header, claim.result, claim.settled), claim.model)
     if isinstance(claim, BalanceClaim):
         value = verify_proof(header.state_root, ACCOUNTS.prefix + claim.account, claim.state)
         return ProvenBalance(claim.account, None if value is None else _read(Account, value))
@@ -350,7 +377,7 @@ def _proven(header: Header, claim: Claim, archived: EntryProof | None = None) ->
         return _proven_analysis(header, claim, archived)
     task, settled = _proven_round(header, claim, archived)
     return (
-        describe_result(task, settled, claim.model)
+        describe_result(task, settled)
         if isinstance(claim, ResultClaim)
         else describe_model(task, settled, claim.client)
     )
@@ -389,7 +416,7 @@ def _proven_round(
 
 
 def describe_result(task: Task, settled: SettledRound, model: BlobId = NO_BLOB) -> ProvenResult:
-    """What a settled learning round gave a task's requester; `model` is as in `ResultClaim`.
+    """What a settled learning round gave a task's requester; `model` is as in `SelectedClaim`.
 
     Raises:
         Rejection: WRONG_ROUND if it made no global model, WRONG_HASH if `model` is neither of the two.

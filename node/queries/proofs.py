@@ -11,7 +11,6 @@ from dataclasses import dataclass
 
 from bflnode.consensus.chain.block import Header
 from bflnode.consensus.chain.task import LearningRound
-from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.merkle import inclusion_proof
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import Hash, TransactionId
@@ -23,6 +22,7 @@ from bflnode.consensus.lightclient.proof_file import (
     ModelClaim,
     ResultClaim,
     RoundClaim,
+    SelectedClaim,
     TransactionClaim,
     describe_model,
     encode_proof,
@@ -93,7 +93,7 @@ def collect(inspector: Inspector, *, kind: str, reference: str, number: str, tas
                 kind, _with_archive(inspector, _model(inspector, reference, number, task)), _head(inspector)
             )
         case "result":
-            return Collected(kind, _with_archive(inspector, _result(inspector, number, task)), _head(inspector))
+            return Collected(kind, _result(inspector, number, task), _head(inspector))
         case "analysis":
             return Collected(kind, _with_archive(inspector, _analysis(inspector, task)), _head(inspector))
         case "tx":
@@ -186,13 +186,14 @@ def _model(inspector: Inspector, reference: str, number: str, task: str) -> Mode
     return ModelClaim(owner.id, found.slot.number, client, *_round_states(inspector, owner.id, found.slot.number))
 
 
-def _result(inspector: Inspector, number: str, task: str) -> ResultClaim:
+def _result(inspector: Inspector, number: str, task: str) -> Claim:
     found = inspector.find_result(task, "" if number == "latest" else number)
     owner, settled = found.task.id, found.settled.slot.number
-    is_global = found.cluster is None and not found.is_initial
-    return ResultClaim(
-        owner, settled, *_round_states(inspector, owner, settled), NO_BLOB if is_global else found.output
-    )
+    result = ResultClaim(owner, settled, *_round_states(inspector, owner, settled))
+    claim = _with_archive(inspector, result)
+    if found.cluster is None and not found.is_initial:
+        return claim
+    return SelectedClaim(result, found.output, claim.settled if isinstance(claim, ArchivedClaim) else None)
 
 
 def _analysis(inspector: Inspector, task: str) -> AnalysisClaim:

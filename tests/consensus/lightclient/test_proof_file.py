@@ -17,9 +17,9 @@ from bflnode.consensus.codec.merkle import inclusion_proof
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlockId, Hash
 from bflnode.consensus.lightclient.proof_file import (
-    ARCHIVE_VERSION,
     MAGIC,
     MAX_PROOF_FILE_BYTES,
+    SELECTED_VERSION,
     VERSION,
     BalanceClaim,
     CheckedProof,
@@ -305,7 +305,7 @@ def test_commit_without_a_quorum_is_rejected() -> None:
         (b"{}", Reason.MALFORMED),
         (encode((MAGIC, VERSION, b"")), Reason.MALFORMED),
         (encode((MAGIC, VERSION)), Reason.MALFORMED),
-        (encode((MAGIC, ARCHIVE_VERSION + 1, b"from the future")), Reason.UNSUPPORTED),
+        (encode((MAGIC, SELECTED_VERSION + 1, b"from the future")), Reason.UNSUPPORTED),
         (encode(("bflnode block", VERSION, b"")), Reason.MALFORMED),
         (b"\x93" + encode(MAGIC) + b"\x91" * 2_000, Reason.MALFORMED),
         (b"\x93" + encode(MAGIC) + bytes(MAX_PROOF_FILE_BYTES), Reason.TOO_LARGE),

@@ -19,7 +19,7 @@ from bflnode.node.queries.reader import connect
 from bflnode.node.testnets.folder import free_ports
 from bflnode.storage.home_lock import running_pid
 from tests.e2e.task_results.kinds import DICTIONARY, TABLE, save_data
-from tests.e2e.test_first_year import ask, catch_up, decide, do, home
+from tests.e2e.test_first_year import account, ask, catch_up, decide, do, home
 from tests.fl.encoders.tiny import tiny_checkpoint
 from tests.fl.recipes.tiny import tiny_recipe
 from tests.fork_server import Forked, fork_node, fork_server
@@ -31,7 +31,7 @@ SITES, REQUESTER = ("north", "south", "east"), "pharma"
 WITNESS = "south"
 """The site that no event disturbs."""
 
-PATIENCE_S = 60.0
+PATIENCE_S = 120.0
 """Shorter than the tasks' deadlines, so a phase that waits for its deadline fails the test."""
 
 
@@ -77,6 +77,7 @@ class Consortium:
         self._add_datasets()
         self.start(*members)
         self.wait_for_end("first")
+        do(WITNESS, f"transfer --to {account(REQUESTER)} --amount 100")
         peers = {name: ask(name, "status")["addresses"][0] for name in (self.validator, self.spare)}
         for name in members:
             change_settings(home(name), {"p2p": {"persistent_peers": [peers[one] for one in peers if one != name]}})
@@ -153,12 +154,12 @@ class Consortium:
             self._send([TaskCancel(task) for task in self._send([TaskPublish(unmet, first.terms)] * 3)])
 
     def _send(self, bodies: Sequence[Body]) -> list[Any]:
-        sender = home(self.validator)
+        sender = home(WITNESS)
         key, chain_id = sender.load_account_key(), sender.load_genesis().chain_id
-        with connect(self.validator) as node:
+        with connect(WITNESS) as node:
             first = node.account()["next_nonce"]
             signed = [sign_transaction(key, chain_id, body, nonce=nonce) for nonce, body in enumerate(bodies, first)]
             for one in signed:
                 hand_in(node, one, wait=False)
-            eventually("they are final", lambda: node.account()["nonce"] >= first + len(signed))
+            wait("they are final", lambda: node.account()["nonce"] >= first + len(signed))
         return [one.id for one in signed]

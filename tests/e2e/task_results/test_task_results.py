@@ -16,6 +16,7 @@ import pytest
 
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.fl.aggregate.registry import STRATEGIES
+from bflnode.node.commands.proofs.proof import ANCHOR_KEYS
 from bflnode.node.queries.reader import connect
 from bflnode.storage.blob_store import BlobStore
 from tests.e2e.task_results.consortium import REQUESTER, SITES, WITNESS, Consortium, wait
@@ -27,7 +28,7 @@ from tests.node.command_line import read, run
 REGRESSIONS = [("paa", "late"), ("paa", "new-validator"), ("trees", "leaves")]
 """Pairs that version 0.4.0 got wrong."""
 
-VARYING = ("task", "task_name", "state", "proof", "height", "block", "trust", "chain_id", "start")
+VARYING = ("task", "task_name", "state", "proof", *ANCHOR_KEYS)
 """The keys in which two runs of an analysis differ."""
 
 

@@ -14,13 +14,15 @@ QUERY_S = 60.0
 
 _QUERY = """
 import json, os, sys
-paths = [sys.executable, sys.prefix, sys.base_prefix]
+parts = ("bin", "etc", "include", "lib", "lib64", "share", "pyvenv.cfg")
+paths = [sys.executable, sys.base_prefix, *(os.path.join(sys.prefix, part) for part in parts)]
 for name, module in list(sys.modules.items()):
     if name.startswith("__editable__"):
         paths += [path + suffix for path in getattr(module, "MAPPING", {}).values() for suffix in ("", ".py")]
 print("\\n" + json.dumps([paths, sys.path]))
 """
-"""Editable installs by setuptools are found by an import hook, and not through `sys.path`."""
+"""A virtual environment may share its folder with a project's data, so only its standard parts count. Editable installs
+by setuptools are found by an import hook, and not through `sys.path`."""
 
 
 def environment_paths(python: str, variables: Mapping[str, str], work: Path) -> list[Path]:

@@ -4,8 +4,10 @@ import os
 import shutil
 import socket
 import sys
+import venv
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 from bflnode.fl.data.samples import DatasetError
@@ -125,6 +127,15 @@ def test_a_new_version_keeps_a_wrapper_that_was_given_by_a_relative_path(site, m
     add(site, code(site), "--python", "./python3", "--samples", 9)
     assert add(site, code(site, "pass"))["python"] == str(site.folder / "python3")
     assert not Path("outside").exists()
+
+
+def test_files_beside_a_virtual_environment_stay_hidden(site):
+    venv.create(site.folder, symlinks=True)
+    [packages] = site.folder.glob("lib/*/site-packages")
+    (packages / "numpy.pth").write_text(str(Path(np.__file__).resolve().parents[1]))
+    folder = code(site, f"return dict(source=os.path.exists('{site.folder}/north.csv'))")
+    add(site, folder, "--sandbox", "--python", site.folder, "--samples", 9)
+    assert learner(site, folder).train(ZEROS, site.folder / "scans", RecipeConfig())[1] == {"source": 0}
 
 
 def test_protected_paths_cannot_be_named(site):

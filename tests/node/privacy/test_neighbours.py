@@ -10,15 +10,17 @@ import numpy as np
 import pytest
 
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
-from bflnode.fl.dp.accounting import CLIP
+from bflnode.fl.dp.accounting import CLIP, noisy_count
 from bflnode.fl.dp.row_matching import without_rows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.forest import BLOCK_ROWS
 from bflnode.fl.scoring.site_metric import metric_bound
 from bflnode.fl.sums.engine import RoundStart, UnsupportedTaskError
+from bflnode.fl.sums.heads.engine import MAX_STATE_VALUE, ClassMeansEngine
 from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.newton_state import MAX_MAGNITUDE
 from bflnode.fl.sums.newton_step import initial_state
+from bflnode.fl.sums.plans.building import build_plan
 from bflnode.fl.sums.private.engine import State
 from bflnode.fl.sums.private.predictions import held_out_predictions
 from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic
@@ -27,12 +29,14 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.node.data.datasets import summary
 from bflnode.node.workers.learners import learner_for, run_score
 from bflnode.node.workers.worker_protocol import Noise, ScoreJob, TrainJob
 
 from .consortium import Site
 
-SEEDS = range(12)
+SEEDS = range(18)
+FILTERING_SEEDS = SEEDS[12:]
 NUMBERS = tuple(f"x{index}" for index in range(8))
 DICTIONARY = Schema.from_document(
     {"version": 2, "columns": {name: {} for name in (*NUMBERS, "stay")} | {"ward": {"levels": list("abcd")}}}
@@ -69,6 +73,23 @@ def extreme_schema(rng, classes):
         roles = {"target": "stay", "numeric_target": {"scale": rng.choice([1e-45, 1, 1e30])}}
     inputs = {"clip": rng.choice([5, 9e3, 1e38, 1e300, 1e300]), "columns": dict(zip(NUMBERS, columns * 2, strict=True))}
     return Schema.from_document({"version": 2, **roles, **inputs})
+
+
+def filtering_schema(rng, classes):
+    """Bounds, missing value codes, merged levels and narrow classes, which select single people."""
+    filters = [{"low": 83.4, "high": 83.6}, {"missing": [0, 5, -7, 1e15]}, {"high": -1e14}]
+    columns = {
+        name: {**chosen, "indicator": True, "scale": rng.choice([1e-45, 1, 1e30])}
+        for name, chosen in zip(NUMBERS, rng.permutation(filters), strict=False)
+    }
+    columns["ward"] = {"levels": ["a", str(rng.choice(["b", "other"]))], "indicator": True}
+    ranges = {"low": {"below": 1}, "narrow": {"at_least": 83, "below": 84}, "huge": {"at_least": 1e14}}
+    roles = {"classes": dict(list(ranges.items())[:classes])} if classes > 1 else {"numeric_target": {"low": 1}}
+    return Schema.from_document({"version": 2, "target": "stay", **roles, "clip": 1e300, "columns": columns})
+
+
+def drawn_schema(seed, rng, classes):
+    return (filtering_schema if seed in FILTERING_SEEDS else extreme_schema)(rng, classes)
 
 
 def extreme_model(rng, name, classes):
@@ -118,7 +139,7 @@ def report_sums(folder, network, tensors, shard, metric="accuracy"):
 def test_newtons_method(tables, name):
     for seed in SEEDS:
         rng, classes = np.random.default_rng(seed), 1 + seed % 3
-        schema = extreme_schema(rng, classes)
+        schema = drawn_schema(seed, rng, classes)
         task = private_task("newton", f"{name}/1x1x8/{classes}", schema=schema.to_bytes(), rounds=2)
         engine = engine_for(task)
         state = initial_state(engine.design)
@@ -131,7 +152,7 @@ def test_newtons_method(tables, name):
 def test_evaluate(tables, name):
     for seed in SEEDS:
         rng, classes = np.random.default_rng(seed), max(1 + seed % 3, 2 * (name == "mlp"))
-        schema, (network, tensors) = extreme_schema(rng, classes), extreme_model(rng, name, classes)
+        schema, (network, tensors) = drawn_schema(seed, rng, classes), extreme_model(rng, name, classes)
         task = private_task("evaluate", network.id, schema=schema.to_bytes(), rounds=2, version=2)
         engine = engine_for(task)
         state = State((3,), ((rng.normal(0, 100, engine.length), 1.0),))
@@ -143,7 +164,7 @@ def test_describe(tables):
     steps = []
     for seed in SEEDS:
         classes = 1 + seed % 3
-        schema = extreme_schema(np.random.default_rng(seed), classes)
+        schema = drawn_schema(seed, np.random.default_rng(seed), classes)
         task = private_task("describe", f"linear/1x1x8/{classes}", schema=schema.to_bytes(), version=2)
         try:
             engine = engine_for(replace(task, columns=(0,)))
@@ -154,12 +175,50 @@ def test_describe(tables):
     assert 0 < max(steps) <= 1
 
 
+def test_a_plan_with_subsets_and_groups(tables):
+    subsets = ["x0 > 83 and x0 < 84", "stay > 1e14", "x1 < -1e15", "ward == a and x2 <= 0"]
+    options = [{}, {"by": "ward"}, {"outcome": "ward", "event": ["a"]}, {"outcome": "stay"}]
+    for seed in SEEDS[:6]:
+        rng = np.random.default_rng(seed)
+        analyses = [
+            {"analysis": "describe", "name": name, "subset": str(rng.choice(subsets)), **rng.choice(options)}
+            | {"columns": list(NUMBERS[: rng.integers(3)])}
+            for name in ("one", "two", "three")
+        ]
+        settings = {"schema": DICTIONARY.to_bytes(), "plan": build_plan(analyses, DICTIONARY).to_bytes()}
+        engine = engine_for(private_task("describe", f"linear/1x1x{DICTIONARY.features}/1", version=2, **settings))
+        sums = [scaled_sums(engine, RoundStart(1, {}, b""), view) for view in views(tables, DICTIONARY)]
+        assert 0 < largest_step(sums) <= 1, seed
+
+
+@pytest.mark.parametrize("number", [1, 2, 3])
+def test_class_means(tables, number):
+    """The views stand for embeddings, which the engine must bound whatever their length."""
+    for seed in SEEDS:
+        rng, classes = np.random.default_rng(seed), 2 + seed % 2
+        schema, engine = drawn_schema(seed, rng, classes), ClassMeansEngine(classes, len(NUMBERS))
+        state = rng.uniform(-1, 1, ((0, 1, 1 + classes)[number - 1], len(NUMBERS)))
+        state *= rng.choice([0, 1e-300, 1, MAX_STATE_VALUE], (len(state), 1))
+        start = RoundStart(number, {}, state.astype("<f8").tobytes())
+        assert largest_step([scaled_sums(engine, start, view) for view in views(tables, schema)]) <= 1, seed
+
+
+def test_the_registered_count(tables, tmp_path):
+    """The count is cut off below, so the noise of one of the secrets has to lift it above that floor."""
+    for seed in SEEDS[::4]:
+        schema, counts = drawn_schema(seed, np.random.default_rng(seed), 1 + seed % 3), []
+        for number, view in enumerate(views(tables, schema)):
+            save_shard(path := tmp_path / f"{seed}-{number}.npz", view)
+            counts.append([noisy_count(summary(path).units, 1e-6, bytes([secret])) for secret in range(8)])
+        assert np.abs(np.diff(counts, axis=0)).max() == 1, seed
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["linear", "splines", "mlp"])
 def test_select(tables, tmp_path, name):
     for seed in SEEDS:
         rng, classes = np.random.default_rng(seed), 2 + seed % 2
-        schema, model = extreme_schema(rng, classes), extreme_model(rng, name, classes)
+        schema, model = drawn_schema(seed, rng, classes), extreme_model(rng, name, classes)
         metric = rng.choice(["accuracy", "loss"])
         reports = [report_sums(tmp_path, *model, view, metric) for view in views(tables, schema)]
         assert not reports[0].any()
@@ -172,7 +231,7 @@ def test_dp_sgd(tables, tmp_path, name):
     rate = 1e9  # a step dwarfs the rounding of the weights
     for seed in SEEDS[::2]:
         rng, classes = np.random.default_rng(seed), 2 + seed % 4 // 2
-        schema, (network, tensors) = extreme_schema(rng, classes), extreme_model(rng, name, classes)
+        schema, (network, tensors) = drawn_schema(seed, rng, classes), extreme_model(rng, name, classes)
         models = []
         for view in views(tables, schema):
             files = (*job_files(tmp_path, tensors, view), str(tmp_path / "trained"))
@@ -181,6 +240,21 @@ def test_dp_sgd(tables, tmp_path, name):
             trained = parse(Path(job.output_path).read_bytes(), network.table)
             models.append(np.concatenate([one.ravel() for one in trained.values()], dtype=np.float64))
         assert largest_step(models) <= 1.001 * rate * CLIP, seed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["linear", "mlp"])
+def test_dp_sgd_gives_a_finite_model_with_any_settings(tables, tmp_path, name):
+    for seed in SEEDS[::3]:
+        rng = np.random.default_rng(seed)
+        schema, (network, tensors) = drawn_schema(seed, rng, 2), extreme_model(rng, name, 2)
+        rate, noise = rng.choice([1e-6, 1e13]), Noise(rng.choice([1e-9, 1e9]), b"secret", count=10)
+        for view in views(tables[::4], schema):
+            files = (*job_files(tmp_path, tensors, view), str(tmp_path / "trained"))
+            job = TrainJob(network.id, *files, epochs=4, batch_size=1, learning_rate=rate, seed=0, device="cpu")
+            learner_for(job).train(replace(job, noise=noise), lambda *_: None, 1)
+            trained = parse(Path(job.output_path).read_bytes(), network.table)
+            assert all(np.isfinite(tensor).all() for tensor in trained.values()), seed
 
 
 def equal_rows(count, inputs):

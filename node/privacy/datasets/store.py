@@ -18,7 +18,6 @@ from bflnode.fl.data.overlap import fingerprints, merged, shared_records
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard, save_shard
 from bflnode.fl.data.splitting import is_split_by, split_by_key
 from bflnode.fl.dp.former_people import Former, former_file, load_former
-from bflnode.fl.dp.people import People
 from bflnode.fl.tables.values.table import Table
 from bflnode.fl.tables.views import keys
 from bflnode.fl.tables.views.derivation import Derivation, Filter, NotDerivableError
@@ -216,16 +215,12 @@ class DatasetStore:
         `policy` sets, and people who have withdrawn are left out. Warnings are logged. Only users' programs call this:
         the product calls `store_dataset`.
         """
-        from bflnode.node.privacy.owner.direct_import import inherited_policy  # which compares the datasets of a store
+        from bflnode.node.privacy.owner.direct_import import import_shard  # which compares the datasets of a store
 
-        from .withdrawal import check_numbering  # likewise
-
-        policy, warnings = inherited_policy(self, name, self.comparable(shard), policy)
-        numbering = check_numbering(self, People(self.comparable(shard)), policy.budget)
-        stored = self.save(name, shard, policy, is_private=is_private)
-        for warning in filter(None, (*warnings, stored.warning, *numbering.warnings(name, stored))):
+        stored, warnings = import_shard(self, name, shard, policy, is_private=is_private)
+        for warning in warnings:
             _log.warning("%s", warning)
-        return stored.shard
+        return stored
 
     def save(
         self, name: str, shard: Shard, policy: Policy, *, is_private: bool = False, source: Table | None = None

@@ -1,16 +1,27 @@
-"""Inheritance for `DatasetStore.add`, which has neither the source file nor the chain that `data add` has."""
+"""The import of `DatasetStore.add`, which has neither the source file nor the chain that `data add` has."""
 
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.dp.people import People
 from bflnode.node.config.settings import Training
 from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.datasets.withdrawal import require_identifiers
+from bflnode.node.privacy.datasets.withdrawal import check_numbering, require_identifiers
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import Policy
 
 from .inheritance import Relatives
 from .setup import genesis_context
+
+
+def import_shard(
+    store: DatasetStore, name: str, shard: Shard, policy: Policy | None, *, is_private: bool
+) -> tuple[Shard, list[str]]:
+    """Store a dataset with its inherited policy. Returns it as stored, and the warnings."""
+    comparable = store.comparable(shard)
+    policy, warnings = inherited_policy(store, name, comparable, policy)
+    numbering = check_numbering(store, People(comparable), policy.budget)
+    stored = store.save(name, shard, policy, is_private=is_private)
+    return stored.shard, [*warnings, *filter(None, [stored.warning]), *numbering.warnings(name, stored)]
 
 
 def inherited_policy(store: DatasetStore, name: str, shard: Shard, policy: Policy | None) -> tuple[Policy, list[str]]:

@@ -60,15 +60,18 @@ from .commands.training.tasks import task
 def bflnode() -> None:
     """A peer-to-peer node for blockchain-based federated learning.
 
-    To try it, train a model on a local test network (no setup needed):
+    \b
+    To try it, start a local test network and join it with a node of your own:
+      bflnode testnet up
+      bflnode start --join testnet
 
-      bflnode testnet run
+    For a short demo that ends with a report, run `bflnode testnet run`. For a consortium, see `bflnode found --help`.
 
     Commands that use a node find its home folder through --home or BFLNODE_HOME. Queries take --json, and chain queries
     work whether the node is running or stopped. `bflnode COMMAND --help` shows a command's options and examples.
 
     Exit codes: 0 success, 1 failure, 2 usage error, 3 node unreachable, 4 verification failed, 5 not ready.
-    """
+    """  # noqa: D301 - click keeps the lines after a backspace character
 
 
 bflnode.add_section("Getting started", testnet, init, found, join, completion)

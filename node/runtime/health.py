@@ -9,7 +9,7 @@ heartbeat is over; until then no block is as it should be.
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from bflnode.consensus.chain.quorum import is_quorum
@@ -264,9 +264,17 @@ def _own_clock(facts: Facts) -> Finding | None:
 def _standstill(facts: Facts) -> Finding | None:
     """Why the next block is late: the cause that explains it best."""
     if not facts.is_late:
-        return None
+        return _no_first_quorum(facts)
     since = f"no new block for {_ago(facts.late_s)}, although one is due"
     return _no_quorum(facts, since) or _differing_clocks(facts, since) or _date(facts, since) or _unknown(facts, since)
+
+
+def _no_first_quorum(facts: Facts) -> Finding | None:
+    """Too few validators are connected to produce the first block. Only a validator connects to all others."""
+    if facts.height or facts.is_syncing or not (facts.stake and facts.peers):
+        return None
+    expected = tuple(replace(voter, has_voted=voter.has_voted or voter.is_connected) for voter in facts.others)
+    return _no_quorum(replace(facts, others=expected, silence=None, signer=None), "the chain has no block yet")
 
 
 def _no_quorum(facts: Facts, since: str) -> Finding | None:

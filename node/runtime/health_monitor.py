@@ -29,6 +29,7 @@ from bflnode.node.p2p.network import Network
 from bflnode.node.p2p.peers import Peer, Peers
 from bflnode.node.p2p.protection.handler_failures import EXPIRY_S
 from bflnode.node.state.chain import Chain
+from bflnode.node.state.journal import Journal
 from bflnode.node.state.pruning import EVICTION_REMEDY, Pruner, eviction_text
 from bflnode.node.sync.following import Follower
 from bflnode.node.sync.synchroniser import Synchroniser
@@ -36,6 +37,7 @@ from bflnode.storage.blob_store import BlobStore
 
 from .duty_health import Rated, account_findings, failure_finding, jail_findings, missing_site_findings, task_findings
 from .health import Cause, Facts, Finding, Voter, diagnose
+from .round_log import RoundLog
 from .screening_health import ScreeningLog
 from .unjailing import Unjailer
 
@@ -86,6 +88,7 @@ class MonitoredNode(Protocol):
     chain: Chain
     follower: Follower
     home: Home
+    journal: Journal
     key: AccountKey
     key_watch: KeyWatch
     network: Network
@@ -197,11 +200,13 @@ class Watch:
     async def run(self) -> None:
         """Look, and tell the log what is new, until cancelled."""
         screening = ScreeningLog()
+        rounds = RoundLog(self._node.key.account, self._node.journal, self._names, self._node.started_ms)
         async with trio.open_nursery() as nursery:
             while True:
                 facts = self.facts()
                 self._tell(diagnose(facts))
                 screening.follow(self._node.chain.tree, self._node.key.account)
+                rounds.follow(self._node.chain.tree)
                 if self._is_time_to_ask(facts):
                     validators = current_validators(self._node.chain.tree)
                     peers = [peer for peer in self._node.peers.all() if peer.account in validators]

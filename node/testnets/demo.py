@@ -1,4 +1,4 @@
-"""The demo of `bflnode testnet run`: five sites that each have too few digits to learn well alone."""
+"""The defaults of `bflnode testnet run` and `testnet up`: sites that each have too few digits to learn well alone."""
 
 from collections.abc import Collection
 from dataclasses import replace
@@ -21,6 +21,21 @@ COMPATIBLE_OPTIONS = frozenset(
     {"rounds", "seed", "faulty", "screen", "pay", "reward", "election", "control", "base_port"}
 )
 """Options and task settings that say nothing about the data, the model, its training or the network's size."""
+
+LIVE_VALIDATORS = 4
+"""The fewest that tolerate one stopped validator."""
+
+LIVE_ROUNDS = 20_000
+"""More than a day."""
+
+LIVE_BLOCK_INTERVAL_MS = 1_000
+"""A round takes about six blocks: slow enough to watch, and fast enough that a new node is soon paid."""
+
+
+def live_options() -> TestnetOptions:
+    """The testnet that `testnet up` creates: the demo's data, with a task that keeps running."""
+    options = TestnetOptions(validators=LIVE_VALIDATORS, rounds=LIVE_ROUNDS, is_live=True)
+    return with_demo_defaults(options, ())
 
 
 def with_demo_defaults(options: TestnetOptions, given: Collection[str]) -> TestnetOptions:

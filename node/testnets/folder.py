@@ -95,6 +95,7 @@ class TestnetOptions:
         drafting: options for drafting the sites' schema: fields of `DraftOptions`, such as `time` and `event`.
         test_share: the proportion of an unsplit dataset that is test data, whatever `samples` is; 0 for the default.
         faulty: the number of nodes, the last ones, that send oversized updates; see `faulty_nodes`.
+        is_live: whether it is meant to keep running: blocks are paced, and the models of old rounds are pruned.
     """
 
     validators: int = DEFAULTS.participants
@@ -140,6 +141,7 @@ class TestnetOptions:
     clients: int = 0
     test_share: float = 0.0
     faulty: int = 0
+    is_live: bool = False
 
     @property
     def nodes(self) -> int:
@@ -229,8 +231,9 @@ def load_testnet(directory: Path) -> Testnet:
 
 
 def settings_to_look_at(options: TestnetOptions) -> dict[str, dict[str, Any]]:
-    """A testnet is there to be looked at, and its report executes every round again."""
-    return {"training": {"control": options.control}, "storage": {"keep_rounds": 0}}
+    """Keep all rounds for the report to re-execute, except in a live testnet, which would fill the disk."""
+    training = {"training": {"control": options.control}}
+    return training if options.is_live else training | {"storage": {"keep_rounds": 0}}
 
 
 def warn_of_memory(nodes: int) -> None:
@@ -333,7 +336,7 @@ def _reserve(port: int) -> bool:
 def save_testnet(testnet: Testnet) -> None:
     """Write down what was asked for, and which nodes there are."""
     # These are omitted if unused, because earlier versions refuse unknown keys.
-    optional = ("encoder", "recipe", "python", "drafting", "node_config", "clients", "test_share", "faulty")
+    optional = ("encoder", "recipe", "python", "drafting", "node_config", "clients", "test_share", "faulty", "is_live")
     options = {key: value for key, value in asdict(testnet.options).items() if value or key not in optional}
     content = {"options": options, "nodes": list(testnet.nodes)}
     path = testnet.directory / "testnet.json"

@@ -85,6 +85,7 @@ from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import TESTNET, Venue
 from bflnode.storage.blob_store import BlobStore
 
+from .demo import LIVE_BLOCK_INTERVAL_MS
 from .faulty_nodes import make_faulty
 from .folder import (
     PRIVATE_FOLDERS,
@@ -413,7 +414,7 @@ def _make_genesis(
         name=f"testnet-{_in_ascii(directory.name)}"[:64],
         time_ms=int(time.time() * 1000),
         mode=Mode.CACC,
-        parameters=_local_parameters(options.nodes),
+        parameters=_local_parameters(options),
         accounts=tuple(GenesisAccount(account, POCKET) for account in accounts),
         validators=tuple(Validator(account, STAKE) for account in validators),
         queue=(),
@@ -460,20 +461,22 @@ def _local_deadlines(nodes: int) -> Deadlines:
     return replace(TESTNET.deadlines, aggregate_ms=max(TESTNET.deadlines.aggregate_ms, 1_000 * nodes))
 
 
-def _local_parameters(nodes: int) -> Parameters:
+def _local_parameters(options: TestnetOptions) -> Parameters:
     """Time-outs for nodes that share one machine: what each of them needs grows with their number.
 
     Bonds and jail end after minutes and not after weeks, so that one can see it happen. A chain of the first edition
     jails by blocks alone, and a hundred take some seconds here: so a thousand are counted.
     """
+    nodes, pause_ms = options.nodes, LIVE_BLOCK_INTERVAL_MS if options.is_live else 0
     return replace(
         default_parameters(),
+        block_interval_ms=pause_ms or default_parameters().block_interval_ms,
         admission_amount=STAKE,
         unbonding_ms=300_000,
         jail_ms=60_000,
         attendance_window=1_000,
         missed_to_jail=950,
-        propose_timeout_ms=1_500 + 100 * nodes,
+        propose_timeout_ms=pause_ms + 1_500 + 100 * nodes,
         vote_timeout_ms=500 + 100 * nodes,
         timeout_step_ms=500 + 50 * nodes,
     )

@@ -8,6 +8,7 @@ import logging
 import math
 import os
 import re
+import shlex
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -161,8 +162,25 @@ def _as_home(context: click.Context, parameter: click.Parameter, value: Path) ->
         return load_configuration(Home(value)).training.device
 
     remember_home(context, parameter, value)
+    is_new = context.command.name == "init"
+    if not is_new and os.access(value / "testnet.json", os.F_OK) and not Home(value).genesis_file.exists():
+        value = _first_node(context, value)
     context.find_root().with_resource(device_setting(configured_device))  # which a usage error closes too
     return Home(value)
+
+
+def _first_node(context: click.Context, folder: Path) -> Path:
+    """The home that a testnet's folder stands for. Commands that could mean the whole testnet are refused."""
+    from bflnode.node.testnets.folder import load_testnet
+
+    first = folder / load_testnet(folder).nodes[0]
+    if context.command.name in ("start", "stop"):
+        quoted = shlex.quote(str(folder))
+        raise CommandError(
+            f"{folder} is a whole testnet: use `bflnode testnet up {quoted}` and `bflnode testnet down {quoted}`, or "
+            f"give --home one node's folder, such as {first}"
+        )
+    return first
 
 
 def home_option(function: Function) -> Function:

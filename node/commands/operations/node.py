@@ -1,5 +1,6 @@
 """The verbs of one node's life: start, stop, status, health, peers."""
 
+import logging
 import math
 import os
 import shutil
@@ -57,6 +58,14 @@ POLL_S = 0.1
 
 LOG_LINES = 3
 """Lines of the log in the message about a node that did not start."""
+
+FIRST_STEPS = """\
+To try bflnode on this machine:
+  bflnode testnet up
+  bflnode start --join testnet
+To join a consortium, or to found one:
+  bflnode start --join INVITATION --data FILE
+  bflnode found --name NAME --address HOST --data FILE --start"""
 
 
 @click.command(
@@ -127,7 +136,8 @@ def start(
 ) -> None:
     """Start the node, or join a network with a new one.
 
-    The node connects to the network, trains, votes and serves JSON-RPC. Ctrl-C or SIGTERM shuts it down cleanly.
+    The node connects to the network, trains, votes and serves JSON-RPC. Ctrl-C or SIGTERM shuts it down cleanly. In a
+    terminal, or with --join, it prints only warnings and a line per learning round; --log-level info shows more.
 
     Flags override BFLNODE_* environment variables (such as BFLNODE_P2P__PORT), which override config/config.toml in the
     home.
@@ -138,6 +148,8 @@ def start(
     if join is None:
         if unused := next((name for name, value in joining.items() if value), None):
             raise click.UsageError(f"{flag(unused)} is for a new home: give --join too, or leave it out.")
+        if not home.genesis_file.exists() and not home.network_file.exists():
+            click.echo(FIRST_STEPS)
         home.require()
     running = find_running(home, to_ask=False) if home.genesis_file.exists() else None
     if running is not None:
@@ -153,8 +165,11 @@ def start(
         from bflnode.node.daemon import run_until_stopped
         from bflnode.node.p2p.network import TransportError
 
+    flags = _flags(home, chosen)
+    if join is not None or sys.stdout.isatty():
+        flags = _show_rounds(home) | flags
     try:
-        run_until_stopped(home, _flags(home, chosen), _announce)
+        run_until_stopped(home, flags, _announce)
     except TransportError as error:
         raise CommandError(str(error)) from error
 
@@ -211,6 +226,17 @@ def _flags(home: "Home", chosen: StartOptions) -> dict[str, Any]:
     if chosen.log_level is not None:
         flags["log_level"] = chosen.log_level
     return flags
+
+
+def _show_rounds(home: "Home") -> dict[str, Any]:
+    """Print a line per learning round; returns the setting that hides routine log lines, unless a level is set."""
+    from bflnode.node.config.settings import load_configuration
+    from bflnode.node.runtime.round_log import ROUND_LOGGER
+
+    ROUND_LOGGER.addHandler(logging.StreamHandler(sys.stdout))
+    ROUND_LOGGER.setLevel(logging.INFO)
+    ROUND_LOGGER.propagate = False
+    return {} if "log_level" in load_configuration(home).model_fields_set else {"log_level": "warning"}
 
 
 def _announce(started: "Started") -> None:

@@ -12,7 +12,8 @@ import click
 
 from bflnode.node.commands.console.option_groups import GroupedCommand, OptionGroups
 from bflnode.node.commands.console.options import VERIFICATION_FAILED, CommandError, OwnPath, examples, json_option
-from bflnode.node.commands.console.output import emit, reading_bar, table
+from bflnode.node.commands.console.output import emit, facts, reading_bar, table
+from bflnode.node.config.default_home import DEFAULT_TESTNET
 
 if TYPE_CHECKING:
     from bflnode.node.testnets.folder import Testnet
@@ -32,9 +33,16 @@ MAX_NODES = 64
 """Validators on one machine: their traffic grows with the square of their number."""
 
 
-@click.group(epilog=examples("bflnode testnet run", "bflnode testnet init -v 4 -o net", "bflnode testnet up net"))
+@click.group(
+    epilog=examples(
+        "bflnode testnet up", "bflnode testnet run", "bflnode testnet init -v 4 -o net", "bflnode testnet up net"
+    )
+)
 def testnet() -> None:
-    """Create and run a test network on this machine."""
+    """Create and run a test network on this machine.
+
+    The testnet's folder DIR is ./testnet by default. In other commands, `--home DIR` means its first node.
+    """
 
 
 def _option_groups() -> OptionGroups:
@@ -74,7 +82,7 @@ def _load(directory: Path) -> "Testnet":
     return load_testnet(directory)
 
 
-_directory = click.argument("directory", metavar="DIR", type=OwnPath())
+_directory = click.argument("directory", metavar="[DIR]", type=OwnPath(), default=DEFAULT_TESTNET)
 _name = click.argument("name", required=False)
 
 
@@ -130,20 +138,48 @@ def init(output: Path, compose: bool, **values: Any) -> None:
     click.echo(f"next: bflnode testnet up {shlex.quote(str(output))}")
 
 
-@testnet.command(epilog=examples("bflnode testnet up net", "bflnode testnet up net node2"))
+@testnet.command(epilog=examples("bflnode testnet up", "bflnode testnet up net", "bflnode testnet up net node2"))
 @_directory
 @_name
 def up(directory: Path, name: str | None) -> None:
     """Start all nodes, or node NAME, in the background.
 
-    Returns once the nodes of the testnet in DIR respond to RPC requests.
+    DIR is ./testnet by default. If that is absent, this creates it: four nodes that keep training on handwritten
+    digits, with a round every few seconds. `bflnode testnet init` creates other testnets.
+
+    Returns once the nodes respond to RPC requests.
     """
     from bflnode.node.testnets import processes
 
     with _complaining():
+        if directory == Path(DEFAULT_TESTNET) and name is None and not (directory / "testnet.json").exists():
+            _make_live(directory)
         found = processes.up(_load(directory), _names(name))
     table(("node", "pid", "rpc", "height"), ((node.name, node.pid, node.rpc, _height(node)) for node in found))
-    click.echo(f"next: bflnode testnet status {shlex.quote(str(directory))}, or in a browser {found[0].rpc}/")
+    quoted = shlex.quote(str(directory))
+    click.echo(f"next: bflnode testnet status {quoted}, or in a browser {found[0].rpc}/")
+    facts(
+        [
+            ("  join it", f"bflnode start --join {quoted}"),
+            ("  inspect it", f"bflnode rounds --home {quoted}"),
+            ("  stop it", f"bflnode testnet down {quoted}"),
+        ]
+    )
+
+
+def _make_live(directory: Path) -> None:
+    from bflnode.node.config.home import HomeError
+    from bflnode.node.testnets.demo import live_options
+    from bflnode.node.testnets.folder import require_unused
+    from bflnode.node.testnets.homes import make_testnet
+
+    try:
+        require_unused(directory.absolute())
+    except HomeError as error:
+        cause = str(error).rpartition(": ")[0]  # its advice is for `testnet init -o`
+        raise CommandError(f"{cause}: run this command in another folder") from error
+    made = make_testnet(directory, live_options())
+    click.echo(f"made {directory}: {len(made.nodes)} nodes that keep training on the task {made.options.dataset}")
 
 
 def _height(node: "NodeStatus") -> object:
@@ -169,6 +205,9 @@ def down(directory: Path, name: str | None) -> None:
         click.echo(f"{name or ('1 node' if running == 1 else f'{running} nodes')} stopped")
     else:
         click.echo(f"{name or 'every node'} was stopped already")
+    for guest, home in loaded.guests.items() if name is None else ():
+        if running_pid(home.root) is not None:
+            click.echo(f"{guest} still runs: stop it with `bflnode stop --home {shlex.quote(str(home.root))}`")
 
 
 @testnet.command(epilog=examples("bflnode testnet status net", "bflnode testnet status net --json"))
@@ -185,11 +224,16 @@ def status(directory: Path, name: str | None, as_json: bool) -> None:
 
 
 def _show_statuses(nodes: Sequence["NodeStatus"]) -> None:
+    from bflnode.node.config.account_names import known_names, with_names
+    from bflnode.node.config.home import Home
+
     headings = ("node", "pid", "rpc", "height", "head", "round", "phase", "peers", "post", "balance")
     table(headings, (_status_row(node) for node in nodes))
     for node in nodes:
         if node.error:
             click.echo(f"{node.name}: {node.error}", err=True)
+        elif node.pid and node.status and node.status["advice"]:
+            click.echo(f"{node.name}: {with_names(node.status['advice'], known_names(Home(node.home)))}", err=True)
 
 
 def _status_row(node: "NodeStatus") -> tuple[object, ...]:

@@ -1,0 +1,81 @@
+"""Logs one line per settled learning round: this node's metric, cluster and pay, and the aggregator."""
+
+import logging
+from collections.abc import Callable, Mapping
+
+from bflnode.consensus.chain.task import Exclusion, SettledRound
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
+from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.rounds.duties import last_settled
+from bflnode.consensus.store.tables import SETTLED, TASKS, settled_key
+from bflnode.consensus.store.tree import StateReader
+from bflnode.node.api.named_metrics import format_metric, metric_names
+from bflnode.node.config.account_names import account_label
+from bflnode.node.formatting import plain_tokens, printable
+from bflnode.node.state.journal import Journal, RoundEntry
+from bflnode.node.task_profile import profile_of
+
+from .screening_health import MAX_LOGGED_ROUNDS
+
+ROUND_LOGGER = logging.getLogger(__name__)
+"""A node in the foreground prints this logger's messages on standard output."""
+
+_REASONS = {
+    Exclusion.NO_COMMIT: "no update in time",
+    Exclusion.NO_REVEAL: "update not revealed in time",
+    Exclusion.COPY: "update is a copy",
+    Exclusion.UNAVAILABLE: "update not delivered",
+    Exclusion.OVERSIZED: "update oversized",
+    Exclusion.DISAGREES: "update disagrees",
+}
+
+
+class RoundLog:
+    """Logs each round once, if it was settled after the node's start."""
+
+    def __init__(
+        self, account: AccountId, journal: Journal, names: Callable[[], Mapping[str, str]], started_ms: int
+    ) -> None:
+        self._account = account
+        self._journal = journal
+        self._names = names
+        self._started_ms = started_ms
+        self._logged: dict[Hash, int] = {}
+
+    def follow(self, state: StateReader) -> None:
+        """Log the rounds since the last call, also of tasks that have ended meanwhile."""
+        logged, self._logged = self._logged, {task.id: last_settled(state, task) for task in open_tasks(state)}
+        for identifier, known in (dict.fromkeys(self._logged, 0) | logged).items():
+            if self._logged.get(identifier) == known or (task := TASKS.get(state, identifier)) is None:
+                continue
+            for number in range(known + 1, last_settled(state, task) + 1)[-MAX_LOGGED_ROUNDS:]:
+                settled = SETTLED.get(state, settled_key(identifier, number))
+                if settled is not None and settled.settled_header_ms >= self._started_ms:
+                    outcome = self._outcome(settled, has_clusters=profile_of(task).has_clusters)
+                    ROUND_LOGGER.info("%s round %d: %s", printable(task.specification.name), number, printable(outcome))
+
+    def _outcome(self, settled: SettledRound, *, has_clusters: bool) -> str:
+        if settled.aggregation is None:
+            return "no result, nobody was paid"
+        aggregator = settled.aggregation.aggregator
+        own = next((client for client in settled.clients if client.account == self._account), None)
+        if own is None:
+            parts = ["this node did not train"]
+        elif own.exclusion is not Exclusion.NONE:
+            parts = [f"left out ({_REASONS.get(own.exclusion, own.exclusion.name.lower())})"]
+        else:
+            parts = [_metric_text(self._journal.entry(settled.slot)), f"cluster {own.cluster}" if has_clusters else ""]
+        parts.append(f"aggregator {account_label(account_text(aggregator), self._names())}")
+        pay = 0 if own is None else own.gross - own.fee
+        pay += settled.aggregator_income if aggregator == self._account else 0
+        if pay or own is not None:
+            parts.append(f"paid {pay / TOKEN:.2f} tokens" if pay >= TOKEN else f"paid {plain_tokens(pay)} tokens")
+        return ", ".join(filter(None, parts))
+
+
+def _metric_text(entry: RoundEntry) -> str:
+    """The main metric after local training, on the local test set; empty if it was not measured."""
+    metrics = entry.metrics.get("post", {})
+    names = metric_names([{"metrics": {"post": metrics}}])
+    return f"{names[0]} {format_metric(names[0], metrics[names[0]])}" if names else ""

@@ -192,6 +192,8 @@ class ChainStatus(RoundProgress):
     standing: str
     advice: str
     """What to do; empty where there is nothing."""
+    is_halted: NotRequired[bool]
+    """Present while a running node finds the chain halted; `advice` then has the cause."""
     validators: int
     members: int | None
     """The number of members with one vote each; None where stake votes."""

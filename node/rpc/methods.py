@@ -38,6 +38,7 @@ from bflnode.node.queries.references import digest
 from bflnode.node.queries.transactions import transaction_details, transaction_line
 from bflnode.node.queries.upgrade import live_edition
 from bflnode.node.runtime.disk_use import disk_use
+from bflnode.node.runtime.health import HALTS
 from bflnode.node.runtime.node import Node
 from bflnode.node.runtime.task_dump import task_dump
 from bflnode.node.sync.snapshots import base_state, delete_snapshot, describe
@@ -220,9 +221,12 @@ class RpcMethods:
     def summary(self, privacy: chain_types.PrivacyStatus | None = None) -> chain_types.Status:
         """What `status` answers."""
         node, known = self._node, self._inspector.status()
+        findings = node.watch.look(is_owner=False)
+        if any(finding.cause in HALTS for finding in findings):
+            known["is_halted"] = True
         return {
             **known,
-            "advice": "; ".join(filter(None, dict.fromkeys((known["advice"], *self.unready_reasons())))),
+            "advice": "; ".join(filter(None, dict.fromkeys((known["advice"], *map(str, findings))))),
             "running": True,
             "name": node.configuration.name,
             "home": str(node.home.root.absolute()),

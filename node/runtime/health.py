@@ -57,6 +57,10 @@ class Cause(StrEnum):
     HANDLER = "handler"
 
 
+HALTS = frozenset({Cause.NO_QUORUM, Cause.CLOCKS, Cause.DATE, Cause.STANDSTILL})
+"""The causes that explain why the chain produces no block."""
+
+
 @dataclass(frozen=True, slots=True)
 class Finding:
     """One thing that is wrong, in words for who runs the node; as text all of it.

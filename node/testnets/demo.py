@@ -25,11 +25,11 @@ COMPATIBLE_OPTIONS = frozenset(
 LIVE_VALIDATORS = 4
 """The fewest that tolerate one stopped validator."""
 
-LIVE_ROUNDS = 20_000
-"""More than a day."""
+LIVE_ROUNDS = 10_000
+"""About twelve hours. Each round stays in the state, so a forgotten testnet must not go on for ever."""
 
-LIVE_BLOCK_INTERVAL_MS = 1_000
-"""A round takes about six blocks: slow enough to watch, and fast enough that a new node is soon paid."""
+LIVE_BLOCK_INTERVAL_MS = 750
+"""A round takes five blocks: slow enough to watch, and fast enough that a new node is soon paid."""
 
 
 def live_options() -> TestnetOptions:

@@ -6,6 +6,7 @@ DIR/guests/NAME holds the path of each guest's home, so that it learns the names
 import fcntl
 import itertools
 import os
+import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -15,6 +16,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.node.config.account_names import Names
 from bflnode.node.config.home import HomeError, read_genesis, read_seed
+from bflnode.node.data.datasets import FOLDER, TABLE
 from bflnode.node.founding.first_member import check_member_name
 from bflnode.node.founding.home_setup import HomeSetup
 from bflnode.node.founding.initialisation import Initialised, NewHome, initialise
@@ -60,7 +62,7 @@ def add_guest(testnet: Testnet, wanted: NewHome, progress: Progress = silent) ->
             test_set=first.test_set if first.test_set.exists() else None,
             setup=replace(setup, network_key=network_key, accepts_task_epsilon=spare is not None),
         )
-        done = initialise(complete, progress)
+        done = initialise(complete, progress) if spare else _with_own_data(testnet, complete, progress)
         testnet.guest_folder.mkdir(exist_ok=True)
         for earlier, home in testnet.guests.items():
             if home.root == done.home.root.absolute():  # that guest's home was deleted
@@ -71,6 +73,26 @@ def add_guest(testnet: Testnet, wanted: NewHome, progress: Progress = silent) ->
             spare.unlink()
             approve_recipe(done.home, testnet.options, len(setup.names), len(setup.names) + 1)
         return done
+
+
+def _with_own_data(testnet: Testnet, wanted: NewHome, progress: Progress) -> Initialised:
+    """`initialise`, whose errors also name the alternatives to data that does not fit a partitioned dataset."""
+    if testnet.options.sites:
+        return initialise(wanted, progress)
+    kind, path = wanted.data or ("", None)
+    own = "--sites FOLDER-OF-TABLES --target COLUMN" if kind == TABLE else f"--dataset {kind}"
+    own += f" --dataset-path {shlex.quote(str(path))}" if path and kind != TABLE else ""
+    advice = "Leave out --data to train on a spare shard"
+    if kind != FOLDER:
+        advice += f", or create a testnet for your data with `bflnode testnet init -o NEW-FOLDER {own}`"
+    if kind == TABLE and testnet.options.dataset != "npz" and not testnet.options.recipe:
+        raise HomeError(f"{path} is a table, but the testnet's task learns from images. {advice}")
+    try:
+        return initialise(wanted, progress)
+    except HomeError as error:
+        if isinstance(error.__cause__, OSError):
+            raise
+        raise HomeError(f"{error}. {advice}") from error
 
 
 @contextmanager

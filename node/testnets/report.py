@@ -1,48 +1,29 @@
 """What a testnet did, read from the homes of its stopped nodes, and checked: nothing is taken from what a node said.
 
-What belongs here: the checks, and the figures of rounds and balances. How they look is in `report_text`.
+This module collects the figures of rounds and balances. `checks` verifies the chain, and `report_text` prints both.
 """
 
 import json
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import asdict, dataclass, field, replace
-from itertools import chain
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from statistics import fmean
 from typing import Any
 
-from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.task import SettledClient, SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import Terms, optimiser_of
-from bflnode.consensus.chain.transaction import model_commitment
+from bflnode.consensus.chain.task import SettledClient, SettledRound
+from bflnode.consensus.chain.terms import optimiser_of
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.codec.rejection import Rejection
-from bflnode.consensus.codec.types import AccountId, Amount, BlobId
-from bflnode.consensus.economy.audit import (
-    Numbers,
-    due_round,
-    due_values,
-    first_wrong,
-    stated_round,
-    stated_values,
-)
-from bflnode.consensus.economy.division import Share, expected_division, is_by_worth
+from bflnode.consensus.codec.types import Amount
 from bflnode.consensus.economy.reputation import settled_rounds
-from bflnode.consensus.ledger import genesis_state, validate_block
 from bflnode.consensus.rounds.sums import has_failed
-from bflnode.consensus.store.membership import governance
-from bflnode.consensus.store.supply import money
-from bflnode.consensus.store.tables import SETTLED, TASKS, all_tasks, stake_of
-from bflnode.consensus.store.task_tables import VALUATIONS, Stage
-from bflnode.consensus.store.tree import StateReader, StateTree
+from bflnode.consensus.store.tables import all_tasks, stake_of
 from bflnode.fl.scoring.comparison import Comparison, mean_comparison
 from bflnode.fl.scoring.evaluation import Means, means_of
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.task_kinds import report_keys
-from bflnode.node.audit.verify import verify_chain
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.guarantee import founding_privacy_text
 from bflnode.node.queries.analyses import analysis
@@ -56,33 +37,13 @@ from bflnode.node.state.stored_chain import open_store
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.notes import privacy_note
 from bflnode.storage.blob_store import BlobStore
-from bflnode.storage.chain_store import ChainStore
-from bflnode.storage.errors import InUseError, MissingError
+from bflnode.storage.errors import InUseError
 from bflnode.storage.home_lock import HomeLock
 
+from .checks import Check, CommonChain, StoppedNode, check_analysis
 from .earnings import earnings_of
 from .faulty_nodes import ScreeningLine, faulty_names, screening_lines
 from .folder import Testnet, load_testnet
-
-SHOWN_DIGITS = 12
-"""Hex digits of an id in a sentence."""
-
-
-@dataclass(frozen=True, slots=True)
-class Check:
-    """One statement about a testnet, checked by the program.
-
-    Attributes:
-        id: stable name.
-        title: the statement.
-        ok: whether it holds.
-        detail: what was found: figures when it holds, the first contradiction when it doesn't.
-    """
-
-    id: str
-    title: str
-    ok: bool
-    detail: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,17 +175,6 @@ class Report:
         return {"passed": self.passed, **asdict(self)}
 
 
-@dataclass(frozen=True, slots=True)
-class _Node:
-    """One stopped node, opened."""
-
-    name: str
-    account: AccountId
-    store: ChainStore
-    blobs: BlobStore
-    journal: Journal
-
-
 class ReportError(Exception):
     """There is nothing to report on; the message says why."""
 
@@ -246,10 +196,12 @@ def make_report(testnet: Testnet) -> Report:
             raise ReportError(
                 f"{behind} has no blocks: see its log with `bflnode testnet logs {shlex.quote(str(testnet.directory))}`"
             )
-        return _Reporter(testnet, nodes, height).report()
+        chain = CommonChain(nodes, height, is_live=testnet.options.is_live)
+        chain.names |= {home.load_account(): name for name, home in testnet.guests.items()}
+        return _Reporter(testnet, chain).report()
 
 
-def _open(home: Home, stack: ExitStack) -> _Node:
+def _open(home: Home, stack: ExitStack) -> StoppedNode:
     try:
         stack.enter_context(HomeLock(home.require().root))
     except InUseError as error:
@@ -257,227 +209,72 @@ def _open(home: Home, stack: ExitStack) -> _Node:
         raise InUseError(home.root, f"this home is in use by {error.holder}", remedy, error.holder) from error
     account = home.load_account()
     store = stack.enter_context(open_store(home))
-    return _Node(home.root.name, account, store, BlobStore(home.blobs), Journal(home.rounds))
-
-
-class _AllModels(BlobStore):
-    """The files of one node, and of the others where it lacks one, since it was down in that learning round."""
-
-    def __init__(self, first: BlobStore, others: Sequence[BlobStore]) -> None:
-        super().__init__(first.root, is_shared=True)
-        self._others = others
-
-    def path(self, blob: BlobId) -> Path:
-        """The file of a blob, whoever has it."""
-        other = None if self.has(blob) else next((store for store in self._others if store.has(blob)), None)
-        return super().path(blob) if other is None else other.path(blob)
+    return StoppedNode(home.root.name, account, store, BlobStore(home.blobs), Journal(home.rounds))
 
 
 class _Reporter:
-    """Reads the opened nodes up to a height that all of them have.
+    """Collects the figures of a testnet's chain."""
 
-    What all nodes agree on is read from the one with most models, the one that was down least.
-    """
-
-    def __init__(self, testnet: Testnet, nodes: Sequence[_Node], height: int) -> None:
+    def __init__(self, testnet: Testnet, chain: CommonChain) -> None:
         self._testnet = testnet
-        self._nodes = nodes
-        self._height = height
-        self._first = max(nodes, key=lambda node: len(node.blobs.list()))
-        self._reference = self._first.store
-        self._genesis = self._reference.genesis
-        self._names = {node.account: node.name for node in nodes}
-        self._state = self._reference.history(self._reference.load_state())
-        # The reference may be some blocks ahead of the others.
-        self._settled = tuple(record for _, record in SETTLED.scan(self._state) if record.height <= height)
+        self._chain = chain
 
     def report(self) -> Report:
-        header = self._reference.header(self._height)
-        transactions, supply = self._check_supply()
+        header = self._chain.reference.header(self._chain.height)
+        transactions, checks = self._chain.verify()
         sites, result = self._final_comparisons(), self._analysis()
         return Report(
             directory=str(self._testnet.directory),
             chain={
-                "name": self._genesis.name,
-                "id": self._genesis.chain_id.hex(),
-                "height": self._height,
+                "name": self._chain.genesis.name,
+                "id": self._chain.genesis.chain_id.hex(),
+                "height": self._chain.height,
                 "head": header.id.hex(),
                 "state_root": header.state_root.hex(),
                 "transactions": transactions,
-                "supply": self._genesis.supply,
-                "nodes": len(self._nodes),
-                "privacy": founding_privacy_text(self._genesis),
+                "supply": self._chain.genesis.supply,
+                "nodes": len(self._chain.nodes),
+                "privacy": founding_privacy_text(self._chain.genesis),
                 **self._model_facts(),
             },
             options=asdict(self._testnet.options),
-            checks=(
-                self._check_rounds(),
-                self._check_heads(),
-                supply,
-                self._check_models(),
-                self._check_payouts(),
-                self._check_chain(),
-                *([] if result is None else [_check_analysis(result)]),
-            ),
-            rounds=tuple(self._round(record) for record in self._settled),
-            balances=tuple(self._balance(node) for node in self._nodes),
+            checks=checks if result is None else (*checks, check_analysis(result)),
+            rounds=tuple(self._round(record) for record in self._chain.settled),
+            balances=tuple(self._balance(node) for node in self._chain.nodes),
             analysis=result,
-            screening=screening_lines(self._testnet, self._state, self._settled, self._names),
+            screening=screening_lines(self._testnet, self._chain.state, self._chain.settled, self._chain.names),
             sites=sites,
             comparison=mean_comparison(list(sites.values())),
         )
 
-    # Checks
-
-    def _check_rounds(self) -> Check:
-        title = "every learning round was aggregated and settled, at every node"
-        for node in self._nodes:
-            state = node.store.history(node.store.load_state())
-            for task in all_tasks(state):
-                fault = _unfinished(state, task)
-                if fault:
-                    return Check("rounds", title, False, f"{node.name}: task {task.specification.name} {fault}")
-        void = sum(record.slot.attempt for record in self._settled)
-        detail = f"{len(self._settled)} rounds" + (f", {void} void attempts" if void else "")
-        if failed := sum(map(has_failed, self._settled)):
-            return Check("rounds", "every task finished, at every node", True, f"{detail}, {failed} without a result")
-        return Check("rounds", title, True, detail)
-
-    def _check_heads(self) -> Check:
-        title = "all nodes have the same head and state root"
-        expected = self._reference.header(self._height)
-        for node in self._nodes:
-            header = node.store.header(self._height)
-            if (header.id, header.state_root) != (expected.id, expected.state_root):
-                detail = (
-                    f"at height {self._height} {self._first.name} has {_short(expected.id)} with root "
-                    f"{_short(expected.state_root)}, {node.name} {_short(header.id)} with {_short(header.state_root)}"
-                )
-                return Check("heads", title, False, detail)
-        found = f"{len(self._nodes)} nodes at height {self._height}: {_short(expected.id)}"
-        return Check("heads", title, True, f"{found}, root {_short(expected.state_root)}")
-
-    def _check_supply(self) -> tuple[int, Check]:
-        """Execute all blocks and add up all tokens but those that decisions minted; also the number of transactions."""
-        title = "the token supply is constant"
-        supply, transactions = self._genesis.supply, 0
-        try:
-            for height, tree, count in self._states():
-                transactions += count
-                found = tokens_in(tree) - governance(tree).minted
-                if found != supply:
-                    detail = f"{found} micro-tokens at height {height}, not {supply}"
-                    return transactions, Check("supply", title, False, detail)
-        except Rejection as rejection:
-            return transactions, Check("supply", title, False, f"a block cannot be executed: {rejection}")
-        return transactions, Check("supply", title, True, f"{supply} micro-tokens at each of {self._height} heights")
-
-    def _states(self) -> Iterator[tuple[int, StateTree, int]]:
-        """The state after each block, executed anew from the genesis."""
-        tree, parent = genesis_state(self._genesis), None
-        for block in self._reference.blocks(1, self._height + 1):
-            tree.apply(validate_block(self._genesis, tree, parent, block).changes)
-            parent = block.header
-            yield block.height, tree, len(block.transactions)
-
-    def _check_models(self) -> Check:
-        title = "every paid client's stored model matches its commitment"
-        count = 0
-        for record in self._settled:
-            for client in _paid(record):
-                fault = self._model_fault(record, client)
-                if fault:
-                    name = self._name(client.account)
-                    return Check("models", title, False, f"{name}, round {record.slot.number}: {fault}")
-                count += 1
-        return Check("models", title, count > 0, f"{count} models" if count else "nobody was paid")
-
-    def _model_fault(self, record: SettledRound, client: SettledClient) -> str:
-        if client.committed is None or client.revealed is None:
-            return "paid without a COMMIT or REVEAL"
-        revealed = client.revealed
-        chain_id = self._genesis.chain_id
-        # A masked vector depends on the whole cohort, so its client commits to a key instead.
-        promised = revealed.model if client.committed.key is None else BlobId(client.committed.key)
-        report = revealed.report if client.committed.key is None else b""
-        # A contract's later attempts go on with the commitments of the one that revealed the models.
-        slots = (replace(record.slot, attempt=attempt) for attempt in range(record.slot.attempt, -1, -1))
-        if client.committed.commitment not in (
-            model_commitment(chain_id, slot, client.account, promised, revealed.salt, report) for slot in slots
-        ):
-            return f"{_short(revealed.model)} does not match the commitment"
-        # A client from outside the testnet keeps its own disk: then the committee's copies speak for it.
-        holders = [node for node in self._nodes if node.account == client.account] or self._nodes
-        fault = ""
-        for node in holders:
-            try:
-                node.blobs.get(revealed.model)
-            except MissingError as error:
-                fault = str(error)
-            else:
-                return ""
-        return fault
-
-    def _check_payouts(self) -> Check:
-        by = "terms" if any(is_by_worth(task.terms) for task in all_tasks(self._state)) else "cluster size"
-        title = f"every round paid exactly its reward, by {by}"
-        for record in self._settled:
-            task = TASKS.get(self._state, record.slot.task)
-            assert task is not None, "a settled learning round has a task"
-            fault = payout_fault(record, task.specification, task.terms)
-            if fault:
-                return Check("payouts", title, False, f"round {record.slot.number}: {fault}")
-        for task in all_tasks(self._state):
-            fault = values_fault(self._state, task)
-            if fault:
-                return Check("payouts", title, False, f"contributions to {task.specification.name}: {fault}")
-        total = sum(record.reward for record in self._settled)
-        return Check("payouts", title, True, f"{total} micro-tokens in {len(self._settled)} rounds")
-
-    def _check_chain(self) -> Check:
-        title = "the chain re-executes from genesis to the same roots, clusters, models and payouts"
-        models = _AllModels(self._first.blobs, [node.blobs for node in self._nodes])
-        found = verify_chain(self._reference, models, reexecute=True)
-        if found.fault is not None:
-            fault = found.fault
-            where = f"block {fault.height}, {fault.check}/{fault.rule}, {fault.subject}"
-            return Check("chain", title, False, f"{where}: expected {fault.expected}, got {fault.got}")
-        settled = sum(task.settled for task in found.reexecution)
-        again = sum(task.reexecuted for task in found.reexecution)
-        executed = f"{found.verified} blocks, {found.transactions} transactions"
-        detail = f"{executed}, {again} of {settled} aggregations computed again"
-        return Check("chain", title, again == settled and settled > 0, detail)
-
-    # Figures
-
     @property
-    def _honest(self) -> list[_Node]:
-        return [node for node in self._nodes if node.name not in faulty_names(self._testnet)]
+    def _honest(self) -> list[StoppedNode]:
+        return [node for node in self._chain.nodes if node.name not in faulty_names(self._testnet)]
 
     def _model_facts(self) -> dict[str, Any]:
-        first = all_tasks(self._state)[0]
-        model = next(filter(None, (known_model(node.blobs, first) for node in self._nodes)), None)
+        first = all_tasks(self._chain.state)[0]
+        model = next(filter(None, (known_model(node.blobs, first) for node in self._chain.nodes)), None)
         options_suffice = profile_of(first).has_clusters and optimiser_of(first.terms) is None
         return {
             "model": first.specification.architecture if model is None else model.label,
             **report_keys(first),
-            "selection": selection_json(self._state, first),
-            "remarks": task_remarks(self._state, first),
+            "selection": selection_json(self._chain.state, first),
+            "remarks": task_remarks(self._chain.state, first),
             "strategy": "" if options_suffice else strategy_text(first),
             "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),
         }
 
     def _analysis(self) -> AnalysisInfo | None:
-        task, node = all_tasks(self._state)[0], self._first
+        task, node = all_tasks(self._chain.state)[0], self._chain.first
         if profile_of(task).has_model:
             return None
         return analysis(
-            Inspector(Sources(node.store, self._state, node.blobs, node.journal, node.account)), task.id.hex()
+            Inspector(Sources(node.store, self._chain.state, node.blobs, node.journal, node.account)), task.id.hex()
         )
 
     def _final_comparisons(self) -> dict[str, Comparison]:
-        first = all_tasks(self._state)[0]
-        last = first.id.hex(), settled_rounds(self._state, first)
+        first = all_tasks(self._chain.state)[0]
+        last = first.id.hex(), settled_rounds(self._chain.state, first)
         return {
             node.name: entry.comparison
             for node in self._honest
@@ -487,8 +284,10 @@ class _Reporter:
 
     def _packer(self, record: SettledRound) -> str:
         """Who proposed the block with the aggregation; where every attempt was void, the one that ended the last."""
-        found = None if record.aggregation is None else self._reference.transaction(record.aggregation.transaction)
-        return self._name(self._reference.header(record.height if found is None else found.height).proposer)
+        found = (
+            None if record.aggregation is None else self._chain.reference.transaction(record.aggregation.transaction)
+        )
+        return self._chain.name(self._chain.reference.header(record.height if found is None else found.height).proposer)
 
     def _round(self, record: SettledRound) -> RoundLine:
         aggregation = record.aggregation
@@ -499,7 +298,7 @@ class _Reporter:
             attempt=record.slot.attempt,
             height=record.height,
             packer=self._packer(record),
-            aggregator=None if aggregation is None else self._name(aggregation.aggregator),
+            aggregator=None if aggregation is None else self._chain.name(aggregation.aggregator),
             clients=len(record.clients),
             clusters=tuple(labels.count(label) for label in range(max(labels, default=-1) + 1)),
             received_accuracy=_mean([entry.received_accuracy for entry in entries]),
@@ -520,7 +319,7 @@ class _Reporter:
 
     def _payment(self, client: SettledClient) -> Payment:
         return Payment(
-            node=self._name(client.account),
+            node=self._chain.name(client.account),
             account=account_text(client.account),
             cluster=client.cluster if client.cluster >= 0 else None,
             exclusion=client.exclusion.name.lower(),
@@ -529,78 +328,21 @@ class _Reporter:
             net=client.gross - client.fee,
         )
 
-    def _balance(self, node: _Node) -> BalanceLine:
+    def _balance(self, node: StoppedNode) -> BalanceLine:
         account = node.account
-        before = next((entry.balance for entry in self._genesis.accounts if entry.account == account), 0)
-        earnings = earnings_of(self._state, self._settled, account)
+        before = next((entry.balance for entry in self._chain.genesis.accounts if entry.account == account), 0)
+        earnings = earnings_of(self._chain.state, self._chain.settled, account)
         return BalanceLine(
             node=node.name,
             account=account_text(account),
-            stake=stake_of(self._state, account).bonded,
+            stake=stake_of(self._chain.state, account).bonded,
             before=before,
-            after=self._reference.balance_at(account, self._height),
+            after=self._chain.reference.balance_at(account, self._chain.height),
             earned=earnings.total,
             rounds_paid=earnings.rounds_paid,
             worth=earnings.worth,
             why=earnings.why,
         )
-
-    def _name(self, account: AccountId) -> str:
-        return self._names.get(account, account.hex()[:SHOWN_DIGITS])
-
-
-def _check_analysis(result: AnalysisInfo) -> Check:
-    detail = result["message"] or f"{result['status']} after round {result['round']}"
-    if failed := sum(one["status"] == "failed" for one in result["analyses"]):
-        detail = f"{failed} of {len(result['analyses'])} analyses failed"
-    return Check("analysis", "the analysis has a result", result["status"] == "finished" and not failed, detail)
-
-
-def tokens_in(reader: StateReader) -> Amount:
-    """All micro-tokens in a state: free, bonded, unbonding, in the admission pool and in escrow."""
-    return sum(money(reader).values())
-
-
-def payout_fault(record: SettledRound, specification: TaskSpecification, terms: Terms | None = None) -> str:
-    """What is wrong with the payouts of a learning round by the task's terms; nothing when all is right."""
-    expected = expected_division(specification, terms, record)
-    for position, client in enumerate(record.clients):
-        share = expected.shares.get(position, Share(-1, 0))
-        if (client.gross, client.fee) != (share.gross, share.fee):
-            got, wanted = f"{client.gross} less {client.fee}", f"{share.gross} less {share.fee}"
-            return f"client {_short(client.account)} got {got} instead of {wanted}"
-    paid = sum(client.gross - client.fee for client in record.clients) + record.aggregator_income
-    if paid != expected.paid:
-        return f"{paid} paid instead of {expected.paid}"
-    return _first_difference(due_round(specification, terms, record), stated_round(record))
-
-
-def values_fault(state: StateReader, task: Task) -> str:
-    """What is wrong with what a task has paid for the worth of models; nothing when all is right."""
-    valuation = VALUATIONS.get(state, task.id)
-    if valuation is None or valuation.stage is not Stage.DONE:
-        return ""
-    return _first_difference(due_values(state, task), stated_values(state, task))
-
-
-def _first_difference(due: Numbers, stated: Numbers) -> str:
-    wrong = first_wrong(due, stated)
-    return "" if wrong is None else f"{wrong.name} is {wrong.stated} instead of {wrong.due}"
-
-
-def _unfinished(state: StateReader, task: Task) -> str:
-    """What a task lacks; nothing when it is done. A task on sums may end early, or outlast a failed round."""
-    settled = [record for _, record in SETTLED.scan(state, task.id)]
-    done = sum(record.aggregation is not None for record in settled)
-    may_end_early = task.is_converged or task.best is not None or not profile_of(task).has_clusters
-    if task.status is TaskStatus.DONE and (done == task.specification.rounds or may_end_early):
-        return ""
-    return f"is {task.status.name.lower()} with {done} of {task.specification.rounds} rounds aggregated"
-
-
-def _paid(record: SettledRound) -> Iterator[SettledClient]:
-    included = (record.clients[position] for position in record.included if record.aggregation is not None)
-    return chain((one for one in record.clients if one.gross > 0), (one for one in included if one.is_unchanged))
 
 
 def _is_of(entry: RoundEntry, record: SettledRound) -> bool:
@@ -617,10 +359,6 @@ def _mean_metrics(entries: Sequence[RoundEntry], stage: str) -> Metrics:
 def _mean(values: Sequence[float | None]) -> float | None:
     known = [value for value in values if value is not None]
     return fmean(known) if known else None
-
-
-def _short(identifier: bytes) -> str:
-    return identifier.hex()[:SHOWN_DIGITS]
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -425,6 +425,12 @@ RETIRED = {
     "node.testnets.processes": {
         "end_processes": "_compat.names.node.testnets_processes",
     },
+    "node.testnets.report": {
+        "SHOWN_DIGITS": "node.testnets.checks",
+        "payout_fault": "node.testnets.checks",
+        "tokens_in": "node.testnets.checks",
+        "values_fault": "node.testnets.checks",
+    },
     "node.testnets.task": {
         "REGISTRATION_S": "node.tasks.venues",
     },

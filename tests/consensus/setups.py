@@ -108,6 +108,7 @@ class Setup:
     has_fixed_validators: bool = False
     founding_terms: Terms | None = None
     proposes_blocks: bool = False
+    alternates_proposers: bool = False
 
     def genesis(self, keys: Sequence[SecretKey]) -> Genesis:
         """The genesis for these keys."""
@@ -128,6 +129,7 @@ class Setup:
                     specification.rounds * specification.reward,
                     self.founding_terms,
                     self.proposes_blocks,
+                    self.alternates_proposers,
                 )
                 for specification in self.specifications
             ),

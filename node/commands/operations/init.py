@@ -225,7 +225,14 @@ def _render(answer: dict[str, Any], home: "Home", is_new: bool) -> None:
     p2p = load_configuration(home).p2p
     if not (p2p.persistent_peers or p2p.bootstrap or p2p.mdns):
         click.echo("The node knows no peer: give `start` a member's listening address (`bflnode status`) as --peer.")
-    if not answer["is_member"]:
+    if not answer["is_member"] and not home.load_genesis().has_admission_key:
+        click.echo(
+            "Only a decision adds members to this network. Unless this account is one already, have a member run\n"
+            f"  bflnode decision draft --add-member NAME {answer['account']} 0\n"
+            f"and, once it is applied, `bflnode keys admit --out admission.json {answer['account']}`.\n"
+            f"Then run `bflnode keys accept admission.json --home {shlex.quote(answer['home'])}`."
+        )
+    elif not answer["is_member"]:
         who, key = (answer["admits"], "") if answer["admits"] else ("the network's operator", "--admission-key FILE ")
         which = "This account" if is_new else "If this account is not on the chain yet, it"
         click.echo(

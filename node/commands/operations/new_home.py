@@ -1,5 +1,6 @@
 """The options, terms screen and summary that `init`, `found --name` and `start --join` share."""
 
+import shlex
 import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -8,7 +9,6 @@ from typing import TYPE_CHECKING, Any, Self
 
 import click
 
-from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import CommandError, require_terminal
 from bflnode.node.commands.console.output import facts, notify, reading_bar, table
 from bflnode.node.commands.datasets.approval import approval_facts, approval_json
@@ -142,9 +142,8 @@ def note_existing_home(home: "Home", request: JoinRequest) -> None:
     """Say which options have no effect when a command is repeated on the home that it made."""
     notify(f"{home.root} already belongs to this network.")
     if request.data is not None or request.reading:
-        notify(
-            with_home("--data is not read again: to replace the dataset, run `bflnode data add shard PATH --force`.")
-        )
+        command = f"bflnode data add shard PATH --force --home {shlex.quote(str(home.root))}"
+        notify(f"--data is not read again: to replace the dataset, run `{command}`.")
     if kept := [flag(name) for name in ("name", "address", "host") if getattr(request, name)]:
         notify(f"For {listed(kept)}, the node keeps its settings in {home.configuration_file}.")
 
@@ -192,14 +191,14 @@ def show_terms(
 
 
 def _task_facts(genesis: "Genesis") -> list[tuple[str, str]]:
-    from bflnode.node.formatting import tokens_text
+    from bflnode.node.formatting import plain_tokens
     from bflnode.node.privacy.guarantee import founding_privacy_text
     from bflnode.node.tasks.notes import visibility_text
 
     rows = []
     for entry in genesis.tasks:
         task = entry.specification
-        rows.append(("task", f"{task.name}: {task.rounds} rounds, {tokens_text(task.reward)} per round"))
+        rows.append(("task", f"{task.name}: {task.rounds} rounds, {plain_tokens(task.reward)} tokens per round"))
         rows.append(("visibility", visibility_text(entry.terms)))
     if privacy := founding_privacy_text(genesis):
         rows.append(("privacy", privacy))
@@ -208,10 +207,10 @@ def _task_facts(genesis: "Genesis") -> list[tuple[str, str]]:
 
 def show_home_terms(home: "Home") -> None:
     """Print the terms at the genesis, with the names that a home knows."""
-    from bflnode.node.config.account_names import Names
+    from bflnode.node.config.account_names import known_names
 
     click.echo("The network at its genesis:")
-    show_terms(home.genesis_file, genesis_members(home.load_genesis(), Names(home.names_file).accounts()))
+    show_terms(home.genesis_file, genesis_members(home.load_genesis(), known_names(home)))
 
 
 def confirm_terms(request: JoinRequest) -> None:

@@ -378,13 +378,16 @@ def status(home: "Home", as_json: bool) -> None:
 
 def _render_status(answer: "chain_types.Status", home: "Home", label: Labels, titles: dict[str, str]) -> None:
     from bflnode.node.commands.datasets.approval import pending_facts
+    from bflnode.node.config.account_names import known_names, with_names
     from bflnode.node.formatting import tokens_text
     from bflnode.node.privacy.guarantee import APPROVALS, budget_text
 
     state = f"running, process {answer['pid']}, up {duration(answer['uptime_ms'])}" if answer["running"] else "stopped"
+    advice = with_names(answer["advice"], known_names(home))
     accuracy, trainer, members = answer["accuracy"], answer["trainer"], answer.get("members")
     lines: list[tuple[str, object]] = [
         ("node", f"{answer['name']} ({state})"),
+        *([("CHAIN HALTED", advice)] if answer.get("is_halted") else []),
         ("home", answer["home"]),
         ("node id", answer["node_id"]),
         ("account", answer["account"]),
@@ -392,7 +395,7 @@ def _render_status(answer: "chain_types.Status", home: "Home", label: Labels, ti
         ("stake", tokens_text(answer["stake"])),
         ("validator", {"active": "yes", "none": "no"}.get(answer["standing"], f"no, {answer['standing']}")),
         *([("vote", f"one of {members}" if answer["has_vote"] else "none")] if members else []),
-        *([("next step", answer["advice"])] if answer["advice"] else []),
+        *([("next step", advice)] if advice and not answer.get("is_halted") else []),
         ("chain", f"{answer['chain']} {answer['chain_id']}"),
         (
             "height",

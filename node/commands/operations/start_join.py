@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from bflnode.node.commands.console.advice import with_home
-from bflnode.node.commands.console.options import CommandError, Function
+from bflnode.node.commands.console.options import CommandError, Function, asking
 from bflnode.node.commands.console.output import notify, reading_bar
 from bflnode.node.commands.datasets.data_source import source_options
 from bflnode.node.commands.datasets.data_tables import offer_options
@@ -19,6 +19,9 @@ from .new_home import JoinRequest, describe_home, host_only, note_existing_home,
 
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home
+
+MAX_REPLAYED_BLOCKS = 300
+"""A guest executes this many blocks in seconds. It joins a longer live chain by state sync."""
 
 _OPTIONS = (
     click.option(
@@ -80,10 +83,13 @@ def _join_testnet(home: "Home", request: JoinRequest, folder: Path) -> None:
     from bflnode.node.config.home import read_genesis
     from bflnode.node.testnets.folder import free_ports, load_testnet
     from bflnode.node.testnets.guests import add_guest
-    from bflnode.node.testnets.processes import is_up
+    from bflnode.node.testnets.processes import status_of
+    from bflnode.storage.home_lock import running_pid
 
     testnet = load_testnet(folder)
-    if not is_up(testnet):
+    running = (status_of(one) for one in testnet.homes if running_pid(one.root) is not None)
+    name, status = next(((node.name, node.status) for node in running if node.status), ("", None))
+    if status is None:
         raise CommandError(f"the testnet is not running: start it with `bflnode testnet up {shlex.quote(str(folder))}`")
     if not home.genesis_file.exists():
         port, rpc_port = free_ports(0, 2)  # guests share this machine
@@ -103,4 +109,19 @@ def _join_testnet(home: "Home", request: JoinRequest, folder: Path) -> None:
         raise CommandError(
             f"{home.root} belongs to another network, or to an earlier testnet: add --home NEW-FOLDER to this command"
         )
-    notify(with_home("Inspect the chain with `bflnode status`, `bflnode rounds` and `bflnode queue`."))
+    if testnet.options.is_live and status["height"] > MAX_REPLAYED_BLOCKS and not home.chain.exists():
+        _start_from_snapshot(home, testnet.home(name))
+    if status["round"] is None and status["settled_rounds"]:
+        notify(with_home("No learning round is running: see `bflnode task list`, and `bflnode task publish --help`."))
+    notify(with_home("In another terminal, try `bflnode rounds`, `bflnode reward explain` and `bflnode queue`."))
+
+
+def _start_from_snapshot(home: "Home", peer: "Home") -> None:
+    from bflnode.node.config.settings import change_settings
+
+    with asking(peer) as client:
+        if client is None:  # it has just stopped, and block sync works too
+            return
+        snapshot = client.create_snapshot()
+    change_settings(home, {"sync": {"state_sync": f"{snapshot['height']}:{snapshot['block']}"}})
+    notify(f"The node starts from a snapshot of block {snapshot['height']}; the testnet's nodes have all blocks.")

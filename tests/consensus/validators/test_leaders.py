@@ -13,6 +13,8 @@ from bflnode.consensus.chain.task import LINE_LENGTH, Phase
 from bflnode.consensus.chain.terms import BFLN_TERMS
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
+from bflnode.consensus.rounds.aggregators import packing_queue
+from bflnode.consensus.store.tables import all_tasks, current_validators, running_rounds
 from bflnode.consensus.validators.leaders import aggregator_line, aggregators, current_leader, in_turn, leader
 from tests.consensus.harness import at_phase, opened
 
@@ -126,6 +128,29 @@ def test_any_other_task_with_terms_leaves_blocks_to_all_validators():
     assert len({current_leader(harness.tree, height, 0) for height in range(20)}) == 4
     harness.play_round()
     assert harness.queue == (2, 3)
+
+
+def test_a_founding_queue_proposes_only_even_heights_and_only_while_its_task_runs():
+    harness = at_phase(Phase.AGGREGATE, alternates_proposers=True, **WITH_TERMS)
+    everybody = {validator.account for validator in current_validators(harness.tree).validators}
+
+    def leaders(first):
+        return {current_leader(harness.tree, height, 0) for height in range(first, 60, 2)}
+
+    assert (leaders(0), leaders(1)) == ({running_rounds(harness.tree)[0].aggregator}, everybody)
+    harness.play_round()
+    queue = set(packing_queue(harness.tree, all_tasks(harness.tree)[0]))
+    assert queue < everybody
+    assert (leaders(0), leaders(1)) == (queue, everybody)
+    while running_rounds(harness.tree):
+        harness.play_round()
+    assert leaders(0) == leaders(1) == everybody
+
+
+@pytest.mark.parametrize("setup", [{**WITH_TERMS, "edition": 5}, {**WITH_TERMS, "proposes_blocks": True}, {}])
+def test_alternating_proposers_need_edition_6_and_a_queue_of_the_tasks_own(setup):
+    with pytest.raises(GenesisError, match="alternates_proposers"):
+        at_phase(Phase.COMMIT, alternates_proposers=True, **setup)
 
 
 def test_edition_5_refuses_a_task_with_terms_that_proposes_blocks():

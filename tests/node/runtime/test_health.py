@@ -57,6 +57,14 @@ def test_one_of_four_that_is_away_explains_no_standstill() -> None:
     assert only(with_others(LATE, away(25))).cause is Cause.STANDSTILL
 
 
+def test_a_new_chain_is_ready_only_once_a_quorum_is_connected() -> None:
+    new, silent = replace(WELL, height=0), {"has_voted": False}
+    assert diagnose(with_others(new, away(None), silent, silent)) == ()
+    finding = only(with_others(new, away(None), away(None), silent))
+    assert finding.cause is Cause.NO_QUORUM
+    assert finding.text.startswith("the chain has no block yet: validators with 50 % of the stake")
+
+
 def test_two_thirds_are_not_enough() -> None:
     three = replace(LATE, others=OTHERS[:2])
     assert only(replace(three, others=(replace(OTHERS[0], **away(9)), OTHERS[1]))).cause is Cause.NO_QUORUM  # type: ignore[arg-type]  # as above

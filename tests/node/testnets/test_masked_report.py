@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from bflnode.node.state.journal import Journal
-from bflnode.node.testnets.report import _Node, _Reporter
+from bflnode.node.testnets.checks import CommonChain, StoppedNode
 from bflnode.storage.chain_store import ChainStore
 from tests.node.stored_homes import store_chain
 from tests.simulation.masking_world import World
@@ -15,8 +15,8 @@ async def test_a_masked_commitment_matches_only_its_key(tmp_path):
     await world.play()
     store_chain(world.chain, tmp_path / "chain")
     with ChainStore.open(tmp_path / "chain") as store:
-        nodes = [_Node("site", one.account, store, one.blobs, Journal(one.home.rounds)) for one in world.sites]
-        reporter, settled = _Reporter(None, nodes, world.chain.height), world.chain.settled(1)
+        nodes = [StoppedNode("site", one.account, store, one.blobs, Journal(one.home.rounds)) for one in world.sites]
+        reporter, settled = CommonChain(nodes, world.chain.height), world.chain.settled(1)
     assert [reporter._model_fault(settled, client) for client in settled.clients] == [""] * 3
     first, second, _ = settled.clients
     swapped = replace(first, committed=replace(first.committed, key=second.committed.key))

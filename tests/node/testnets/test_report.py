@@ -22,16 +22,8 @@ from bflnode.node.commands.operations.report_text import print_report
 from bflnode.node.config.home import make_home
 from bflnode.node.state.journal import Journal
 from bflnode.node.testnets import homes as testnet_homes
-from bflnode.node.testnets.report import (
-    Check,
-    Report,
-    ReportError,
-    main,
-    make_report,
-    payout_fault,
-    tokens_in,
-    values_fault,
-)
+from bflnode.node.testnets.checks import Check, payout_fault, tokens_in, values_fault
+from bflnode.node.testnets.report import Report, ReportError, main, make_report
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import InUseError

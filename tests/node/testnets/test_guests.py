@@ -1,0 +1,101 @@
+"""A newcomer's path, with real processes: `testnet up`, `start --join testnet`, and inspection."""
+
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from bflnode.node.commands.operations import start_join
+from bflnode.node.config.account_names import known_names
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import load_configuration
+from bflnode.node.testnets import homes
+from tests.node.command_line import complaint, read, run
+from tests.ready_python import starting_at_once
+from tests.waiting import eventually
+
+JOIN = ("start", "--join", "testnet", "--home")
+PAID = re.compile(r"^digits round (\d+): accuracy [\d.]+ %, cluster \d, aggregator node\d, paid ([\d.]+) tokens$", re.M)
+
+
+@pytest.fixture(autouse=True)
+def _in_empty_folder(tmp_path_factory, monkeypatch):
+    monkeypatch.chdir(tmp_path_factory.mktemp("new"))
+
+
+@pytest.fixture
+def _forking() -> Iterator[None]:
+    with starting_at_once():
+        yield
+        run("stop", "--home", "second")
+        run("testnet", "down")
+
+
+def join_until_paid(home: str) -> tuple[int, float]:
+    """Run a guest in the foreground, and press Ctrl-C after its first pay; returns the printed round and pay."""
+    log = Path(f"{home}.log")
+    with log.open("w") as output:
+        command = [sys.executable, "-P", "-m", "bflnode.node.cli", *JOIN, Path(home).absolute()]
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+    try:
+        eventually("the guest is paid", lambda: PAID.search(log.read_text()) or process.poll() is not None)
+    finally:
+        process.send_signal(signal.SIGINT)
+    assert process.wait() == 0, log.read_text()
+    assert " INFO " not in log.read_text()
+    number, pay = PAID.findall(log.read_text())[0]
+    return int(number), float(pay)
+
+
+def test_start_without_a_home_prints_the_two_commands():
+    result = run("start", "--home", "mine")
+    assert result.exit_code == 1
+    assert "  bflnode testnet up\n  bflnode start --join testnet\n" in result.stdout
+    assert "`bflnode testnet up`" in complaint(run(*JOIN, "mine"), 1)
+    assert "give --join" in complaint(run("start", "--home", "mine", "--data", "digits"), 2)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("_forking")
+def test_guests_join_are_paid_and_return(monkeypatch):
+    monkeypatch.setattr(homes, "LIVE_BLOCK_INTERVAL_MS", 200)
+    assert run("testnet", "up").exit_code == 0
+    Path("table.csv").write_text("a,b\n1,2\n")
+    assert "Leave out --data" in complaint(run(*JOIN, "mine", "--data", "table.csv"), 1)
+    assert not Path("mine").exists()
+
+    number, pay = join_until_paid("mine")
+    assert join_until_paid("mine")[0] > number
+
+    monkeypatch.setattr(start_join, "MAX_REPLAYED_BLOCKS", 1)
+    assert "starts from a snapshot" in run(*JOIN, "second", "--background").stderr
+    eventually("the second guest is paid", lambda: "tokens" in Home(Path("second")).log_file.read_text())
+    assert "--home NEW-FOLDER" in complaint(run(*JOIN, "second"), 1)
+    assert {"node0", "guest1", "guest2"} < known_names(Home(Path("mine"))).keys()
+    assert [path.name for path in Path("testnet/spare").iterdir()] == ["shard2.npz"]
+    assert read("status", "--home", "testnet")["name"] == "node0"
+    assert "testnet down" in complaint(run("stop", "--home", "testnet"), 1)
+
+    assert "guest2 still runs" in run("testnet", "down").stdout
+    assert "is not running" in complaint(run(*JOIN, "mine"), 1)
+    payments = read("testnet", "report")["rounds"][number - 1]["payments"]
+    assert [one["net"] / 1e6 for one in payments if one["node"] == "guest1"] == [pytest.approx(pay, abs=0.006)]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("_forking")
+def test_status_and_health_explain_a_testnet_without_a_quorum():
+    assert run("testnet", "init", "-o", "testnet", "-v", "3").exit_code == 0
+    for name in ("node0", "node1"):
+        assert run("testnet", "up", "testnet", name).exit_code == 0
+    eventually("the nodes are connected", lambda: read("status", "--home", "testnet")["peers"] == 1)
+    assert run("health", "--home", "testnet").exit_code == 5
+    assert re.search("CHAIN HALTED .* node2 ", run("status", "--home", "testnet").stdout)
+    assert "more than two thirds are needed" in run("testnet", "status").stderr
+
+    read("init", "--home", "mine", "--genesis", "testnet/genesis.json")
+    assert len(load_configuration(Home(Path("mine"))).p2p.persistent_peers) == 3

@@ -163,6 +163,7 @@ def _show_next_steps(home: "Home", given: Mapping[str, Any]) -> None:
     steps = [
         ("  invite a member", f"bflnode invite NAME [--validator]{option}"),
         ("  publish a task", "bflnode task publish --help"),
+        ("  approve tasks", f"bflnode task pending{option}"),
         ("  stop the node", f"bflnode stop{option}"),
     ]
     click.echo("next:")

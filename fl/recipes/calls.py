@@ -49,13 +49,17 @@ _last_gpu_test = "untested"
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One call. `action` is `describe`, `declare`, `count`, `train` or `evaluate`; only the last can be optional."""
+    """One call. `action` is `describe`, `declare`, `count`, `train` or `evaluate`; only the last can be optional.
+
+    An evaluation `is_pooled` if it scores the model that `config.round` has produced, before the next round trains.
+    """
 
     action: str
     data: Path | None
     config: RecipeConfig
     tensors: Arrays = field(default_factory=dict)
     is_optional: bool = False
+    is_pooled: bool = False
 
 
 def call(installation: Installation, request: Request, parse: Callable[[dict[str, Any], Arrays], Result]) -> Result:
@@ -112,6 +116,7 @@ def _exchange(
     header = {
         "action": request.action,
         "is_optional": request.is_optional,
+        "is_pooled": request.is_pooled,
         "data": None if request.data is None else str(request.data.absolute()),
         "config": asdict(config),
         "state": str(Path(installation.state).absolute()),

@@ -29,6 +29,13 @@ _IGNORED = re.compile(r"__pycache__|\.(git|hg|DS_Store|idea|vscode|ipynb_checkpo
 
 _ENTRY_FILES = ("recipe.py", "pyproject.toml", "client_app.py", "client.py", "job.py")
 
+_CONFIGURED_JOB = (
+    "is an NVFlare job with a config_fed_server file, which bflnode does not read: give the folder of the job.py that "
+    "exported it. If there is none, give the job's `custom` folder, after adding a job.py with your model, Client API "
+    "script and rounds. For FedAvg without filters: `from net import Net; from nvflare.app_opt.pt.recipes import "
+    "FedAvgRecipe; FedAvgRecipe(model=Net(), train_script='train.py', num_rounds=5, min_clients=2).export('job')`"
+)
+
 
 def recipe_files(folder: Path) -> list[str]:
     """The sorted relative paths of a recipe's files.
@@ -47,6 +54,8 @@ def recipe_files(folder: Path) -> list[str]:
         )
     names = sorted((path.relative_to(folder).as_posix() for path in paths), key=os.fsencode)
     if set(names).isdisjoint(_ENTRY_FILES):
+        if any(path.stem == "config_fed_server" for path in paths):
+            raise RecipeError(f"{folder} {_CONFIGURED_JOB}")
         raise RecipeError(
             f"{folder} has neither a recipe.py nor a Flower app or NVFlare job: create one with `bflnode recipe new`"
         )

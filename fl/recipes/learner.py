@@ -38,6 +38,9 @@ __all__ = [
 MAX_SAMPLES = 2**31 - 1
 """A larger count is a mistake."""
 
+TEST_SAMPLES = "test-samples"
+"""The key of `--node-config` by which an owner states the size of the test data, if the recipe does not."""
+
 
 @dataclass(frozen=True, slots=True)
 class RecipeLearner:
@@ -66,14 +69,22 @@ class RecipeLearner:
         return call(self.installation, request, lambda response, _: _defined_metrics(response))
 
     def score(self, tensors: Tensors, data: Path, config: RecipeConfig) -> tuple[Metrics, int]:
-        """`measure`, with the number of test samples; that is 0 if the recipe does not tell."""
+        """`measure`, with the number of test samples; that is 0 if neither the recipe nor its owner tells.
+
+        An app's `accuracy` keeps its own scale, because 0.9 can be a percentage too, and rounds must be comparable.
+        """
+        stated = stated_test_samples(json.loads(self.installation.node_config))
 
         def parse(response: dict[str, Any], _: Arrays) -> tuple[Metrics, int]:
-            samples = response.get("samples")
+            samples, metrics = stated or response.get("samples"), _metrics(response, needs_loss=False)
+            if "accuracy_percent" in metrics:
+                metrics.setdefault("accuracy", metrics["accuracy_percent"])
             is_count = isinstance(samples, int) and 0 < samples <= MAX_SAMPLES
-            return _metrics(response, needs_loss=False), cast(int, samples) if is_count else 0
+            return metrics, cast(int, samples) if is_count else 0
 
-        return call(self.installation, Request("evaluate", data, config, tensors, True), parse)
+        return call(
+            self.installation, Request("evaluate", data, config, tensors, is_optional=True, is_pooled=True), parse
+        )
 
     def loss(self, tensors: Tensors, data: Path, config: RecipeConfig) -> float:
         """The test loss of other clients' weights; infinity if they make it overflow, which is not a failure."""
@@ -94,6 +105,14 @@ def recipe_learner(installation: Installation, spec: RecipeSpec) -> RecipeLearne
     if installation.digest != spec.digest:
         raise RecipeError(f"the task needs the recipe {spec.digest}: approve it with `bflnode recipe add`")
     return RecipeLearner(installation, spec)
+
+
+def stated_test_samples(node_config: Mapping[str, object]) -> int:
+    """The owner's number of test samples, or 0 if there is none; raises `RecipeError`."""
+    count = node_config.get(TEST_SAMPLES, 0)
+    if type(count) is not int or not 0 <= count <= MAX_SAMPLES:
+        raise RecipeError(f"{TEST_SAMPLES} is {count!r}: give a whole number, as in --node-config {TEST_SAMPLES}=100")
+    return count
 
 
 def describe_recipe(
@@ -144,6 +163,7 @@ def trial(
     folder: Path, python: str | Path | None = None, node_config: Mapping[str, object] | None = None
 ) -> Iterator[Installation]:
     """A temporary installation of a folder. Its log remains only if an error refers to it."""
+    stated_test_samples(node_config or {})
     digest, is_log_needed = recipe_digest(folder), False
     with (
         tempfile.TemporaryDirectory(prefix="bflnode-state-") as state,

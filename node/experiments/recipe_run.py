@@ -20,6 +20,7 @@ from bflnode.fl.models.task_model import RecipeModel
 from bflnode.fl.recipes.declaration import Declaration, declare, logged_alerts
 from bflnode.fl.recipes.installation import Installation, RecipeConfig
 from bflnode.fl.recipes.learner import count_samples, describe, stop_processes
+from bflnode.fl.recipes.runner.apps import is_nvflare
 from bflnode.fl.simulation.population import Population, PopulationOptions, require_one_client_per_site
 from bflnode.fl.simulation.recipe_round import RecipeCohort, client_installations
 from bflnode.fl.tensors.weights import Tensors, parse, serialize
@@ -74,6 +75,8 @@ def recipe_cohort(
             spec, tensors = describe(installations[0], config, datasets[0])
             declaration = declare(installations[0], config, datasets[0])
             _note_strategy(declaration)
+            if is_nvflare(Path(installation.folder)):
+                _log.warning("in an experiment, the script loses its variables, such as local layers, after each round")
             yield RecipeCohort(options, installations, spec, serialize(tensors), datasets, samples, global_test)
             for text in logged_alerts(Path(log)):
                 if text not in declaration.notes:

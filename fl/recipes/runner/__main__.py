@@ -66,6 +66,7 @@ def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, An
         node_config=request["node_config"],
         entropy=settings["entropy"],
         settings=request["settings"],
+        is_pooled=request.get("is_pooled", False),
     )
     data = request["data"] and Path(request["data"])
     if request["action"] == "describe":

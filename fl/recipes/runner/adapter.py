@@ -27,6 +27,7 @@ class Config:
     rounds: int = 0
     is_published: bool = False
     settings: dict[str, Any] = field(default_factory=dict)
+    is_pooled: bool = False
 
 
 class Adapter(Protocol):

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from .adapter import Config
-from .channel import RECEIVED_PREFIX, warn
+from .channel import RECEIVED_PREFIX, alert
 
 MAX_NAMES = 2
 """Listed in a warning, which has to fit on a few lines."""
@@ -54,12 +54,29 @@ def split_received(training: Mapping[str, float]) -> tuple[dict[str, float], dic
     return received, {name: value for name, value in training.items() if name not in marked}
 
 
-def note_weight(file: Path, weight: float | None) -> None:
-    """Warn if a client's weight changes during a task."""
+def note_weight(file: Path, weight: float | None, key: str = "weight") -> None:
+    """Warn if a client's weight, which it reports as `key`, changes during a task."""
     if not file.exists():
         replace_file(file, str(weight).encode())
     elif (first := file.read_text()) != str(weight):
-        warn(f"the client reported the weight {first}, and now {weight}: the task keeps the registered one")
+        print(f"The client reported the weight {first}, and now {weight}.")
+        alert(
+            f"the client's {key} changes between rounds, but the task weights the site in every round by the value "
+            "that it registered with, even in a round for which it reports 0"
+        )
+
+
+def source_text(*excluded: str) -> str:
+    """The Python code in the recipe's folder, without the named files."""
+    paths = sorted(set(Path().rglob("*.py")) - set(map(Path, excluded)))
+    return "\n".join(path.read_text(errors="replace") for path in paths if path.is_file())
+
+
+def with_options(arguments: list[str], settings: Mapping[str, Any]) -> list[str]:
+    """A command line with the task's settings last, where argparse prefers them. A boolean is a flag."""
+    flags = {f"--{name}": value for name, value in settings.items() if isinstance(value, bool)}
+    options = [f"--{name}={value}" for name, value in settings.items() if not isinstance(value, bool)]
+    return [word for word in arguments if word not in flags] + [flag for flag in flags if flags[flag]] + options
 
 
 def name_list(names: Sequence[str]) -> str:

@@ -2,6 +2,7 @@
 
 import os
 import re
+import secrets
 import shlex
 import sys
 from collections.abc import Mapping
@@ -15,7 +16,7 @@ from nvflare.apis.job_def import ALL_SITES
 from nvflare.client import FLModel
 
 from .adapter import Config, exchanged, placeholders, seed_all, seed_call
-from .apps import note_weight, site_settings, with_standard_names
+from .apps import name_list, note_weight, site_settings, source_text, with_options, with_standard_names
 from .channel import (
     MAX_METRIC_NAME,
     MAX_METRICS,
@@ -25,18 +26,21 @@ from .channel import (
     Fault,
     NoEvaluation,
     OwnedArrays,
+    alert,
     require_like,
     warn,
 )
 from .flare_job import Job, Script, read_job
 from .flare_session import Reply, Session
 from .generators import warn_of_reseeding
+from .local_tensors import checksum
 
 _WEIGHT = "NUM_STEPS_CURRENT_ROUND"
 _TEST_SAMPLES = "num_examples"
 """The metric by which a script tells the size of its test data, for which NVFlare has no convention."""
 
 _EVALUATES = re.compile(r"is_evaluate\b|flare\.evaluate\b|get_task_name\b|nvflare\.\w+\.lightning")
+_LIGHTNING = re.compile(r"nvflare\.\w+\.lightning")
 _SEEDS = re.compile(r"manual_seed\(|seed_everything\(|random\.seed\(|set_determinism\(")
 _TESTS_FIRST_ROUND = re.compile(r"round\w*\s*(==|!=|<=?|>=?)\s*([01]\b|[\w.]*start_round)|(if|not) [\w.]*round\w*\s*:")
 
@@ -52,6 +56,7 @@ class FlareRecipe:
         self._expected: Arrays = {}
         self._dtypes: dict[str, Any] = {}
         self._kept: tuple[object, int, Session] | None = None
+        self._ahead: tuple[object, Reply] | None = None
 
     def describe(self, data: Path | None, config: Config) -> tuple[Arrays, list[str]]:
         """The job's initial model. A job that has only hyperparameters trains once, to find the shapes of zeros."""
@@ -70,11 +75,16 @@ class FlareRecipe:
             warn("a seed that the script sets at its start does not reach training, which gets a secret seed")
         if _TESTS_FIRST_ROUND.search(self._source):
             warn("the code tests for the first round, so a script that starts later gets a discarded first round")
+        if not _EVALUATES.search(self._source):
+            warn(
+                "the script has no branch for flare.is_evaluate(), so `select` would pool the FLModel.metrics that it "
+                "sends with training, and the last model would take one more round of training, which is discarded"
+            )
         return job.declaration
 
     def evaluates(self, data: Path, config: Config) -> bool:  # noqa: ARG002 - see Adapter
         """Whether the script knows NVFlare's evaluation task. Not around a node's training, which brings metrics."""
-        return not config.entropy and _EVALUATES.search(self._source) is not None
+        return config.is_pooled or (not config.entropy and _EVALUATES.search(self._source) is not None)
 
     def count(self, data: Path, config: Config) -> int:
         """The weight that the script reports after training once; like NVFlare, 1 if it reports none."""
@@ -89,33 +99,74 @@ class FlareRecipe:
 
     def train(self, tensors: OwnedArrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
         """Send the round's training task. By NVFlare's convention, the reply's metrics rate the received model."""
-        reply = self._train(tensors, data, config)
-        note_weight(config.state / "nvflare-weight", float(reply.meta.get(_WEIGHT) or 1))
+        reply = self._take_ahead(tensors, data, config) or self._train(tensors, data, config)
+        note_weight(config.state / "nvflare-weight", float(reply.meta.get(_WEIGHT) or 1), _WEIGHT)
         if others := sorted(reply.meta.keys() - {_WEIGHT}):
             warn(f"FLModel.meta is not sent: {', '.join(others)}")
         received = {RECEIVED_PREFIX + name: value for name, value in with_standard_names(reply.metrics).items()}
         return _trained(tensors, reply), _limited(received | with_standard_names(reply.logged))
 
     def evaluate(self, tensors: OwnedArrays, data: Path, config: Config) -> dict[str, float]:
-        """Send an evaluation task to a new run of the script, so that the run that trains is not disturbed."""
+        """The script's metrics. Pooled ones come from the run that trains, whose variables may hold local layers."""
+        if config.is_pooled and not _EVALUATES.search(self._source):
+            metrics = dict(self._train_ahead(tensors, data, config).metrics)
+        else:
+            metrics = self._evaluation(tensors, data, config).metrics
+        count = metrics.pop(_TEST_SAMPLES, 0.0)
+        self.test_samples = int(count) if count.is_integer() else 0
+        return _limited(with_standard_names(metrics))
+
+    def _evaluation(self, tensors: OwnedArrays, data: Path, config: Config) -> Reply:
+        """The reply to NVFlare's evaluation task."""
         if not _EVALUATES.search(self._source):
             raise NoEvaluation(Fault.INTERFACE, "The script does not evaluate: add a branch for flare.is_evaluate().")
-        session = self._start(data, config)
-        try:
-            reply = self._ask(session, "eval_task_name", tensors, config)
-        finally:
-            session.stop()
+        # A Lightning script would go on to its `fit`, and its whole module is exchanged anyway.
+        may_continue = config.is_pooled and not _LIGHTNING.search(self._source)
+        if may_continue and (session := self._running(data, config)):
+            reply = self._ask(session, "eval_task_name", tensors, _next_round(config))
+            if session.has_ended and config.round < config.rounds:
+                alert("the script ends after an evaluation, so `select` costs it its variables: continue its loop")
+        else:
+            session = self._start(data, config)
+            try:
+                reply = self._ask(session, "eval_task_name", tensors, config)
+            finally:
+                session.stop()
         if reply.params or not reply.metrics:
             raise NoEvaluation(Fault.INTERFACE, "The script must answer flare.is_evaluate() with metrics only.")
-        count = reply.metrics.pop(_TEST_SAMPLES, 0.0)
-        self.test_samples = int(count) if count.is_integer() else 0
-        return _limited(with_standard_names(reply.metrics))
+        return reply
+
+    def _train_ahead(self, tensors: OwnedArrays, data: Path, config: Config) -> Reply:
+        """Train the next round now, for the metrics of the received model. `train` then returns this reply."""
+        following = _next_round(config)
+        reply = self._take_ahead(tensors, data, following) or self._train(tensors, data, following)
+        self._ahead = _call_key(tensors, data, following), reply
+        return reply
+
+    def _take_ahead(self, tensors: Arrays, data: Path, config: Config) -> Reply | None:
+        """The reply of `_train_ahead`, if it had this round and these weights."""
+        ahead, self._ahead = self._ahead, None
+        if ahead is None:
+            return None
+        if ahead[0] == _call_key(tensors, data, config):
+            return ahead[1]
+        if self._kept and self._kept[:2] == (_run_key(data, config), config.round):
+            alert(
+                "the script trains twice in a round, because `select` scores other weights than those that training "
+                "starts from: add a branch for flare.is_evaluate(), or remove the task's momentum"
+            )
+            self._kept = self._kept[0], config.round - 1, self._kept[2]  # so it keeps its variables
+        return None
+
+    def _running(self, data: Path, config: Config) -> Session | None:
+        """The run that has trained for this site and task, if it still waits."""
+        kept = self._kept
+        return kept[2] if kept and kept[0] == _run_key(data, config) and not kept[2].has_ended else None
 
     @cached_property
     def _source(self) -> str:
         """The code beside job.py. A script cannot be asked which tasks it knows."""
-        paths = sorted(set(Path().rglob("*.py")) - {Path("job.py")})
-        return "\n".join(path.read_text(errors="replace") for path in paths if path.is_file())
+        return source_text("job.py")
 
     def _read(self, config: Config, seed: int) -> Job:
         """Run job.py, and keep all but the initial model."""
@@ -149,14 +200,14 @@ class FlareRecipe:
         site, script = self._site(config)
         arguments = [word.replace("{data}", str(data)) for word in script.arguments]
         arguments += shlex.split(site_settings(data, config).get("args", ""))
-        session = Session(script, _with_settings(arguments, config.settings), site, str(data))
+        session = Session(script, with_options(arguments, config.settings), site, str(data))
         seed_all(0)  # the script's start may split the data
         session.start()
         return session
 
     def _train(self, tensors: OwnedArrays, data: Path, config: Config) -> Reply:
         """Continue the kept script in a later round of its task. A reproducible call depends on no earlier one."""
-        key = (data, config.state, config.node_config, config.rounds)
+        key = _run_key(data, config)
         is_kept = self._site(config)[1].is_kept
         kept, self._kept = self._kept, None
         if kept and kept[0] == key and kept[1] < config.round and config.entropy and not kept[2].has_ended:
@@ -165,6 +216,8 @@ class FlareRecipe:
             if kept:
                 kept[2].stop()
             session = self._start(data, config)
+            if config.round > 1 and is_kept and config.entropy:
+                alert("the script has started after the first round: any variables of an earlier run are lost")
             if config.round > 1 and is_kept and _TESTS_FIRST_ROUND.search(self._source):
                 session = self._catch_up(session, tensors, data, config)
         reply = self._ask(session, "train_task_name", tensors, config)
@@ -220,17 +273,26 @@ class FlareRecipe:
         return params
 
 
-def _with_settings(arguments: list[str], settings: Mapping[str, Any]) -> list[str]:
-    """A command line with the task's settings last, where argparse prefers them. A boolean is a flag."""
-    flags = {f"--{name}": value for name, value in settings.items() if isinstance(value, bool)}
-    options = [f"--{name}={value}" for name, value in settings.items() if not isinstance(value, bool)]
-    return [word for word in arguments if word not in flags] + [flag for flag in flags if flags[flag]] + options
+def _next_round(config: Config) -> Config:
+    """The round that receives a scored model. The run that trains never gets a public seed."""
+    return replace(config, round=config.round + 1, entropy=secrets.token_hex(32))
+
+
+def _run_key(data: Path, config: Config) -> object:
+    return data, config.state, config.node_config, config.rounds
+
+
+def _call_key(tensors: Arrays, data: Path, config: Config) -> object:
+    return _run_key(data, config), config.round, {name: checksum(one) for name, one in tensors.items()}
 
 
 def _trained(base: Arrays, reply: Reply) -> Arrays:
     """The whole model from a reply, which may hold differences, or only some tensors."""
-    if not reply.is_diff and (missing := base.keys() - reply.params.keys()):
-        warn(f"the script does not send {len(missing)} tensors, such as {min(missing)}: they keep their values")
+    if missing := sorted(base.keys() - reply.params.keys()):
+        alert(
+            f"the script does not send {name_list(missing)}: the received values enter the mean instead. If other "
+            "sites send them, their updates are diluted, whereas NVFlare averages a tensor only over its senders"
+        )
     trained = dict(base)
     for name, sent in reply.params.items():
         if name not in base or sent.shape != base[name].shape:

@@ -252,7 +252,10 @@ def _warn_of_server(controller: Any, components: Iterable[Any]) -> None:
         warn(f"stop_cond ({controller.stop_cond}) and patience are ignored: use the task's `select` and `patience`")
     for component in components:
         if _kind(component) == "IntimeModelSelector":
-            warn(f"key_metric ({component.key_metric}) selects no best model: use the task's `select`")
+            warn(
+                f"key_metric ({component.key_metric}) selects no best model: use the task's `select`, for which the "
+                "script reports the metric num_examples, or each site gives --node-config test-samples=N"
+            )
         elif _kind(component) == "JobLogReceiver":
             warn("logs are not streamed: they stay at each site")
 

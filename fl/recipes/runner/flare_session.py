@@ -58,7 +58,7 @@ class Session(APISpec):  # type: ignore[misc]  # nvflare has no types
         self._contexts: dict[Any, Any] = {}
         self._context: Any = None
         self._error: BaseException | None = None
-        self._is_stopped = self.has_ended = False
+        self._is_stopped = self._has_trained = self.has_ended = False
         self._task_name = ""
         self._model: Any = None
         self._reply: Reply | None = None
@@ -149,7 +149,8 @@ class Session(APISpec):  # type: ignore[misc]  # nvflare has no types
         if clear_cache:
             model.params = model.optimizer_params = self._model.params = None  # frees their memory, as NVFlare does
             self._model = None
-        if self.is_evaluate():  # this run's only task; a Lightning script would go on to its `fit`
+        self._has_trained |= self.is_train()
+        if not self._has_trained:  # evaluation is this run's only task; a Lightning script would go on to its `fit`
             self._wait_for_task()
 
     def clear(self) -> None:

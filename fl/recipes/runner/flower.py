@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 from collections.abc import Iterator
 from contextlib import nullcontext
 from dataclasses import replace
@@ -17,26 +18,29 @@ from flwr.supercore.task_identity import TaskIdentity
 from numpy.typing import NDArray
 
 from .adapter import Config, exchanged, placeholders, seed_all, seed_call
-from .apps import note_weight, replace_file, site_settings, with_standard_names
-from .channel import Arrays, Failure, Fault, NoEvaluation, OwnedArrays, require_like
+from .apps import name_list, note_weight, replace_file, site_settings, source_text, with_options, with_standard_names
+from .channel import Arrays, Failure, Fault, NoEvaluation, OwnedArrays, require_like, warn
+from .detection import may_hide_statistics, sample_count, statistic_names, watched_loaders
 from .flower_app import RepeatableServer, app_settings, component, script_app
 from .flower_privacy import SecureAggregationMod, check_unused_servers, forbid_private_strategies
+from .flower_probe import confined_declaration
 from .flower_server import NODES, Instruction, Plan, server_plan, weight_key
 from .flower_strategy import declaration
 from .generators import warn_of_reseeding
 
-_STATISTICS = ("running_mean", "running_var", "num_batches_tracked")
 _NOT_IMPLEMENTED = Code.EVALUATE_NOT_IMPLEMENTED.value
 _COUNT = re.compile(r"num[-_](examples|samples)")
 _ROUNDS = re.compile(r"(num[-_])?(server[-_])?rounds")
 
 
 class FlowerRecipe:
-    """A Flower app, or a script with a client."""
+    """A Flower app, or a script with a client. It `is_confined` in the process that may probe its strategy."""
 
     test_samples = 0
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_confined: bool = False) -> None:
+        self._is_confined = is_confined
+        self._files = set(Path.cwd().rglob("*"))
         TaskIdentity.task_id = TaskIdentity.run_id = TaskIdentity.node_id = 1
         forbid_private_strategies()
         self._masking = SecureAggregationMod()
@@ -56,10 +60,11 @@ class FlowerRecipe:
         """The ServerApp's initial weights, or else the client's."""
         self._start(data, config)
         initial = exchanged(dict(_arrays(self._plan.initial)))
-        return initial, [name for name in initial if name.endswith(_STATISTICS)]
+        return initial, statistic_names(initial)
 
     def declare(self, data: Path | None, config: Config) -> dict[str, Any]:
         """The ServerApp's rounds and aggregation."""
+        _warn_of_unread(config.settings)
         server = self._server
         if server is None:
             return {}
@@ -68,10 +73,13 @@ class FlowerRecipe:
             self._start(data, config)
             return self._plan
 
+        delegate = None if self._is_confined else lambda name: confined_declaration(name, data, config, self._files)
         try:
-            return declaration(start, lambda grid: server(grid, self._server_context(config)))
+            found = declaration(start, lambda grid: server(grid, self._server_context(config)), delegate)
         finally:
-            self._expected = {}  # the probes have changed the strategy
+            self._expected = {}  # the strategy has configured a round
+        _note_statistics(dict(_arrays(self._plan.initial)))
+        return found
 
     def evaluates(self, data: Path, config: Config) -> bool:
         """Whether the strategy sends an evaluation message in this round, and the client has a handler for it."""
@@ -99,14 +107,15 @@ class FlowerRecipe:
     def train(self, tensors: OwnedArrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
         """Send the round's training message."""
         reply = self._instruct("train", tensors, data, config)
-        note_weight(config.state / "flower-weight", self._weight(reply))
+        note_weight(config.state / "flower-weight", self._weight(reply), weight_key(self._plan) or "num-examples")
         return exchanged(dict(_arrays(_model(reply)))), _metrics(reply)
 
     def evaluate(self, tensors: OwnedArrays, data: Path, config: Config) -> dict[str, float]:
         """Send the round's evaluation message."""
-        reply = self._instruct("evaluate", tensors, data, config)
+        with watched_loaders() as loaders:
+            reply = self._instruct("evaluate", tensors, data, config)
         count = next((value for name, value in _numbers(reply).items() if _COUNT.fullmatch(name)), 0.0)
-        self.test_samples = int(count) if count.is_integer() else 0
+        self.test_samples = sample_count(int(count), loaders) if count.is_integer() else 0
         return _metrics(reply)
 
     def _start(self, data: Path | None, config: Config) -> None:
@@ -148,7 +157,7 @@ class FlowerRecipe:
         key = json.dumps(node_config)
         if key not in self._scripts:  # a script binds its client to one dataset
             seed_all(seed)  # its top level may split the data
-            self._scripts[key] = script_app(node_config)
+            self._scripts[key] = script_app(node_config | {"args": _command_line(node_config, config.settings)})
         return self._scripts[key]
 
     def _instruct(self, action: str, tensors: OwnedArrays, data: Path, config: Config) -> Any:
@@ -188,6 +197,34 @@ def _node(data: Path | None, config: Config) -> int:
     return NODES[0] + int(site_settings(data, config)["partition-id"])
 
 
+def _spellings(name: str) -> list[str]:
+    return list(dict.fromkeys((name, name.replace("_", "-"), name.replace("-", "_"))))
+
+
+def _command_line(node_config: dict[str, Any], settings: dict[str, Any]) -> str:
+    """A script's arguments, with the settings for which its code defines an option: any other would be an error."""
+    defined = set(re.findall(r"""["']--([\w.-]+)["']""", source_text()))
+    options = {one: value for name, value in settings.items() for one in _spellings(name) if one in defined}
+    return shlex.join(with_options(shlex.split(str(node_config.get("args", ""))), options))
+
+
+def _note_statistics(initial: Arrays) -> None:
+    if positions := [name for name in statistic_names(initial) if name.isdecimal()]:
+        warn(f"the arrays {name_list(positions)} look like batch normalisation statistics, so they are only averaged")
+    if may_hide_statistics(initial):
+        warn(
+            "the model is a list of arrays in which no batch normalisation statistics are recognised: if it has "
+            "any, a server optimiser or momentum can make a variance negative, so send an ArrayRecord with names"
+        )
+
+
+def _warn_of_unread(settings: dict[str, Any]) -> None:
+    source = source_text()
+    for name in settings:
+        if not any(one in source for one in _spellings(name.rpartition(".")[2])):
+            warn(f"the app's code does not mention the setting {name}, so its value may have no effect")
+
+
 def _default_instruction(action: str, config: Config, *, is_legacy: bool) -> Instruction:
     """Without a server's configuration a client gets the task's, in both spellings that Flower's examples use."""
     values = {
@@ -196,7 +233,7 @@ def _default_instruction(action: str, config: Config, *, is_legacy: bool) -> Ins
         "batch-size": config.batch_size,
         "lr": config.learning_rate,
     }
-    record = ConfigRecord(values | {key.replace("-", "_"): value for key, value in values.items()})
+    record = ConfigRecord({one: value for key, value in (values | config.settings).items() for one in _spellings(key)})
     if not is_legacy:
         return Instruction(action, "arrays", {"config": record})
     prefix = "fitins" if action == "train" else "evaluateins"

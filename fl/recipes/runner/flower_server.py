@@ -6,6 +6,7 @@ The ServerApp runs until its strategy configures the first round, or until it se
 
 import copy
 import inspect
+import sys
 import traceback
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -15,11 +16,11 @@ from unittest.mock import patch
 
 from flwr.app import ArrayRecord, ConfigRecord, RecordDict
 from flwr.compat.common import recorddict_compat as compat
-from flwr.server import SimpleClientManager
+from flwr.server import Server, SimpleClientManager
 from flwr.server.compat.grid_client_proxy import GridClientProxy
 from flwr.serverapp.strategy import Strategy
 
-from .channel import Failure, Fault, warn
+from .channel import Failure, Fault, alert, warn
 from .flower_app import Intercepted
 from .flower_privacy import PRIVATE_STRATEGIES, refusal
 
@@ -90,6 +91,7 @@ class Grid:
 
     def get_node_ids(self) -> list[int]:
         """The pretended clients."""
+        _note_counting("get_node_ids")
         return list(self._nodes)
 
     def send_and_receive(self, messages: Iterable[Any], **_: Any) -> Any:
@@ -103,6 +105,26 @@ class Grid:
     push_messages = send_and_receive
 
 
+class _Clients(SimpleClientManager):  # type: ignore[misc]  # flwr is not in the type checker's environment
+    def num_available(self) -> int:
+        _note_counting("num_available")
+        return len(self.clients)
+
+    def all(self) -> Any:
+        _note_counting("the client manager's all")
+        return self.clients
+
+
+def _note_counting(method: str) -> None:
+    """Warn if the method's caller is the app's own code, which may compute with the number of nodes."""
+    if not sys._getframe(2).f_globals.get("__name__", "").startswith(("flwr.", f"{__package__}.")):
+        alert(
+            f"the ServerApp calls {method}, and sees {len(NODES):,} pretended nodes instead of the task's sites: any "
+            "value that it derives from the number of nodes, such as a share of privacy noise, is wrong. Take that "
+            "number from the run config"
+        )
+
+
 def server_plan(app: Any, context: Any) -> Plan:
     """Run a ServerApp as far as needed; raises `Failure`."""
 
@@ -110,7 +132,10 @@ def server_plan(app: Any, context: Any) -> Plan:
         found = object.__getattribute__(strategy, name)
         return _watched_start(strategy, found) if name == "start" else found
 
-    def start_grid(*, server: Any, strategy: Any, config: Any = None, **_: Any) -> NoReturn:
+    def start_grid(*, server: Any, strategy: Any, config: Any = None, client_manager: Any = None, **_: Any) -> NoReturn:
+        for part in (server, server.client_manager() if server else client_manager):
+            if part is not None and type(part) not in (Server, SimpleClientManager):
+                warn(f"{type(part).__name__} does not run: every site trains in every round, and the task aggregates")
         raise Intercepted(_legacy_plan(server.strategy if server else strategy, config))
 
     def run_workflow(workflow: Any, _grid: Any, context: Any) -> NoReturn:
@@ -184,7 +209,7 @@ def _legacy_plan(strategy: Any, config: Any, workflow: Any = None) -> Plan:
 
 def legacy_clients() -> Any:
     """The pretended clients for a legacy strategy."""
-    clients = SimpleClientManager()
+    clients = _Clients()
     for node in NODES:
         clients.register(GridClientProxy(node, Grid(()), 1))
     return clients

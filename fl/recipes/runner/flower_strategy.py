@@ -1,7 +1,8 @@
 """Translates a Flower ServerApp's aggregation into task settings, or says why that is impossible.
 
 Flower's own classes are recognised by name. Any other aggregation code is probed: it gets made-up replies for a few
-rounds, and its models are compared with those of the nearest Flower class.
+rounds, and its models are compared with those of the nearest Flower class. The probe can show a difference, but not
+equivalence, so the methods that a subclass overrides are always named.
 """
 
 import copy
@@ -38,6 +39,11 @@ MAX_MISSING_METRICS = 16
 
 TOLERANCE = 1e-4
 """Far above rounding, and far below the made-up updates of about 0.1."""
+
+_SETUP_METHODS = frozenset({"start", "summary", "initialize_parameters"})
+"""They run before the first round. An own `start` has a note of its own."""
+
+_CONFIGURE_METHODS = ("configure_", "num_", "_construct_messages")
 
 _METRIC_FUNCTIONS = (
     *("train_metrics_aggr_fn", "evaluate_metrics_aggr_fn"),
@@ -84,25 +90,37 @@ class _Unmapped(Exception):
     """The aggregation has no equivalent; the message is a clause that says why."""
 
 
-def declaration(start: Callable[[], Plan], run_server: Callable[[Any], None]) -> dict[str, Any]:
+def declaration(
+    start: Callable[[], Plan],
+    run_server: Callable[[Any], None],
+    delegate: Callable[[str], dict[str, Any] | None] | None = None,
+) -> dict[str, Any]:
     """The strategy's name, the settings, and the reason for a refusal; see `fl.recipes.declaration`.
 
     Args:
         start: runs the ServerApp up to its first round. A probe changes a strategy, so each needs a new one.
         run_server: runs the ServerApp on a grid.
+        delegate: gets the declaration from a confined process, or None if it cannot. Without it, the probe runs here.
     """
     plan = start()
     name = "the ServerApp's own loop" if plan.has_own_loop else type(plan.strategy).__name__ if plan.strategy else ""
     settings: Settings = {"rounds": plan.rounds} if type(plan.rounds) is int else {}
-    refusal = ""
+    refusal, may_probe = "", delegate is None
+    if plan.has_own_loop:
+        warn("the ServerApp's own loop does not run: its first message serves for every round, and the task aggregates")
+    elif plan.strategy is not None:
+        _note_differences(name, plan)
+        _note_overrides(name, plan.strategy)
+    if delegate and (plan.has_own_loop or _is_customised(plan.strategy)) and (found := delegate(name)):
+        return found
     try:
         with patch.dict(os.environ, WANDB_MODE="disabled"):  # made-up results must not reach a tracker
-            if plan.has_own_loop:
-                warn("the ServerApp's own loop does not run: its first message serves for every round")
+            if plan.has_own_loop and may_probe:
                 settings |= _probed(name, lambda names: _probe_loop(run_server, names))
             elif plan.strategy is not None:
-                _note_differences(name, plan)
-                settings |= _workflow_settings(plan.workflow) | _strategy_settings(name, plan, start)
+                settings |= _workflow_settings(plan.workflow) | _strategy_settings(
+                    name, plan, start if may_probe else None
+                )
     except _Unmapped as error:
         refusal = str(error)
     plain = {key: value.item() if isinstance(value, np.generic) else value for key, value in settings.items()}
@@ -128,6 +146,34 @@ def _note_differences(name: str, plan: Plan) -> None:
         )
 
 
+def _note_overrides(name: str, strategy: Any) -> None:
+    methods = [one for one in _overridden(strategy) if one not in _SETUP_METHODS]
+    configuring = [one for one in methods if one.startswith(_CONFIGURE_METHODS)]
+    if others := [one for one in methods if one not in configuring]:
+        warn(
+            f"{name} overrides {', '.join(others)}, and that code does not run: the task's settings aggregate instead, "
+            f"by default like {_flower_class(strategy).__name__}, without its filtering, scheduling or saving"
+        )
+    if configuring:
+        warn(
+            f"{name} overrides {', '.join(configuring)}, and only the configuration in its messages is used: every "
+            f"site gets the task's model, not the arrays that it sends. That code sees the initial weights, "
+            f"{len(NODES):,} pretended nodes and no results"
+        )
+
+
+def _overridden(strategy: Any) -> list[str]:
+    """The methods of the nearest Flower class that the app has replaced, in a subclass or on the object."""
+    base = _flower_class(strategy)
+    owners = [strategy, *(kind for kind in type(strategy).__mro__ if not kind.__module__.startswith("flwr."))]
+    names = {name for owner in owners for name in vars(owner) if not name.startswith("__")}
+    return sorted(name for name in names if callable(getattr(base, name, None)))
+
+
+def _is_customised(strategy: Any) -> bool:
+    return strategy is not None and (type(strategy) is not _flower_class(strategy) or bool(_overridden(strategy)))
+
+
 def _workflow_settings(workflow: Any) -> Settings:
     name = getattr(workflow, "__name__", type(workflow).__name__)
     if isinstance(workflow, SecAggPlusWorkflow):
@@ -138,13 +184,13 @@ def _workflow_settings(workflow: Any) -> Settings:
     raise _Unmapped(f"it trains with the workflow {name}")
 
 
-def _strategy_settings(name: str, plan: Plan, start: Callable[[], Plan]) -> Settings:
+def _strategy_settings(name: str, plan: Plan, start: Callable[[], Plan] | None) -> Settings:
+    """The settings of the nearest Flower class; with `start`, a customised strategy is probed too."""
     base = _flower_class(plan.strategy)
     if base.__name__ not in MAPPED:
         raise _Unmapped(f"{base.__name__} has no equivalent among the aggregation strategies")
-    replaced = any(callable(value) and hasattr(base, key) for key, value in vars(plan.strategy).items())
     mapped = MAPPED[base.__name__](plan.strategy)
-    if type(plan.strategy) is base and not replaced:
+    if start is None or not _is_customised(plan.strategy):
         return mapped
     return mapped | _probed(name, lambda names: _probe_strategy(start(), base, names, may_be_uniform=not mapped))
 

@@ -257,7 +257,7 @@ def _measure_recipe(home: "Home", found: "learning_types.Model") -> dict[str, An
     from .recipe_evaluation import evaluate_recipe
 
     dataset, metrics = evaluate_recipe(home, found)
-    common = {"has_prior": False, "has_memory": False, "accuracy": metrics.get("accuracy"), "loss": metrics["loss"]}
+    common = {"has_prior": False, "has_memory": False, "accuracy": metrics.get("accuracy"), "loss": metrics.get("loss")}
     return {**common, "dataset": dataset, "metrics": metrics}
 
 

@@ -210,6 +210,7 @@ def test_what_is_ignored_is_said(serve):
         "evaluate_fn does not run, because there is no server",
         "Own's fraction_train is ignored",
         "evaluate_metrics_aggr_fn does not run",
+        "Own overrides aggregate_train, and that code does not run",
         "Own failed on made-up replies, so it was not checked",
     ]
 
@@ -252,7 +253,9 @@ def test_a_client_with_secure_aggregation_does_not_train_for_a_task_without(tmp_
 
 def test_a_server_that_creates_its_output_folder_can_run_again(serve):
     code = "os.makedirs('outputs/run')\n" + subclass("FedAvg", "open('outputs/run/best', 'w').close()")
-    assert declare(serve(code), RecipeConfig()) == Declaration("Own", {"rounds": 3})
+    found = declare(serve(code), RecipeConfig())
+    assert replace(found, notes=found.notes[1:]) == Declaration("Own", {"rounds": 3})
+    assert found.notes[0].startswith("Own overrides aggregate_train,")
 
 
 def test_an_undefined_loss_stops_only_what_needs_it(tmp_path, monkeypatch):

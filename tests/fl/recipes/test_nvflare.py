@@ -214,6 +214,7 @@ for step in range(40):
     assert count_samples(installation, tmp_path, RecipeConfig(device="cpu")) == 12
     warnings = "\n".join(logged_warnings(installation))
     assert all(text in warnings for text in ("meta is not sent: extra", "name is not a number", "only 32 metrics"))
+    assert "the script does not send 0.weight, 1.bias and 3 more" in warnings
 
 
 def test_training_draws_from_the_secret_seed(site, tmp_path):
@@ -370,3 +371,57 @@ def test_a_failing_script_fails_its_call(tmp_path, statement, fault, detail):
 def test_a_flower_client_beside_a_job_stays_a_flower_client(tmp_path):
     assert is_nvflare(write_files(tmp_path, {"job.py": "import nvflare"}))
     assert not is_nvflare(write_files(tmp_path, {"client.py": "import flwr"}))
+
+
+PERSONAL = """
+import nvflare.client as flare
+flare.init()
+personal = 0
+while flare.is_running():
+    task = flare.receive()
+    personal *= task.current_round > 0
+    weights = task.params["numpy_key"]
+    metrics = dict(personal=personal, received=weights.max(), num_examples=30)
+    {}
+    personal += 1
+    flare.send(flare.FLModel(params=dict(numpy_key=weights + 1), metrics=metrics))
+"""
+
+
+def personal_job(tmp_path, branch=""):
+    files = {"job.py": (EXAMPLE / "job.py").read_text(), "client.py": PERSONAL.format(branch)}
+    return started(installed(write_files(tmp_path / "job", files), PYTHON))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("branch", ["", "if flare.is_evaluate(): flare.send(flare.FLModel(metrics=metrics)); continue"])
+def test_pooled_metrics_come_from_the_run_that_trains_and_do_not_change_its_training(tmp_path, branch):
+    learner, model = personal_job(tmp_path, branch)
+    for number in range(3):
+        for _ in ("first", "repeated"):
+            found = learner.score(model, tmp_path, replace(NODE, round=number, entropy=""))
+            assert found == ({"personal": number, "received": number}, 30)
+        model, _ = learner.train(model, tmp_path, replace(NODE, round=number + 1))
+    assert logged_warnings(learner.installation)[-1].startswith("key_metric")
+
+
+@pytest.mark.slow
+def test_training_from_other_weights_than_the_scored_ones_is_repeated_and_reported(tmp_path):
+    learner, model = personal_job(tmp_path)
+    learner.score(model, tmp_path, replace(NODE, round=0, entropy=""))
+    trained, _ = learner.train({"numpy_key": model["numpy_key"] + 5}, tmp_path, NODE)
+    assert trained["numpy_key"].max() == 6
+    assert logged_warnings(learner.installation)[-1].startswith("the script trains twice")
+
+
+@pytest.mark.slow
+def test_the_advice_for_a_job_with_configuration_files_works(tmp_path):
+    net = "import torch\nclass Net(torch.nn.Linear):\n    def __init__(self): super().__init__(2, 1)"
+    write_files(
+        tmp_path / "job/app", {"config/config_fed_server.conf": "", "custom/net.py": net, "custom/train.py": CLIENT}
+    )
+    with pytest.raises(RecipeError, match="is an NVFlare job with a config_fed_server file") as caught:
+        installed(tmp_path / "job")
+    custom = write_files(tmp_path / "job/app/custom", {"job.py": str(caught.value).split("`")[-2]})
+    learner, model = started(installed(custom, PYTHON))
+    assert learner.train(model, tmp_path, NODE)[0]["bias"] == model["bias"] + 1

@@ -19,3 +19,20 @@ def test_a_recipe_that_fails_at_too_many_nodes_ends_the_run(short_path):
     finally:
         network.down()
     assert "KeyError: 'mask'" in caught.value.log
+
+
+@pytest.mark.slow
+def test_the_testnet_and_the_nodes_log_name_a_tensor_that_is_trained_but_not_exchanged(short_path, caplog):
+    recipe = tiny_recipe(short_path / "code")
+    with (recipe / "recipe.py").open("a") as file:
+        file.write("def get_weights(model): return dict(weight=model['weight'])")
+    network = make_network(short_path / "net", "-v1", "--recipe", str(recipe))
+    failures, text = RecipeFailures(network.testnet), "training changes tensors that are not exchanged: bias."
+    try:
+        network.up()
+        eventually("the node warns", lambda: text in network.testnet.homes[0].log_file.read_text())
+        for _ in range(2):
+            failures.check(processes.statuses(network.testnet))
+    finally:
+        network.down()
+    assert caplog.text.count(text) == 1

@@ -304,6 +304,8 @@ class ClientWork(Work):
         before, after = dict(result.received_metrics), dict(result.post_metrics)
         changes = "".join(f", {name} {before[name]:.3f} -> {after[name]:.3f}" for name in after if name in before)
         _log.info("learning round %d: trained in %.1f s%s", slot.number, result.seconds, changes)
+        for warning in result.warnings:
+            _log.warning("learning round %d: %s", slot.number, warning)
         reported = {"received": before, "training": dict(result.training_metrics), "post": after}
         measured: dict[str, object] = {
             "received_accuracy": result.received_accuracy,

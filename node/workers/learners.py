@@ -10,7 +10,6 @@ import secrets
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
-from functools import lru_cache
 from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, Literal, Protocol, cast
@@ -162,11 +161,6 @@ def _recipe_score(job: ScoreJob, model: TaskModel, threads: int) -> ScoreResult:
         remedy = "state it with `bflnode recipe add --node-config test-samples=N`"
         return ScoreResult(obstacle=f"the recipe does not tell its number of test samples: {remedy}")
     return ScoreResult(samples, metrics[job.metric])
-
-
-@lru_cache
-def _warn_once(text: str) -> None:
-    _log.warning("%s", text)
 
 
 def site_model_for(job: CompareJob) -> SiteModel:
@@ -334,8 +328,6 @@ class ExternalLearner:
             received, training = split_received(training)
         report(0.9, "evaluating")
         post = evaluate(tensors, data, config)
-        for text in logged_alerts(Path(self.run.installation.log)):
-            _warn_once(f"{self.model.label}: {text} (see {self.run.installation.log})")
         write_models(
             [Path(job.output_path)],
             self.model.table,
@@ -350,6 +342,7 @@ class ExternalLearner:
             received_metrics=tuple(received.items()),
             post_metrics=tuple(post.items()),
             training_metrics=tuple(training.items()),
+            warnings=logged_alerts(Path(self.run.installation.log)),
         )
 
     def _train_secretly(self, start: Tensors, data: Path, config: RecipeConfig) -> tuple[Tensors, Metrics]:

@@ -177,6 +177,7 @@ class TrainResult:
     received_metrics: MetricPairs = ()
     post_metrics: MetricPairs = ()
     training_metrics: MetricPairs = ()
+    warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,9 +56,18 @@ def best_outputs(reader: StateReader, task: Task) -> tuple[BlobId, ...]:
     if task.rival_series is not None and not has_stopped_training(task):
         candidates.append(task.rival_series.best)
     models = [one.model for one in candidates]
-    if scores_received_models(task.terms):
+    if scores_received_models(task.terms) and profile_of(task).has_clusters:
         models += [model for one in candidates for model in _round_outputs(reader, task, one.round)]
     return tuple(models)
+
+
+def result_models(reader: StateReader, task: Task) -> tuple[BlobId, ...]:
+    """The models of a task's last and best rounds so far, without any solver state."""
+    if not profile_of(task).has_model:
+        return ()
+    outputs = final_outputs(reader, task)
+    last = outputs[-1:] if has_solver_state(task.terms) else outputs
+    return tuple(dict.fromkeys((*last, *best_outputs(reader, task))))
 
 
 def has_cluster_models(settled: SettledRound | None) -> bool:
@@ -104,8 +113,8 @@ def kept_result(genesis: Genesis, reader: StateReader, task: Task, keys: Collect
     if not (is_own or personal) or not (outputs := final_outputs(reader, task)):
         return None
     files = frozenset({*outputs, *best_outputs(reader, task), *description_files(task)})
-    state = {state_among(outputs)} if has_solver_state(task.terms) else set()
-    shared = files - state if profile_of(task).has_model else description_files(task) | state
+    content = result_models(reader, task) if profile_of(task).has_model else (state_among(outputs),)
+    shared = description_files(task).union(content)
     return KeptResult(task.number, task.specification.name, is_own, (files | personal) - {NO_BLOB}, shared - {NO_BLOB})
 
 

@@ -18,7 +18,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.state.chain import Chain
-from bflnode.node.state.results import best_outputs, description_files, kept_result
+from bflnode.node.state.results import description_files, kept_result, result_models
 from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.errors import MissingError, QuotaError
@@ -111,5 +111,5 @@ class ResultFetcher:
                 max_bytes = model_bytes if is_model else max(MAX_MANIFEST_BYTES, MAX_SCHEMA_BYTES)
                 yield _Download(blob, max_bytes, spare_bytes=0 if result.is_own else model_bytes)
         elif task.status not in ENDED and self._account in current_validators(reader):
-            # A new validator has not computed the best round, and its predecessor may soon be gone.
-            yield from (_Download(blob, model_bytes) for blob in best_outputs(reader, task))
+            # A new validator has computed neither the best nor the last round, and its predecessor may soon be gone.
+            yield from (_Download(blob, model_bytes) for blob in result_models(reader, task))

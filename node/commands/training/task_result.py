@@ -164,6 +164,8 @@ def _chosen_round(selection: "Selection | None", wants_best: bool) -> str:
         raise CommandError("the sites have not scored a model yet: add --wait", NOT_READY)
     if wants_best and best is None:
         raise CommandError(f"the task has {NO_REPORTS}. Leave out --best for the last model", NOT_READY)
+    if selection and best is None and not selection.get("is_pending"):
+        click.echo("? The task has no pooled metric, and so no best model: see `bflnode task show`.", err=True)
     if best is not None and not wants_best:
         click.echo(f"fetching the last model; --best fetches the best one, that of round {best['round']}", err=True)
     if selection is None or best is None or not wants_best:

@@ -11,7 +11,7 @@ from tests.e2e.test_first_year import catch_up, do
 from tests.node.command_line import run
 
 ROUND = 2
-"""Events happen once the task has a first result."""
+"""Events happen after the first settled round."""
 
 
 @dataclass(frozen=True)

@@ -7,6 +7,7 @@ import json
 import os
 import shutil
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import pairwise, product
 from pathlib import Path
 from random import Random
@@ -21,7 +22,7 @@ from bflnode.node.queries.reader import connect
 from bflnode.storage.blob_store import BlobStore
 from tests.e2e.task_results.consortium import REQUESTER, SITES, WITNESS, Consortium, wait
 from tests.e2e.task_results.events import EVENTS, MAY_CHANGE_THE_RESULT, Case, event_settings
-from tests.e2e.task_results.kinds import KINDS
+from tests.e2e.task_results.kinds import KINDS, Kind
 from tests.e2e.test_first_year import ask, catch_up, home
 from tests.node.command_line import read, run
 
@@ -78,17 +79,19 @@ def served() -> tuple[str, str]:
     return model["task"], model["id"]
 
 
+def publish(network: Consortium, name: str, kind: Kind, event: str) -> Case:
+    Path("task.toml").write_text(f'name = "{name}"\nreward = 0.001\n{event_settings(event, kind)}{kind.settings}\n')
+    return Case(network, ask(REQUESTER, "task publish task.toml --yes")["id"], kind)
+
+
 def play(network: Consortium, kind: str, event: str) -> Any:
     """Run a task to its end, and check that only a finished model replaces the one in service."""
     network.recover()
-    before, name = served(), f"{kind}-{event}"
-    settings = event_settings(event, KINDS[kind]) + KINDS[kind].settings
-    Path("task.toml").write_text(f'name = "{name}"\nreward = 0.001\n{settings}\n')
-    identifier = ask(REQUESTER, "task publish task.toml --yes")["id"]
-    EVENTS[event](Case(network, identifier, KINDS[kind]))
-    task = network.wait_for_end(identifier)
+    before, case = served(), publish(network, f"{kind}-{event}", KINDS[kind], event)
+    EVENTS[event](case)
+    task = network.wait_for_end(case.task)
     if task["status"] == "done" and task["has_model"]:
-        assert served()[0] == identifier
+        assert served()[0] == case.task
     else:
         assert served() == before
     return task
@@ -146,11 +149,27 @@ def check_selection(task: Any, delivered: dict[tuple[str, str], Any]) -> None:
         assert delivered["north", arguments] == ask("north", f"model get --task {task['id']} -o own --force")["id"]
 
 
+def test_a_task_that_cannot_produce_its_metric_says_so_after_one_round(network) -> None:
+    network.recover()
+    kind = replace(KINDS["recipe"], settings='recipe = "softmax"\nrounds = 2\nselect = "dice"\ndirection = "max"')
+    case = publish(network, "dice", kind, "kill-commit")
+    case.run_until_killed("north")
+    network.wait_for_task(case.task, lambda task: task["round"] == 2)
+    catch_up(REQUESTER, WITNESS)
+
+    assert "no pooled metric" in run("task", "show", case.task, "--home", REQUESTER).stdout
+    wait("the site has the reason", lambda: "has no dice" in run("health", "--json", "--home", WITNESS).stdout)
+    network.start("north")
+    assert "no pooled metric" in fetch(REQUESTER, f"{case.task} --wait")[1]
+
+
 def test_results_outlast_a_long_history_and_lost_disks(network, delivered) -> None:
     """Afterwards only the two other followers have the models."""
     if not delivered:
         task = play(network, "paa", "undisturbed")["id"]
         delivered[REQUESTER, task] = fetch(REQUESTER, task)[0]
+    network.recover()
+    catch_up(WITNESS, REQUESTER)
     before, lost = served(), (REQUESTER, "north")
     network.stop(*lost)
     for member in lost:

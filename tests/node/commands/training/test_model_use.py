@@ -44,6 +44,7 @@ async def test_a_running_node_follows_the_choice_and_serves_the_weights_of_the_c
     async with running(home) as asked:
         write_choice(home, "ab" * 32)
         assert (await asked.http.get(f"{asked.url}/model")).status_code == 404
+        assert (await asked.http.get(f"{asked.url}/model", params={"cluster": "9" * 5000})).status_code == 400
         write_choice(home, model["task"])
         response = await asked.http.get(f"{asked.url}/model")
     named = [response.headers[f"bflnode-{name}"] for name in ("task", "round", "model")]

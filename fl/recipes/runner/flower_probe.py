@@ -14,14 +14,14 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from .adapter import Config, seed_all
+from .adapter import Config
 from .channel import warn
-from .confinement import MIN_ABI, confine, diverted_writes, landlock_abi
+from .confinement import MIN_ABI, landlock_abi
 
 PROBE_S = 600.0
 """Enough for imports and three aggregations of the largest model; an app may wait for a connection for ever."""
 
-_RESULT = "declaration.json"
+RESULT_FILE = "declaration.json"
 
 
 def confined_declaration(name: str, data: Path | None, config: Config, files: Set[Path]) -> dict[str, Any] | None:
@@ -41,35 +41,14 @@ def confined_declaration(name: str, data: Path | None, config: Config, files: Se
         request = json.dumps({"data": data, "config": asdict(config)}, default=str)
         try:
             subprocess.run(
-                [sys.executable, "-B", "-u", "-m", __name__, scratch],
+                [sys.executable, "-B", "-u", "-m", f"{__package__}.flower_probe_main", scratch],
                 input=request.encode(),
                 cwd=Path(__file__).parents[1],
                 env=os.environ | {"TMPDIR": scratch, "RECIPE_STATE": scratch, "HF_HUB_OFFLINE": "1"},
                 timeout=PROBE_S,
                 check=True,
             )
-            return dict(json.loads(Path(scratch, _RESULT).read_bytes()))
+            return dict(json.loads(Path(scratch, RESULT_FILE).read_bytes()))
         except (OSError, subprocess.SubprocessError):
             warn(f"{name} was not checked with made-up replies: the app does not start without network or write access")
             return None
-
-
-def _main(scratch: Path) -> None:
-    request = json.load(sys.stdin)
-    confine(scratch)
-    os.chdir(scratch / "recipe")
-    sys.path[:0] = [str(Path.cwd()), str(Path.cwd() / "src")]
-    seed_all(0)
-    from .flower import FlowerRecipe
-
-    with diverted_writes(scratch):
-        recipe = FlowerRecipe(is_confined=True)
-    with diverted_writes(scratch):  # again, because the app may have imported torch
-        config = Config(**request["config"] | {"state": scratch})
-        found = recipe.declare(request["data"] and Path(request["data"]), config)
-    (scratch / _RESULT).write_text(json.dumps(found))
-    os._exit(0)  # without waiting for the app's threads
-
-
-if __name__ == "__main__":
-    _main(Path(sys.argv.pop()).resolve())

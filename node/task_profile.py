@@ -2,7 +2,7 @@
 
 A task may train a built-in model or a recipe, fit a model by Newton's method or run an analysis, with or without secure
 aggregation. Code that depends on this reads a field of `TaskProfile`, so a new kind of task fills in `task_profile`
-instead of adding a branch to each caller. The privacy gate is the exception: its checks name the kinds explicitly.
+instead of adding a branch to each caller. It also declares its class of output in `privacy.output_classes`.
 """
 
 from dataclasses import dataclass
@@ -90,7 +90,7 @@ class TaskProfile:
     publishes_count: bool
     """A registration states the site's number of samples. Otherwise the field holds a placeholder."""
     publishes_class_counts: bool
-    """A registration states the site's exact number of samples in each class."""
+    """A registration states the site's exact number of samples in each class; for a table, which classes occur."""
     colluders: int | None
     """How many sites may collude without learning another's update; None if every member can read each update."""
     offers_shared_noise: bool

@@ -53,6 +53,17 @@ class QueryCohort(TypedDict):
     """Names of the pinned cohort, or else of the sites that have registered for a masked task."""
 
 
+class QueryRisk(TypedDict):
+    """A risk that an approval must or may accept."""
+
+    name: str
+    text: str
+    is_required: bool
+    details: list[str]
+    option: str
+    """The option of `task approve` that accepts it."""
+
+
 class Query(TypedDict):
     """What a task asks for, and what that does to this site's rows."""
 
@@ -65,6 +76,8 @@ class Query(TypedDict):
     filters: list[QueryFilter]
     consents: dict[str, str]
     """The risks that need `task approve --allow NAME`, by name."""
+    risks: NotRequired[list[QueryRisk]]
+    """All risks for this dataset, as on the steward's page; empty if no consent allows the task."""
     warnings: list[str]
     refusal: str
     """Why the task would be refused even with the owner's consent, or why its query cannot be read."""

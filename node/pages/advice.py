@@ -10,6 +10,7 @@ _COMMAND = re.compile(r"\b(run|with) `(?:bflnode )?task (approve|reject)\b([^`]*
 _VERBS = {"approve": "approving", "reject": "rejecting"}
 
 _PHRASES = {
+    "with `--exact --allow overlapping-groups`": "with consent to overlapping-groups",
     "with `--exact --allow-differencing`": "with the override",
     "`bflnode task approve` reverses that": "approving it reverses that",
     "`bflnode task pending` lists open ones": "the inbox lists open ones",
@@ -30,4 +31,6 @@ def page_advice(message: object) -> str:
 def _action(found: re.Match[str]) -> str:
     lead, verb, options = found.groups()
     override = " with the override" * ("--allow-differencing" in options)
+    if risks := re.findall(r"--allow (\S+)", options):
+        override += f" with consent to {' and '.join(risks)}"
     return f"{verb if lead == 'run' else f'by {_VERBS[verb]}'} the task{override}"

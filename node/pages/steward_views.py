@@ -93,7 +93,11 @@ class StewardViews:
             query = review.offer.get("query") if review.offer else None
             content |= {
                 "review": review,
-                "query": [one for one in query_facts(query) if one[0] not in ("warning", "own consent")]
+                "query": [
+                    one
+                    for one in query_facts(query)
+                    if one[0] not in ("warning", "own consent", "risk", "optional risk")
+                ]
                 if query
                 else [],
                 "warnings": query["warnings"] if query else [],

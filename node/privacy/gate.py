@@ -1,43 +1,38 @@
 """The gate: everything derived from a dataset passes `Gate.release` before it leaves the node.
 
 `release` checks the dataset's policy, the task's binding and the privacy budget, then records the charge durably. A
-task's terms only say how much noise it asks for; whether that is enough is decided here. To add a new kind of output,
-add an `Event` and release it.
+task's terms only say how much noise it asks for; whether that is enough is decided here. `checks` has the policy's
+checks for each class of output, and a new kind of task declares its class in `output_classes`.
 """
 
 import secrets
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from math import sqrt
 from pathlib import Path
 
 from bflnode.consensus.chain.terms import NO_BLOB, sends_statistics
-from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.dp.accounting import noisy_count
 from bflnode.fl.models.architectures import UnknownArchitecture
-from bflnode.fl.models.forest import TREES
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import summary
-from bflnode.node.data.recipes import RecipeStore
-from bflnode.node.state.privacy_ledger import RELEASES, Approval, Entry, Event
+from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event
 from bflnode.node.workers.worker_protocol import Noise
 
 from .accounting.budget import TOLERANCE, balance, last_registration, models_cost, round_cost
 from .accounting.recovery import recover
-from .context import NO_TASK, Context, TaskView
+from .checks import Release, check_policy
+from .context import Context, TaskView
 from .datasets.store import DatasetStore, budget_name, version_of
 from .datasets.table_content import with_view_digest
 from .datasets.withdrawal_checks import check_withdrawals
 from .disclosure.cohorts import check_masked, check_unmasked_sums
-from .disclosure.consent import check_consent, check_metrics_consent, check_training_filters
-from .disclosure.exact import check_analysis
-from .disclosure.thresholds import check_raised_thresholds
 from .guarantee import is_of_table, update_share
 from .policy import PolicyError
-from .preparation import manifest_model
 
 MIN_ROUND_SHARE = 0.01
 """With less than this share of a round's privacy budget a model would be mere noise, and none is trained."""
@@ -260,66 +255,11 @@ class Gate:
             return False
 
     def _check_policy(self, context: Context, task: TaskView, entry: Entry) -> None:
-        name, policy = entry.dataset, self.store.policy(entry.dataset)
-        is_owners = entry.approval is Approval.MANUAL or entry.event is Event.COUNT  # a count precedes a registration
-        if not is_owners and self.ledger.decision(task.key) is Event.REJECTED:
-            raise PolicyError("the owner has rejected it; `bflnode task approve` reverses that")
-        if policy.requesters and not task.is_founding and account_text(task.requester) not in policy.requesters:
-            raise PolicyError(f"its requester may not use dataset {name}: see `bflnode data policy {name}`")
-        if task.has_recipe:
-            self._check_recipe(context, task, entry)
-        elif task.profile.reveals_rows and (task.is_private or not task.is_masked):
-            raise PolicyError("trees need secure aggregation, and cannot give an epsilon: ask for another task")
-        elif task.specification.architecture.startswith(f"{TREES}/") and task.profile.trains_locally:
-            raise PolicyError("trees cannot be trained by gradient steps: ask its requester to publish it again")
-        elif is_of_table(task.terms) and task.specification.classes == 1 and not sends_statistics(task.terms):
-            raise PolicyError('gradient training cannot fit a numeric target: ask for a task with solver = "newton"')
-        if policy.unit and entry.version and not entry.unit and task.is_private:
-            raise PolicyError(f"dataset {name} has lost its privacy unit: add it again with --unit {policy.unit}")
-        has_noise = entry.cost is not None and (entry.cost > 0 or task.is_private)
-        if task.has_exact_sums and task.profile.has_model:
-            check_raised_thresholds(policy, task, name)
-        if task.is_analysis and entry.event is not Event.PROBE:
-            check_analysis(self.store, context, task, entry)
-        elif not has_noise and self.requires_privacy(context, name):
-            fault = "publishes raw samples" if entry.event is Event.PROBE else "trains without noise"
-            raise PolicyError(
-                f"dataset {name} requires differential privacy, and the task {fault}: ask for a task with an "
-                f"epsilon, or give up the guarantee with `bflnode data policy {name} --privacy optional`"
-            )
-        elif task.profile.reveals_rows:
-            if entry.event is not Event.COUNT:  # a founder's member file precedes the task
-                check_analysis(self.store, context, task, entry)
-        elif task.has_exact_sums and not task.is_founding:  # an owner accepts a founding task's risks by joining
-            check_consent(self.store, task, entry)
-        elif not has_noise:
-            check_training_filters(self.store, task, entry)
-        check_metrics_consent(self.store, task, entry)
-
-    def _check_recipe(self, context: Context, task: TaskView, entry: Entry) -> None:
-        """The node adds no noise to a recipe's output, so the owner's approval of the code is the only protection."""
-        name = entry.dataset
-        if self.requires_privacy(context, name):
-            raise PolicyError(
-                f"dataset {name} requires differential privacy, which a recipe cannot give: use another dataset, or "
-                f"give up the guarantee with `bflnode data policy {name} --privacy optional`"
-            )
-        if task.is_private:
-            raise PolicyError("it claims an epsilon, which a recipe cannot guarantee: ask for a task without one")
-        if entry.event is Event.PROBE:
-            raise PolicyError("a recipe task cannot publish raw samples: ask for a task that compares updates")
-        if task.specification.classes != 1:
-            raise PolicyError("a recipe task must have one class: ask its requester to publish it again")
-        if task.id == NO_TASK and entry.event is Event.COUNT:
-            return  # the founder's member file, which precedes `recipe add`
-        requester = None if task.is_founding else task.requester
-        home, model = self.store.home, manifest_model(self.store.home, task)
-        recipe = None if model is None else model.manifest.recipe  # training needs the manifest, and checks again
-        settings = () if recipe is None else recipe.settings
-        try:
-            RecipeStore(home).installation(task.specification.architecture, task.id, requester, name, settings)
-        except DatasetError as error:
-            raise PolicyError(str(error)) from error
+        policy, requires_privacy = (
+            self.store.policy(entry.dataset),
+            partial(self.requires_privacy, context, entry.dataset),
+        )
+        check_policy(Release(self.store, context, task, entry, policy, requires_privacy))
 
     def _check_task_budget(self, task: TaskView, entry: Entry) -> None:
         """A model comes from the registered dataset, and stays within the task's own epsilon."""

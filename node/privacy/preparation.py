@@ -12,6 +12,7 @@ from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import StorageError
 
 from .context import TaskView
+from .guarantee import is_of_table
 
 
 def manifest_model(home: Home, task: TaskView) -> TaskModel | None:
@@ -27,10 +28,10 @@ def manifest_model(home: Home, task: TaskView) -> TaskModel | None:
 
 
 def missing_dataset_text(home: Home, task: TaskView) -> str:
-    """How to add a dataset for a task with a manifest, or for an analysis."""
+    """How to add a dataset for a task that none fits."""
     if not task.profile.defines_inputs:
         return "no dataset is prepared for it: run `bflnode data add NAME folder:PATH`, then `bflnode recipe add`"
-    if manifest_id(task.terms) == NO_BLOB:
+    if manifest_id(task.terms) == NO_BLOB and is_of_table(task.terms):
         return (
             "no dataset fits it: register a table that offers its columns, or import one for this task with "
             f"`bflnode data add NAME FILE --task {task.key[:12]}`"

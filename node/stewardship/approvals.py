@@ -1,8 +1,8 @@
 """Approving and rejecting tasks. Functions raise as the methods of `Gate` do."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING
 from bflnode.consensus.chain.transaction import TaskAbstain
@@ -16,12 +16,14 @@ from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, abstain_command
 from bflnode.node.privacy.disclosure.cohorts import names_text, released_cohort
-from bflnode.node.privacy.disclosure.consent import approve_command, needed_consents, with_consents
 from bflnode.node.privacy.disclosure.exact import other_analyses
+from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS, OTHER_SITES, RISKS, SMALL_FILTER
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.owner.enrolment import Consent, approval_entry, approve, reject, usable_datasets
+from bflnode.node.privacy.owner.enrolment import Consent, approval_entry, approve, candidates, reject, usable_datasets
 from bflnode.node.privacy.owner.overview import offer
 from bflnode.node.privacy.owner.query import task_query
+from bflnode.node.privacy.owner.risk_list import EXACT, Risk, task_risks
+from bflnode.node.privacy.owner.risk_list import absence_warnings as absence_warnings
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.privacy_ledger import Entry
@@ -37,6 +39,12 @@ class Choices:
     consent: Consent = Consent.NONE
     named: tuple[str, ...] = ()
 
+    @property
+    def accepted(self) -> frozenset[str]:
+        """The names of all risks that these choices accept."""
+        names = frozenset(self.named) | ({EXACT} if self.consent else set())
+        return names | DIFFERENCING_RISKS if self.consent is Consent.DIFFERENCING else names
+
 
 @dataclass(frozen=True, slots=True)
 class PreparedApproval:
@@ -45,6 +53,7 @@ class PreparedApproval:
     Attributes:
         offer: the dataset, the cost and any query, as the owner sees them.
         entry: the ledger entry behind that offer.
+        risks: all that the task has, accepted or not; empty if no consent allows it.
     """
 
     gate: Gate
@@ -53,23 +62,32 @@ class PreparedApproval:
     choices: Choices
     offer: PendingTask
     entry: Entry
+    risks: tuple[Risk, ...] = ()
 
     def check(self) -> None:
         """Refuse what `record` would refuse."""
-        with _with_named_consents(self.gate, self.task, self.choices.named):
+        with self._listing_risks():
             self.gate.check(self.context, self.task, self.entry)
 
     def record(self, reviewed: Entry | None = None) -> None:
         """Approve the task, unless its data or the overridden analyses are no longer those of the reviewed entry."""
         consent, named, reviewed = self.choices.consent, self.choices.named, reviewed or self.entry
-        with _with_named_consents(self.gate, self.task, named):
+        with self._listing_risks():
             approve(self.gate, self.context, self.task, self.entry.dataset, consent, named=named, reviewed=reviewed)
 
     def next_step(self, when: str) -> str:
         """The result of `descriptions.next_step`, or the sites that the node is going to wait for."""
-        if when != NEXT_ROUND or self.choices.consent is not Consent.EXACT:
+        if when != NEXT_ROUND or not self.choices.consent or OTHER_SITES in self.choices.accepted:
             return when
         return _awaited_sites(self.gate, self.context, self.task, self.entry.dataset) or when
+
+    @contextmanager
+    def _listing_risks(self) -> Iterator[None]:
+        try:
+            yield
+        except PolicyError:
+            _refuse_with_risks(self.gate, self.context, self.task, replace(self.choices, dataset=self.entry.dataset))
+            raise
 
 
 def load_gate(home: Home, reader: Questions, *, is_writing: bool = True) -> tuple[Gate, Context]:
@@ -96,27 +114,24 @@ def open_task(reader: Questions, context: Context, reference: str) -> TaskView:
 
 def prepare_approval(gate: Gate, context: Context, task: TaskView, choices: Choices) -> PreparedApproval:
     """Choose the dataset, and compute the cost and the query of an approval. Records nothing."""
-    with _with_named_consents(gate, task, choices.named):
-        require_room(context, task)
-        binding = gate.ledger.binding(task.key)
-        name = choices.dataset or (binding.dataset if binding else "")
-        if not name and task.takes_part:
-            raise PolicyError("this node is registered for the task: give the registered dataset with --data NAME")
-        name, *others = [name] if name else usable_datasets(gate, context, task, choices.consent, named=choices.named)
-        if others:
-            raise PolicyError(
-                f"the datasets {', '.join([name, *others])} all fit the task: choose one with --data NAME"
-            )
-        if name not in gate.store.names():
-            raise PolicyError(f"there is no dataset {name!r}: `bflnode data list` shows them")
-        entry = approval_entry(gate, context, task, name, choices.consent, named=choices.named)
-        answer = offer(gate, context, task, name)
-        if query := task_query(gate, context, task, name, choices.consent):
-            answer["query"] = query
-            query["refusal"] = ""  # the gate decides, with the owner's overrides
-            if choices.consent is Consent.DIFFERENCING:
-                query["warnings"] += absence_warnings(gate, context, task, name)
-    return PreparedApproval(gate, context, task, choices, answer, entry)
+    require_room(context, task)
+    name = _chosen_dataset(gate, context, task, choices)
+    try:
+        risks = task_risks(gate, context, task, name)
+    except PolicyError:
+        risks = []  # `check` and `record` give the reason
+    else:
+        _require_known(choices, risks)
+    entry = approval_entry(gate, context, task, name, choices.consent, named=choices.named)
+    answer = offer(gate, context, task, name)
+    if query := task_query(gate, context, task, name, choices.consent, named=choices.named):
+        answer["query"] = query
+        query["refusal"] = ""  # the gate decides, with the owner's overrides
+        if OTHER_SITES in choices.accepted:
+            query["warnings"] += absence_warnings(gate, context, task, name)
+    unlisted = [one for one in choices.named if one in RISKS and all(one != risk.name for risk in risks)]
+    risks += [Risk(one, RISKS[one], is_required=False) for one in unlisted]
+    return PreparedApproval(gate, context, task, choices, answer, entry, tuple(risks))
 
 
 def reject_task(
@@ -174,29 +189,53 @@ def abstention_advice(gate: Gate, context: Context, task: TaskView) -> str:
     )
 
 
-@contextmanager
-def _with_named_consents(gate: Gate, task: TaskView, given: tuple[str, ...]) -> Iterator[None]:
-    """Refuse consents that the task does not need, and keep the given ones in the command that a refusal advises."""
-    needed = needed_consents(gate.store, task) if given else []
-    if unknown := [one for one in given if one not in needed]:
-        remedy = f"it needs {', '.join(needed)}" if needed else "omit --allow"
-        raise PolicyError(f"it needs no consent named {unknown[0]!r}: {remedy}")
+def _chosen_dataset(gate: Gate, context: Context, task: TaskView, choices: Choices) -> str:
+    """The named or bound dataset, or else the only one that the task can use."""
+    binding = gate.ledger.binding(task.key)
+    if name := choices.dataset or (binding.dataset if binding else ""):
+        if name not in gate.store.names():
+            raise PolicyError(f"there is no dataset {name!r}: `bflnode data list` shows them")
+        return name
+    if task.takes_part:
+        raise PolicyError("this node is registered for the task: give the registered dataset with --data NAME")
     try:
-        yield
-    except PolicyError as error:
-        override = f"{approve_command(task)} --allow-differencing"
-        raise PolicyError(str(error).replace(override, with_consents(override, given))) from error
+        names = usable_datasets(gate, context, task, choices.consent, named=choices.named)
+    except PolicyError:
+        if len(names := list(candidates(gate, context, task))) == 1:
+            _refuse_with_risks(gate, context, task, replace(choices, dataset=names[0]))
+        raise
+    if len(names) > 1:
+        raise PolicyError(f"the datasets {', '.join(names)} all fit the task: choose one with --data NAME")
+    return names[0]
 
 
-def absence_warnings(gate: Gate, context: Context, task: TaskView, name: str) -> list[str]:
-    """An override also decides for the sites that are left out, so it names them."""
-    others = list(other_analyses(gate.store, context, task, gate.store.policy(name).budget))
-    if not (absent := absent_sites(gate.store, task, others)):
-        return []
-    return [
-        f"sites of earlier analyses have not registered so far: {names_text(gate.store.home, absent)}. If one stays "
-        "out, your override lets members compute its totals by subtraction, without its consent"
-    ]
+def _refuse_with_risks(gate: Gate, context: Context, task: TaskView, choices: Choices) -> None:
+    """The gate stops at the first risk. Raise with all that the choices lack, and one command that accepts them."""
+    try:
+        risks = task_risks(gate, context, task, choices.dataset)
+    except PolicyError:
+        return
+    _require_known(choices, risks)
+    lacking = [risk for risk in risks if risk.is_required and risk.name not in choices.accepted]
+    if not any(risk.name in RISKS for risk in lacking):
+        return  # the gate's own advice is complete
+    options = [risk.option for risk in risks if risk.is_required or risk.name in choices.accepted]
+    if len(gate.store.names()) > 1:
+        options.insert(0, f"--data {choices.dataset}")
+    reasons = ". Also, ".join(risk.details[0] if risk.details else risk.text for risk in lacking)
+    raise PolicyError(
+        f"{reasons}. To accept {'these risks' if lacking[1:] else 'that risk'}, run "
+        f"`bflnode task approve {short(task.key)} {' '.join(options)}`"
+    )
+
+
+def _require_known(choices: Choices, risks: Sequence[Risk]) -> None:
+    """An optional risk can vanish as other sites register, so naming one that an exact task lacks is no error."""
+    known = [risk.name for risk in risks if risk.name != EXACT]
+    tolerated = RISKS.keys() if choices.consent else {SMALL_FILTER}
+    if unknown := [one for one in choices.named if one not in known and one not in tolerated]:
+        remedy = f"its risks are {', '.join(known)}" if known else "omit --allow"
+        raise PolicyError(f"it needs no consent named {unknown[0]!r}: {remedy}")
 
 
 def _awaited_sites(gate: Gate, context: Context, task: TaskView, name: str) -> str:

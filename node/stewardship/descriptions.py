@@ -49,6 +49,7 @@ def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object
     threshold = f"collusion threshold at least {policy.get('min_colluders', 1)}"
     budget = f"separate ({policy['budget']})" if policy["budget"] else "shared by the home's datasets"
     return [
+        ("may leave", policy_sentence(policy)),
         ("policy", rule + (" (default)" if policy["is_default"] and policy["requires_privacy"] is not None else "")),
         ("requesters", requesters or "any member"),
         ("exact sums", _exact_text(policy)),
@@ -56,6 +57,19 @@ def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object
         ("privacy unit", f"one person, by {policy['unit']}" if policy["unit"] else "one row"),
         ("budget", f"{budget}: {budget_text(policy['privacy'])}" if "privacy" in policy else budget),
     ]
+
+
+def policy_sentence(policy: dict[str, Any]) -> str:
+    """The most that may leave the node under a policy, in one sentence."""
+    if policy["requires_privacy"] is None:
+        return "Nothing."
+    if _forbids_exact(policy):
+        return "Only results with privacy noise."
+    consent = "(plain analyses need no further consent)" if policy.get("exact") else "if you consent to the task"
+    pooled = f"checked exact sums over several sites {consent}"
+    if policy["requires_privacy"]:
+        return f"Results with privacy noise, and {pooled}."
+    return f"Models without noise, which can show a person's record, results with privacy noise, and {pooled}."
 
 
 def policy_badge(policy: dict[str, Any]) -> str:

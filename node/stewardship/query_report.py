@@ -1,10 +1,10 @@
 """A task's query in `task pending`, `task show` and `task approve`. It is computed from the home's own files."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
-from bflnode.node.api.query_types import Query, QueryPart
+from bflnode.node.api.query_types import Query, QueryPart, QueryRisk
 
 if TYPE_CHECKING:
     from bflnode.node.privacy.context import Context
@@ -33,6 +33,16 @@ def part_facts(parts: list[QueryPart]) -> list[tuple[str, str]]:
     return [("query", _shortened(text)) for text in texts]
 
 
+def risk_facts(risks: list[QueryRisk], accepted: Collection[str] | None = None) -> Iterator[tuple[str, str]]:
+    """One line for each risk: before an approval, or with the names that an approval has accepted."""
+    for risk in risks:
+        label = "risk" if risk["is_required"] else "optional risk"
+        details = "".join(f". {one[0].upper()}{one[1:]}" for one in risk["details"])
+        if accepted is not None:
+            label, details = "accepted" if risk["is_required"] or risk["name"] in accepted else "not accepted", ""
+        yield label, f"{risk['text']} ({risk['option']}){details}"
+
+
 def _facts(query: Query) -> Iterator[tuple[str, str]]:
     for part, line in zip(query["parts"], part_facts(query["parts"]), strict=True):
         yield line
@@ -51,11 +61,13 @@ def _facts(query: Query) -> Iterator[tuple[str, str]]:
         yield "sites", f"{size}, collusion threshold {cohort['colluders']}; registered: {members}"
     from bflnode.node.privacy.disclosure.consent import with_consents
 
-    for name, risk in query["consents"].items():
+    risks = query.get("risks", [])
+    yield from risk_facts(risks)
+    for name, risk in () if risks else query["consents"].items():
         yield "own consent", f"{risk} ({with_consents('', [name]).strip()})"
     for warning in query["warnings"]:
         yield "warning", warning
-    if query["refusal"]:
+    if query["refusal"] and not risks:
         yield "not possible", query["refusal"]
 
 

@@ -7,36 +7,28 @@ from dataclasses import dataclass, field, replace
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api.chain_types import PendingTask
-from bflnode.node.formatting import short
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.disclosure.cohort_rules import absent_sites
-from bflnode.node.privacy.disclosure.consent import NAMED_CONSENTS, needed_consents
+from bflnode.node.privacy.disclosure.consent import needed_consents
 from bflnode.node.privacy.disclosure.exact import other_analyses
+from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS, OTHER_SITES
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.owner.enrolment import Consent, candidates, usable_datasets
+from bflnode.node.privacy.owner.enrolment import Consent, approval_entry, candidates, usable_datasets
+from bflnode.node.privacy.owner.risk_list import EXACT as EXACT
+from bflnode.node.privacy.owner.risk_list import Risk as Risk
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Entry
 
-from .approvals import Choices, PreparedApproval, absence_warnings, prepare_approval
+from .approvals import Choices, PreparedApproval, prepare_approval
 
 REFUSALS = (PolicyError, DatasetError, UnknownArchitecture)
 
-EXACT, DIFFERENCING = "exact", "differencing"
-"""The names of the two consents that are not in `NAMED_CONSENTS`."""
+DIFFERENCING = "differencing"
+"""Accepts all differencing risks of a review, as `--allow-differencing` does."""
 
 
 class StaleReviewError(PolicyError):
     """The approval would cover something that the review did not show."""
-
-
-@dataclass(frozen=True, slots=True)
-class Risk:
-    """One consent that the steward gives or withholds; `details` are further sentences about it."""
-
-    name: str
-    text: str
-    is_required: bool = True
-    details: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,14 +67,12 @@ def review_task(gate: Gate, context: Context, task: TaskView, dataset: str = "")
         review = replace(review, dataset=dataset, datasets=tuple(found))
         plain = prepare_approval(gate, context, task, Choices(dataset, consent, named))
         review = replace(review, offer=plain.offer)
-        override, entry = _override(plain, found[dataset])
+        every = [risk.name for risk in plain.risks if risk.name != EXACT] or named
+        entry = approval_entry(gate, context, task, dataset, consent, named=every)
+        gate.check(context, task, entry)
     except REFUSALS as error:
         return replace(review, refusal=str(error))
-    risks = [Risk(name, NAMED_CONSENTS[name].risk) for name in named]
-    if consent:
-        risks.insert(0, Risk(EXACT, f"exact sums over dataset {dataset} are released without differential privacy"))
-    risks += filter(None, [override])
-    return replace(review, risks=tuple(risks), entry=entry, facts=_facts(plain, entry, risks))
+    return replace(review, risks=plain.risks, entry=entry, facts=_facts(plain, entry))
 
 
 def approve_reviewed(
@@ -99,51 +89,32 @@ def approve_reviewed(
         raise StaleReviewError(
             "the task, the dataset or its policy has changed since you opened the page: review it again"
         )
-    if set(accepted) - {risk.name for risk in shown.risks}:
+    offered, accepted = {risk.name for risk in shown.risks}, set(accepted)
+    if has_override := DIFFERENCING in accepted and bool(offered & DIFFERENCING_RISKS):
+        accepted = accepted - {DIFFERENCING} | (offered & DIFFERENCING_RISKS)
+    if accepted - offered:
         raise PolicyError("the form has a consent that the page did not offer")
     if lacking := [risk.text for risk in shown.risks if risk.is_required and risk.name not in accepted]:
         raise PolicyError(f"an approval needs your consent that {'; and that '.join(lacking)}")
-    consent = Consent.DIFFERENCING if DIFFERENCING in accepted else Consent.EXACT if EXACT in accepted else Consent.NONE
-    named = tuple(name for name in NAMED_CONSENTS if name in accepted)
+    consent = Consent.DIFFERENCING if has_override else Consent.EXACT if EXACT in accepted else Consent.NONE
+    named = tuple(risk.name for risk in shown.risks if risk.name in accepted - {EXACT})
     prepared = prepare_approval(gate, context, task, Choices(shown.dataset, consent, named))
     prepared.record(shown.entry)
     return prepared
 
 
-def _override(plain: PreparedApproval, refusal: str) -> tuple[Risk | None, Entry]:
-    """The override that the task can or must have, and the widest entry. Raises if a refusal stands despite it."""
-    gate, context, task, name = plain.gate, plain.context, plain.task, plain.entry.dataset
-    if not task.profile.needs_exact_consent:
-        plain.check()
-        return None, plain.entry
-    widest = prepare_approval(gate, context, task, replace(plain.choices, consent=Consent.DIFFERENCING))
-    widest.check()
-    if not (refusal or widest.entry.overrides or task.takes_part):
-        return None, plain.entry
-    others = [
-        f"{one.specification.name} ({short(one.key)})" for one in map(context.task, widest.entry.overrides) if one
-    ]
-    details = [refusal, f"this applies to the analyses {', '.join(others)}" if others else ""]
-    details += absence_warnings(gate, context, task, name)
-    text = (
-        "members can subtract this result from others with different rows or sites, which can expose single records "
-        "or a site's totals, and that the node then does not object when the task singles out people"
-    )
-    return Risk(DIFFERENCING, text, bool(refusal), tuple(filter(None, details))), widest.entry
-
-
-def _facts(plain: PreparedApproval, entry: Entry, risks: list[Risk]) -> frozenset[str]:
+def _facts(plain: PreparedApproval, entry: Entry) -> frozenset[str]:
     gate, context, task, offer = plain.gate, plain.context, plain.task, plain.offer
     facts: list[object] = [
         ("data", entry.dataset, entry.version, entry.view, gate.store.policy(entry.dataset).model_dump(mode="json")),
         ("cost", offer["epsilon"], offer["delta"], offer["epsilon_after"], offer.get("shared_noise")),
         ("decision", gate.ledger.decision(task.key)),
-        *(("risk", risk.name, risk.is_required) for risk in risks),
+        *(("risk", risk.name, risk.is_required) for risk in plain.risks),
         *(("override", other) for other in entry.overrides),
     ]
     if query := offer.get("query"):
         facts += [("query", query["parts"], query["filters"]), *(("warning", one) for one in query["warnings"])]
-    if entry.allows_differencing:
+    if OTHER_SITES in entry.consents:
         others = list(other_analyses(gate.store, context, task, entry.budget))
         facts += [("absent", site) for site in absent_sites(gate.store, task, others)]
     return frozenset(map(json.dumps, facts))

@@ -358,6 +358,12 @@ RETIRED = {
         "survival_plots": "_compat.names.node.pages_analysis_plots",
         "warnings": "_compat.names.node.reports_analysis_export",
     },
+    "node.privacy.disclosure.consent": {
+        "is_overridden": "_compat.names.node.privacy_disclosure",
+    },
+    "node.privacy.disclosure.exact": {
+        "check_analysis": "_compat.names.node.privacy_disclosure",
+    },
     "node.privacy.guarantee": {
         "exposure_json": "_compat.names.node.privacy_guarantee",
         "reason_against": "_compat.names.node.privacy_guarantee",

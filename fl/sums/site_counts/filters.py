@@ -1,6 +1,6 @@
 """Counts the people that a view's filters and an analysis' subset keep and exclude."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from numpy.typing import NDArray
@@ -36,6 +36,11 @@ class FilterEffect:
         """Whether it keeps or excludes some people, but fewer than `min_cell`."""
         return 0 < self.kept < min_cell or 0 < self.excluded < min_cell
 
+    def fault(self, min_cell: int) -> str:
+        """The clause that says whom it singles out."""
+        verb = "keeps" if 0 < self.kept < min_cell else "excludes"
+        return f"the filter {self.text} {verb} fewer than {min_cell} of this site's people"
+
 
 def view_effects(table: Shard, derived: Derivation) -> tuple[FilterEffect, ...]:
     """The effect of each filter of a view on a registered table, and of all together."""
@@ -48,6 +53,14 @@ def view_effects(table: Shard, derived: Derivation) -> tuple[FilterEffect, ...]:
         texts, known, discarded = zip(*sets, strict=True)
         sets.append((", and ".join(texts), np.logical_and.reduce(known), np.logical_or.reduce(discarded)))
     return tuple(_effect(text, table, is_known & ~is_discarded, is_discarded) for text, is_known, is_discarded in sets)
+
+
+def narrowed(derived: Derivation, task: SumTask) -> Derivation:
+    """A view with only the filters that affect one analysis: those on its columns, and on the target of all rows."""
+    if task.planned is None:
+        return derived
+    used = {*task.planned.columns, derived.schema.target, *(column.name for column in derived.schema.outcome_columns)}
+    return replace(derived, filters=tuple(one for one in derived.filters if one.column in used))
 
 
 def analysis_effects(shard: Shard, task: SumTask) -> tuple[FilterEffect, ...]:

@@ -23,7 +23,7 @@ from bflnode.node.formatting import short
 from bflnode.node.stewardship.descriptions import MAX_REASON
 from bflnode.node.stewardship.descriptions import NEXT_ROUND as NEXT_ROUND
 from bflnode.node.stewardship.descriptions import next_step as next_step
-from bflnode.node.stewardship.query_report import queries_of, query_facts
+from bflnode.node.stewardship.query_report import queries_of, query_facts, risk_facts
 
 from .data_inheritance import has_terminal
 
@@ -85,14 +85,14 @@ def task_pending(home: "Home", as_json: bool) -> None:
 @click.option(
     "--allow-differencing",
     is_flag=True,
-    help="With --exact: allow other rows, values or sites than earlier analyses had. Members can then subtract the "
-    "results, which can expose single records or a site's totals.",
+    help="With --exact: accept all differencing risks at once, which can expose single records or a site's totals. "
+    "Prefer --allow, which keeps the other safeguards.",
 )
 @click.option(
     "--allow",
     multiple=True,
-    metavar="CONSENT",
-    help="Accept a named risk: few-test-samples or, with --exact, one such as per-site or histograms. Repeatable.",
+    metavar="RISK",
+    help="Accept one risk that `task show` names, such as per-site, changed-data or small-filter. Repeatable.",
 )
 @click.option(
     "--share-metrics",
@@ -117,18 +117,15 @@ def task_approve(
     """Let a task use one dataset, and reserve its privacy cost.
 
     The node registers as soon as it runs and the task is open. Approval never overrides a dataset's policy or budget.
-    `task show` shows the query of a task on tables beforehand.
+    `task show` shows the query and the risks of a task on tables beforehand.
     """
-    from bflnode.node.privacy.disclosure.consent import (
-        FEW_TEST_SAMPLES,
-        METRICS_CONSENTS,
-        NAMED_CONSENTS,
-        needed_consents,
-    )
+    from bflnode.node.privacy.disclosure.consent import FEW_TEST_SAMPLES, METRICS_CONSENTS, needed_consents
+    from bflnode.node.privacy.disclosure.risks import CHANGED_DATA, SMALL_FILTER
     from bflnode.node.privacy.owner.enrolment import Consent
+    from bflnode.node.privacy.owner.query import risk_json
     from bflnode.node.stewardship.approvals import Choices, prepare_approval
 
-    if (allow_differencing or set(allow) - {FEW_TEST_SAMPLES}) and not exact:
+    if (allow_differencing or set(allow) - {CHANGED_DATA, FEW_TEST_SAMPLES, SMALL_FILTER}) and not exact:
         raise click.UsageError(f"{'--allow-differencing' if allow_differencing else '--allow'} needs --exact.")
     consent = Consent.DIFFERENCING if allow_differencing else Consent.EXACT if exact else Consent.NONE
     with reading(home) as reader:
@@ -155,9 +152,14 @@ def task_approve(
             click.confirm("Approve the task despite these warnings?", abort=True)
             query = None
         prepared.record()
-    lines = [("approved", offer_text(home, answer)), *(query_facts(query) if query else ()), ("next", when)]
-    lines[1:1] = [("consent", NAMED_CONSENTS[one].risk) for one in shared]
-    emit({**answer, "next": when}, as_json, lambda _: facts(lines))
+    risks = list(map(risk_json, prepared.risks))
+    lines = [
+        ("approved", offer_text(home, answer)),
+        *(query_facts({**query, "risks": [], "consents": {}}) if query else ()),
+        *risk_facts(risks, prepared.choices.accepted),
+        ("next", when),
+    ]
+    emit({**answer, "risks": risks, "next": when}, as_json, lambda _: facts(lines))
 
 
 @click.command(

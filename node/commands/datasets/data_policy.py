@@ -41,7 +41,7 @@ def policy_options(function: Function) -> Function:
         "--privacy",
         type=click.Choice(["required", "optional", "default"]),
         help="Whether tasks must use differential privacy. By default they must for tables, and for other data whose "
-        "first task did.",
+        "first task did. `required` ends an earlier --exact.",
     )
     requesters = click.option(
         "--requesters", metavar="NAME,NAME|any", help="The members whose tasks may use the dataset, by name or account."
@@ -123,7 +123,7 @@ def changed_policy(
         raise click.BadParameter("give a number above 0 and up to 0.9", param_hint="--max-leverage")
     given = {
         "privacy": privacy,
-        "exact": False if ask_exact else exact,
+        "exact": False if ask_exact or (privacy == "required" and exact is None) else exact,
         "asks_exact": ask_exact or (None if exact is None else False),
         "min_colluders": min_colluders,
         "min_cell": min_cell,
@@ -232,6 +232,7 @@ def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
     with reading(home) as reader:
         gate, context = open_gate(home, reader, is_writing=is_changing)
     require_dataset(gate, name)
+    had_blanket_consent = gate.store.policy(name).exact
     if is_changing:
         with refusals("the policy is unchanged"):
             policy = changed_policy(home, name, **given)
@@ -240,10 +241,10 @@ def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
     gaps = Relatives(gate, context).gaps(name) if is_changing else ()
     answer = policy_json(gate, context, name)
     answer["warnings"] = [f"{gap.text}. Unless you intend that, {gap.advice}" for gap in gaps]
-    if given["privacy"] == "required" and given["exact"] is None and answer["exact"]:
+    if had_blanket_consent and given["privacy"] == "required" and given["exact"] is None and not given["ask_exact"]:
         answer["warnings"].append(
-            f"your blanket consent still lets plain exact analyses use dataset {name} without differential privacy: "
-            f"end it with `bflnode data policy {name} --no-exact`"
+            "--privacy required has ended your blanket consent to exact analyses, as --no-exact does: to decide for "
+            f"each task instead, run `bflnode data policy {name} --ask-exact`"
         )
     print_warnings(answer["warnings"])
     answer["privacy"] = budget_json(gate, context, answer["budget"])

@@ -326,14 +326,16 @@ def _task_effects(
             text = "goes on without these people"
             if task.profile.needs_code_approval:
                 text += "; the recipe restarts with an empty state, but its old state and logs stay in data/recipes/"
+            if not task.is_private:
+                text += "; it has no noise, so comparing its models before and after can expose them"
             yield TaskEffect(task.key, name, "continues", text)
-        elif task.profile.pins_data:
-            text = "has sums without noise that include these people, so later exact sums can expose them"
-            if task.profile.counts_in_pins:
-                text += (
-                    " (differencing). The node refuses later exact analyses of these rows: use tasks with an epsilon, "
-                    "or accept the risk with `bflnode task approve TASK --exact --allow-differencing`"
-                )
+        elif not task.is_private:
+            text = (
+                f"has {'sums' if task.profile.pins_data else 'models'} without noise that include these people, so later "
+                "results without noise can expose them (differencing). The node refuses later exact analyses of these "
+                "rows: use tasks with an epsilon, or accept the risk with "
+                "`bflnode task approve TASK --exact --allow changed-data`"
+            )
             yield TaskEffect(task.key, name, "finished", text)
 
 

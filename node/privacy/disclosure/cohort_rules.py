@@ -16,8 +16,9 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Entry, Event
 
 from .cohorts import names_text, released_cohort, strangers
-from .consent import approve_command, is_overridden, latest_approval
+from .consent import approve_command, latest_approval
 from .requests import RequestedAnalysis, request_of
+from .risks import OTHER_SITES, SITE_TOTALS, accepted_risks, is_accepted, risk_error
 from .site_intercepts import check_site_intercepts
 
 
@@ -51,17 +52,17 @@ def check_empty_columns(store: DatasetStore, task: TaskView, entry: Entry) -> No
     if not lacking:
         return
     names = listed(list(dict.fromkeys(name for names in lacking for name in names)))
-    reason, approval = f"dataset {entry.dataset} has no values of {names}", latest_approval(store, task, entry)
+    reason = f"dataset {entry.dataset} has no values of {names}"
     if len(lacking) == len(analyses):
         raise PolicyError(
             f"{reason}, so this site has no rows for the task: stay out with `bflnode task reject {task.key[:12]}`"
         )
-    if approval is None or not approval.allows_differencing:
-        raise PolicyError(
+    if not is_accepted(store, task, entry, SITE_TOTALS):
+        finding = (
             f"{reason}, so this site has no rows for {len(lacking)} of the task's {len(analyses)} analyses. "
-            "Subtracting them from other results can give this site's totals (a differencing attack): to accept that "
-            f"risk, run `{approve_command(task)} --allow-differencing`"
+            "Subtracting them from other results can give this site's totals (a differencing attack)"
         )
+        raise risk_error(store, task, entry, SITE_TOTALS, finding)
 
 
 def check_site_totals(
@@ -74,7 +75,7 @@ def check_site_totals(
         context: the chain and the settings.
         task: an exact analysis.
         entry: the step that is checked.
-        others: this site's other analyses, except those whose differencing the owner has accepted.
+        others: this site's other analyses.
     """
     # A cohort is pinned on the chain before its first release, so of two analyses the later one sees the earlier.
     has_released = any(one.event is Event.MASKED for one in store.ledger.entries(task.key))
@@ -129,15 +130,16 @@ def _emptying_columns(store: DatasetStore, task: TaskView, name: str, analysis: 
 
 
 def _check_same_sites(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> None:
-    if found := list(_cohort_differences(store, task, other, entry)):
+    found = list(_cohort_differences(store, task, other, entry))
+    if found and not is_accepted(store, task, entry, OTHER_SITES, other):
         theirs = abstain_command(task).removeprefix("bflnode ")  # a whole command would get this site's --home
-        ask = f"wait for the missing sites, or ask each to consent with `{theirs}`. To decide for them"
-        raise PolicyError(
+        ask = f": wait for the missing sites, or ask each to consent with `{theirs}`"
+        finding = (
             f"compared with the analysis {other.specification.name!r} ({other.key[:12]}), {'; '.join(found)}. "
             "Subtracting their exact sums can expose the totals of the sites in which they differ (a differencing "
-            f"attack): {ask if task.takes_abstentions else 'to accept that risk for them'}, run "
-            f"`{approve_command(task)} --allow-differencing`"
+            f"attack){ask if task.takes_abstentions else ''}"
         )
+        raise risk_error(store, task, entry, OTHER_SITES, finding)
 
 
 def _cohort_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Iterator[str]:
@@ -166,16 +168,20 @@ def _check_newcomer(store: DatasetStore, context: Context, task: TaskView, entry
         newcomers = max(newcomers, task.specification.clients_min - len(_sites_of(earlier)))
     if newcomers >= task.sums.min_cohort:
         return
-    # An owner who has accepted the risk once is still asked for each task, but need not lift all other pins again.
-    accepted = {key for one in store.ledger.entries() if one.budget == entry.budget for key in one.overrides}
-    is_approved = latest_approval(store, task, entry) is not None
+    # An owner who has accepted the risk once is still asked for each task, but need not name it again.
+    approvals = (one for one in store.ledger.entries() if one.overrides and one.budget == entry.budget)
+    accepted = {key for one in approvals if SITE_TOTALS in accepted_risks(one) for key in one.overrides}
     for other in earlier:
-        if not is_overridden(store, task, other, entry) and not (is_approved and other.key in accepted):
-            raise PolicyError(
-                f"{_ran_without_site(store, other)}, so subtracting the two results can give this site's totals (a "
-                f"differencing attack): to accept that risk, run `{approve_command(task)}"
-                f"{'' if other.key in accepted else ' --allow-differencing'}`"
-            )
+        if is_accepted(store, task, entry, SITE_TOTALS, other):
+            continue
+        finding = (
+            f"{_ran_without_site(store, other)}, so subtracting the two results can give this site's totals (a "
+            "differencing attack)"
+        )
+        if other.key not in accepted:
+            raise risk_error(store, task, entry, SITE_TOTALS, finding)
+        if latest_approval(store, task, entry) is None:
+            raise PolicyError(f"{finding}: to accept that risk again, run `{approve_command(task)}`")
 
 
 def _ran_without_site(store: DatasetStore, other: TaskView) -> str:

@@ -4,7 +4,7 @@ Blanket consent covers only what its first givers could know: the five original 
 else, including any model, needs consent per task, and some options also a named consent.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 
@@ -15,8 +15,11 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import Policy, PolicyError
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
-from .filters import check_filter_sizes, filter_texts
+from .filters import check_small_filters, filter_texts
 from .requests import Request, request_of
+from .risks import METRICS_CONSENTS as METRICS_CONSENTS
+from .risks import decisions
+from .risks import with_consents as with_consents
 
 BLANKET_KINDS = frozenset({"describe", "linear", "logistic", "cox", "evaluate"})
 """The analyses of version 0.3.0. Never add to it: owners gave their consent before later analyses existed."""
@@ -71,9 +74,6 @@ NAMED_CONSENTS: Mapping[str, NamedConsent] = MappingProxyType(
 )
 """The gate, `task approve --allow`, the query and the audit report all read this table."""
 
-METRICS_CONSENTS = ("site-metrics", "pooled-metrics")
-"""The consents that `task approve --share-metrics` stands for."""
-
 
 def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
     """Raise `PolicyError` unless the owner has consented to the exact sums of this task.
@@ -94,10 +94,10 @@ def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
         # `join --exact` is given for the founding task.
         if not task.is_founding and (beyond := beyond_blanket_consent(store, task, name)):
             raise PolicyError(f"it has {beyond[0]}, which needs your consent to this task: run `{command}`")
-    given = {one for approval in _decisions(store, task, entry) for one in approval.consents}
+    given = {one for approval in decisions(store, task, entry) for one in approval.consents}
     if lacking := [NAMED_CONSENTS[one].risk for one in needed if one not in given]:
         raise PolicyError(f"{' and '.join(lacking)}, which needs its own consent: run `{command}`")
-    check_filter_sizes(store, task, name)
+    check_small_filters(store, task, entry)
 
 
 def check_metrics_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
@@ -108,27 +108,22 @@ def check_metrics_consent(store: DatasetStore, task: TaskView, entry: Entry) -> 
         return
     if entry.event is Event.COUNT:  # a founder's member file precedes the task
         return
-    given = {one for approval in _decisions(store, task, entry) for one in approval.consents}
+    given = {one for approval in decisions(store, task, entry) for one in approval.consents}
     needed = [one for one in needed_consents(store, task) if one in (*METRICS_CONSENTS, FEW_TEST_SAMPLES)]
     if lacking := [NAMED_CONSENTS[one].risk for one in needed if one not in given]:
         command = with_consents(f"bflnode task approve {task.key[:12]}", needed)
         raise PolicyError(f"{' and '.join(lacking)}, which needs your consent: run `{command}`")
 
 
-def with_consents(command: str, names: Iterable[str]) -> str:
-    """A `task approve` command with the options that give these consents."""
-    return " ".join((command, *("--share-metrics" if one in METRICS_CONSENTS else f"--allow {one}" for one in names)))
-
-
 def check_training_filters(store: DatasetStore, task: TaskView, entry: Entry) -> None:
     """Raise `PolicyError` if a task trains without noise on a filtered view that the owner has not approved."""
     if task.is_founding or not (filters := filter_texts(store, task, entry.dataset)):
         return
-    if not any(one.approval is Approval.MANUAL for one in _decisions(store, task, entry)):
+    if not any(one.approval is Approval.MANUAL for one in decisions(store, task, entry)):
         raise PolicyError(
             f"it has the filter {filters[0]}, which needs your approval: run `bflnode task approve {task.key[:12]}`"
         )
-    check_filter_sizes(store, task, entry.dataset)
+    check_small_filters(store, task, entry)
 
 
 def needed_consents(store: DatasetStore, task: TaskView) -> list[str]:
@@ -160,24 +155,7 @@ def approve_command(task: TaskView) -> str:
 
 def latest_approval(store: DatasetStore, task: TaskView, entry: Entry) -> Entry | None:
     """The owner's latest consent to this task for this dataset, unless a rejection followed it."""
-    return next((known for known in _decisions(store, task, entry) if known.is_exact), None)
-
-
-def is_overridden(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> bool:
-    """Whether the owner has accepted the differencing of two analyses, in the approval of either."""
-    approval = latest_approval(store, task, entry)
-    if approval is not None and approval.has_data_of(entry) and other.key in approval.overrides:
-        return True
-    return task.takes_part and any(task.key in one.overrides for one in store.ledger.entries(other.key))
-
-
-def _decisions(store: DatasetStore, task: TaskView, entry: Entry) -> Iterator[Entry]:
-    """An entry, then the task's entries for the same dataset since its last rejection, newest first."""
-    for known in (entry, *reversed(store.ledger.entries(task.key))):
-        if known.event is Event.REJECTED:
-            return
-        if known.dataset == entry.dataset:
-            yield known
+    return next((known for known in decisions(store, task, entry) if known.is_exact), None)
 
 
 def _new_parts(analysis: Analysis) -> Iterator[str]:

@@ -9,6 +9,8 @@ each task, with the indices of the task's sets:
 
 Two tasks that run at the same time both include each other, or else the later one includes the earlier. The tally in
 the pooled sums shows whether all sites did. A site objects unless one verified matrix covers all tasks it has accepted.
+
+The check of the subsets, before the counts, records one more step: the tasks whose sets were final by then.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -18,24 +20,27 @@ from pydantic import TypeAdapter
 
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.fl.sums.analyses.differencing.history import Earlier, history_of, newly_isolated
-from bflnode.fl.sums.analyses.differencing.overlaps import SiteRows, omitted_tasks
+from bflnode.fl.sums.analyses.differencing.overlaps import SUBSET_CHECK_VERSION, SiteRows, SubsetOverlaps, omitted_tasks
 from bflnode.fl.sums.analyses.differencing.pins import Pin
 from bflnode.fl.sums.analyses.differencing.use import Use
-from bflnode.fl.sums.analyses.staged.engine import StagedEngine
+from bflnode.fl.sums.analyses.staged.engine import CHECKED, StagedEngine
+from bflnode.fl.sums.analyses.staged.expansion import member_tasks
 from bflnode.fl.sums.analyses.staged.members import Stage
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.analyses.state import State, Status
 from bflnode.fl.sums.ring import Vector
+from bflnode.fl.sums.site_counts.isolation import isolating_analyses
 from bflnode.fl.tables.views.derivation import listed
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.state.privacy_ledger import PIN, Entry, Event
 
 from .cohorts import released_cohort
-from .consent import is_overridden, latest_approval
 from .exact import has_row_sets, is_evaluation, other_analyses
+from .filters import filter_objections
 from .pin_files import save_pin
 from .requests import analysis_task
+from .risks import CHANGED_DATA, OVERLAPPING_GROUPS, is_accepted
 from .row_pins import comparison, earlier_pin, earlier_use, pin_id, use_of
 
 MATRIX_ROUND = int(Stage.TASK_CHECK) + 1
@@ -43,17 +48,22 @@ MATRIX_ROUND = int(Stage.TASK_CHECK) + 1
 
 _OVERTAKEN = "another analysis on these people ran at the same time, and their row sets were not checked together"
 
-_OBJECTION = (
-    "Unless other sites have such people too, the node will object, but only after the counts have left, and not if "
-    "you approve with the differencing override"
-)
+_OBJECTION = "Unless other sites have such people too, the node will object, but {when} after the counts have left"
 
 _NO_OBJECTION = (
-    "With the differencing override the node does NOT object: unless other sites have such people too, members can "
-    "compute their values by subtraction"
+    f"With the risk {OVERLAPPING_GROUPS} accepted, the node does NOT object: unless other sites have such people too, "
+    "members can compute their values by subtraction"
 )
 
-_SENT, _JUDGED, _SUMMED = "sent", "judged", "summed"
+_LOST = "this home has lost its record of the row sets that it sent"
+
+_AGAIN = "ask the requester to publish the task again"
+
+_FEWER_GROUPS = "ask the requester for larger or fewer groups"
+
+_ACCEPT = f"to accept the risk, approve the next task with `--exact --allow {OVERLAPPING_GROUPS}`"
+
+_SUBSETS, _SENT, _JUDGED, _SUMMED = "subsets", "sent", "judged", "summed"
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +90,7 @@ _STEP = TypeAdapter(_Step)
 def with_overlaps(
     rules: SiteRules, store: DatasetStore, context: Context, task: TaskView, *, entry: Entry, state: bytes
 ) -> SiteRules:
-    """Take the step of the leverage rule that is due in a round, and record it.
+    """Apply the rules on row sets to a round: object to small filters, and take the leverage rule's next step.
 
     Args:
         rules: the site's rules for the round.
@@ -91,18 +101,30 @@ def with_overlaps(
         state: the solver state that the round starts from.
 
     Returns:
-        The rules with the site's sums or objections, in the two rounds that have them.
+        The rules with the site's sums or objections, in the rounds that have them.
     """
+    if refused := filter_objections(store, task, entry):
+        members = enumerate(member_tasks(analysis_task(store, task)))
+        rules = replace(
+            rules, filter_reasons=tuple((at, refused[one.name]) for at, one in members if one.name in refused)
+        )
     if not has_row_sets(task) or _step(store, task, _SUMMED) is not None:
         return rules
     engine = StagedEngine(analysis_task(store, task))
     try:
-        (step, _, pooled), states = engine.overlap_step(state), engine.read_state(state).analyses
+        (step, _, pooled), current = engine.overlap_step(state), engine.read_state(state)
+        subsets = engine.subset_check if step == "before" else None
+        if subsets is not None and current.shared.rounds:
+            pooled = current.shared[CHECKED]
     except (ValueError, LookupError):
         return rules  # the engine reports the malformed state
-    if step == "before":
+    if step == "before" and subsets is None:
         return rules
-    check = _Check(store, context, task, entry)
+    check, states = _Check(store, context, task, entry), current.analyses
+    if subsets is not None and pooled is not None:
+        return replace(rules, overlap_reasons=tuple(check.judge_subsets(subsets, pooled, states).items()))
+    if subsets is not None:
+        return replace(rules, overlap_sums=check.send_subsets(subsets, states).astype("<f8").tobytes())
     if step == "send":
         return replace(rules, overlap_sums=check.send(states).astype("<f8").tobytes())
     if pooled is not None:
@@ -116,7 +138,7 @@ def warnings(
 ) -> list[str]:
     """The people whom a task would isolate, for the owner to read before approving it. Raises `PolicyError`.
 
-    `has_override` says that the approval has or needs the differencing override, which turns off the objection.
+    `has_override` says that the approval accepts overlapping groups, which turns off the objection.
     """
     if not has_row_sets(task):
         return []
@@ -124,10 +146,19 @@ def warnings(
     others = {other.key: sets for other in check.others if (sets := check.possible_sets(other))}
     use, earlier = check.use, list(check.earlier(others))
     people, found = newly_isolated(use.pin, use.columns, use.persons, earlier, check.min_cell), []
+    assert task.sums is not None, "an analysis sums vectors"
+    when = "only" if task.sums.version < SUBSET_CHECK_VERSION else "in some cases only"
+    consequence = f"{_NO_OBJECTION if has_override else _OBJECTION.format(when=when)}. To send nothing, reject the task"
+    stopped = filter_objections(store, task, entry)
+    if names := isolating_analyses(use.overlaps, use.sets, check.min_cell, with_levels=False, skipped=stopped):
+        found.append(
+            f"the rows of {listed(names)} and of the plan's other analyses differ so little that they single out fewer "
+            f"than {check.min_cell} of this site's people. {consequence}"
+        )
     if people.by_overlap:
         found.append(
             f"the differences between its rows or groups and those of other analyses single out {people.by_overlap} of "
-            f"this site's people. {_NO_OBJECTION if has_override else _OBJECTION}. To send nothing, reject the task"
+            f"this site's people. {consequence}"
         )
     if people.by_empty_cells:
         with_gaps = {one.task for one in earlier if one.pin.has_empty_cells}
@@ -156,6 +187,26 @@ class _Check:
         self.others = [one for one in others if not is_evaluation(one)]
         self._pins: dict[str, Pin | None] = {}
 
+    def send_subsets(self, subsets: SubsetOverlaps, states: Sequence[State]) -> Vector:
+        """The site's sums before the counts. Tasks that run at the same time meet in the full matrix."""
+        with self._store.ledger.locked():
+            if (sent := _step(self._store, self._task, _SUBSETS)) is None:
+                others = filter(self._is_open_analysis, self._context.tasks)
+                running = {one.key: self._included(one) if one.round > MATRIX_ROUND + 2 else None for one in others}
+                sent = _Step(tuple(subsets.summed(states)), self._entry.round, len(self._context.tasks), running)
+                self._record(_SUBSETS, sent)
+        return subsets.sums(self._site_rows(sent), [one.id for one in self._accounted(sent)])
+
+    def judge_subsets(self, subsets: SubsetOverlaps, pooled: Vector, states: Sequence[State]) -> dict[int, str]:
+        """The site's objections before the counts. The history counts only if all sites have sent the same one."""
+        if self._is_overridden():
+            return {}
+        if (sent := _step(self._store, self._task, _SUBSETS)) is None:
+            return dict.fromkeys(range(len(states)), f"{_LOST}: {_AGAIN}")
+        site, is_common = self._site_rows(sent), not self._omitted(pooled, sent)
+        found = subsets.verdict(pooled, site, subsets.summed(states), self.min_cell, uses_history=is_common)
+        return {at: f"{why}: {_FEWER_GROUPS}; {_ACCEPT}" for at, why in found.items()}
+
     def send(self, states: Sequence[State]) -> Vector:
         """The site's sums. A repeated round includes the same tasks."""
         with self._store.ledger.locked():
@@ -174,14 +225,11 @@ class _Check:
         summed, covered = overlaps.summed(states), set[str]()
         everything = [at for at, state in enumerate(states) if state.status is Status.RUNNING]
         if sent is None:
-            found = dict.fromkeys(everything, "this home has lost its record of the row sets that it sent")
+            found = dict.fromkeys(everything, _LOST)
         else:
             found = overlaps.verdict(pooled, self._site_rows(sent), summed, self.min_cell)
-            cohort, accounted = released_cohort(self._store, self._task), self._accounted(sent)
-            omitted = omitted_tasks(
-                pooled, {one.id: len(cohort & released_cohort(self._store, one)) for one in accounted}
-            )
-            covered = {one.key for one in accounted if one.id not in omitted}
+            omitted = self._omitted(pooled, sent)
+            covered = {one.key for one in self._accounted(sent) if one.id not in omitted}
         with self._store.ledger.locked():
             uncovered = [one for one in self.others if one.key not in covered and self._accepted_sets(one)]
             is_complete = not uncovered and not found
@@ -191,12 +239,11 @@ class _Check:
             sets = tuple(one for one in summed if not any(one in overlaps.spans[at] for at in found))
             running = {key: ones for key, ones in (sent.open if sent else {}).items() if key in covered}
             self._record(_JUDGED, _Step(sets, self._entry.round, open=running, is_complete=is_complete))
-        again = "ask the requester to publish the task again"
-        advice = "ask the requester for larger or fewer groups"
+        advice = _FEWER_GROUPS
         if sent is not None and any(sent.open.values()):
             advice += ", or to publish the task again once the analyses that run at the same time have ended"
-        advice += "; to accept the risk, approve the next task with `--exact --allow-differencing`"
-        return {at: f"{why}: {again if sent is None or why == _OVERTAKEN else advice}" for at, why in found.items()}
+        advice += f"; {_ACCEPT}"
+        return {at: f"{why}: {_AGAIN if sent is None or why == _OVERTAKEN else advice}" for at, why in found.items()}
 
     def record_summed(self, states: Sequence[State]) -> None:
         """After the round of objections, record the sets of the analyses that got through it."""
@@ -239,7 +286,17 @@ class _Check:
             if sets.get(other.key) and (pin := self._pin(other)) is not None:
                 if id(pin) not in compared:
                     compared[id(pin)] = Earlier(b"", pin, (), comparison(self._store, other, pin, self.use).positions)
-                yield replace(compared[id(pin)], task=other.id, sets=tuple(sets[other.key]))
+                earlier = replace(compared[id(pin)], task=other.id, sets=tuple(sets[other.key]))
+                yield replace(earlier, is_change_accepted=self._accepts(CHANGED_DATA, other))
+
+    def _accepts(self, risk: str, other: TaskView | None = None) -> bool:
+        return is_accepted(self._store, self._task, self._entry, risk, other)
+
+    def _omitted(self, pooled: Vector, sent: _Step) -> set[bytes]:
+        """The tasks in this site's matrix that another site may have left out."""
+        cohort = released_cohort(self._store, self._task)
+        expected = {one.id: len(cohort & released_cohort(self._store, one)) for one in self._accounted(sent)}
+        return omitted_tasks(pooled, expected)
 
     def _pin(self, other: TaskView) -> Pin | None:
         if (key := pin_id(self._store, other) or other.key) not in self._pins:
@@ -292,11 +349,8 @@ class _Check:
 
     def _is_overridden(self) -> bool:
         """The sets of all tasks are mixed in the matrix, so an override must cover each of them."""
-        approval = latest_approval(self._store, self._task, self._entry)
-        if approval is None or not approval.has_data_of(self._entry) or not approval.allows_differencing:
-            return False
         others = (one for one in self.others if self._accepted_sets(one))
-        return all(is_overridden(self._store, self._task, one, self._entry) for one in others)
+        return self._accepts(OVERLAPPING_GROUPS) and all(self._accepts(OVERLAPPING_GROUPS, one) for one in others)
 
     def _store_recovered_pins(self) -> None:
         """Keep the pins that were computed again, since their datasets may be replaced later."""

@@ -1,10 +1,13 @@
-"""The gate's rules for exact analyses, and their pins. `consent`, `cohort_rules` and `differencing` have the others.
+"""The history of a site's outputs without noise, and the rule that their data must not change.
 
 Two exact sums that differ in a few rows expose that difference. So all analyses under one privacy budget must read the
 same rows and values, whatever their datasets are called, unless the owner overrides that. From analysis version 2 on
 they may select different rows of those, which `differencing` checks; a task of version 1 must use the very same ones.
 Boosted trees count as an analysis of all their columns here. Their row set is the secret training split, which no
 subset can approach, so `differencing` leaves them out.
+
+Evaluations and Newton's sums have pins too, and conflict with any pin that has some of their rows. Trained models have
+none, and count once somebody has withdrawn from their dataset.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -17,84 +20,93 @@ from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.sum_terms import FIRST_VERSION
 from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.fl.data.samples import DatasetError, load_shard
+from bflnode.fl.sums.analyses.differencing.pins import OTHER_TIMES
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.node.data.datasets import MAX_REMEMBERED, OTHER_SCHEMA, summary
 from bflnode.node.privacy.accounting.budget import last_registration
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
+from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import PIN, Entry, Event
 from bflnode.node.workers.sum_jobs import sum_task
 
 from .analysed_rows import analysed_rows
-from .cohort_rules import check_cohort_policy, check_empty_columns, check_site_totals
 from .cohorts import has_registered_content, released_cohort
-from .consent import approve_command, check_consent, is_overridden
 from .requests import request_of
+from .risks import CHANGED_DATA, REPEATED_QUERY, is_accepted, risk_error
 
 COUNTING_ROUNDS = 1
 """Rounds in which an analysis of version 1 only counts; later versions take one more."""
 
 _UNKNOWN = "the data is not known to be the same"
 
+_CHANGED = f"{_UNKNOWN} (its dataset has been changed or removed)"
+
 _SECOND_EVALUATION = "it scores the same test rows again, and two similar models can differ in one person's prediction"
 
-_DIFFERENCING = "Subtracting their exact sums can expose single records (a differencing attack): to accept that risk"
+_DIFFERENCING = "Subtracting their exact sums can expose single records (a differencing attack)"
 
 _WITHDRAWAL = (
-    "People have withdrawn since that analysis, and they are the difference: subtracting the exact sums would show "
+    "People have withdrawn since that task, and they are the difference: subtracting the results would show "
     "members the values of the very people who withdrew (a differencing attack). Other columns or a subset are refused "
     "too. To protect them, ask the requester for a task with an epsilon (describe, evaluate or a prediction model), or "
-    "stay out with `bflnode task reject {task}`. To expose them nonetheless"
+    "stay out with `bflnode task reject {task}`"
 )
 
 
-def check_analysis(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
-    """Raise `PolicyError` unless a dataset may take this step of an exact analysis."""
-    check_consent(store, task, entry)
-    check_cohort_policy(store, task, entry)
-    check_empty_columns(store, task, entry)
-    footprint_of(store, task, entry.dataset)
-    others = [
-        other
-        for other in other_analyses(store, context, task, entry.budget)
-        if not is_overridden(store, task, other, entry)
-    ]
-    for other, found in _differences(store, task, others, entry):
-        if found:
-            risk = _WITHDRAWAL if _has_lost_people(store, other) else _DIFFERENCING
-            raise PolicyError(
-                f"compared with the analysis {other.specification.name!r} ({other.key[:12]}), {'; '.join(found)}. "
-                f"{risk.format(task=task.key[:12])}, run `{approve_command(task)} --allow-differencing`"
-            )
-    check_site_totals(store, context, task, entry, others)
+def check_history(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
+    """Raise `PolicyError` if a task's exact figures and an earlier output without noise would differ in a few rows."""
+    if task.profile.counts_in_pins:
+        footprint_of(store, task, entry.dataset)
+    others = list(noiseless_tasks(store, context, task, entry.budget))
+    conflicts = [*_differences(store, task, [one for one in others if _needs_same_data(task, one)], entry)]
+    if not task.takes_part:  # afterwards, it is for the later task to be compared with this one
+        conflicts += [(one, _changes(store, task, one, entry)) for one in others if not _needs_same_data(task, one)]
+    for other, clauses in conflicts:
+        repeats = [clause for clause in clauses if clause in (_SECOND_EVALUATION, OTHER_TIMES)]
+        changes = [clause for clause in clauses if clause not in repeats]
+        for risk, found in ((CHANGED_DATA, changes), (REPEATED_QUERY, repeats)):
+            if found and not is_accepted(store, task, entry, risk, other):
+                is_withdrawal = risk == CHANGED_DATA and _has_lost_people(store, other)
+                effect = _WITHDRAWAL.format(task=task.key[:12]) if is_withdrawal else _DIFFERENCING
+                label = f"{'task' if other.profile.has_model else 'analysis'} {other.specification.name!r}"
+                finding = f"compared with the {label} ({other.key[:12]}), {'; '.join(found)}. {effect}"
+                raise risk_error(store, task, entry, risk, finding)
 
 
-def other_analyses(store: DatasetStore, context: Context, task: TaskView, budget: str) -> Iterator[TaskView]:
-    """The analyses that have got sums from a budget's datasets, or still may. An unattributed one counts for all."""
+def noiseless_tasks(store: DatasetStore, context: Context, task: TaskView, budget: str) -> Iterator[TaskView]:
+    """The other tasks that have got output without noise from a budget's datasets, or still may.
+
+    A task whose dataset is not known counts for all budgets.
+    """
     for other in context.tasks:
-        if other.id == task.id or not other.profile.counts_in_pins:
+        if other.id == task.id or other.is_private:
             continue
         registration = last_registration(store.ledger.entries(other.key))
         is_registered = other.takes_part or (other.participant is None and registration is not None)
         is_coming = other.is_open and is_registered and store.ledger.decision(other.key) is not Event.REJECTED
-        if (is_coming or released_cohort(store, other)) and (registration is None or registration.budget == budget):
+        has_released = released_cohort(store, other) if other.is_masked else other.participant is not None
+        if (is_coming or has_released) and (registration is None or registration.budget == budget):
             yield other
 
 
+def other_analyses(store: DatasetStore, context: Context, task: TaskView, budget: str) -> Iterator[TaskView]:
+    """The analyses and boosted trees among `noiseless_tasks`."""
+    return (other for other in noiseless_tasks(store, context, task, budget) if other.profile.counts_in_pins)
+
+
 def with_footprint(store: DatasetStore, task: TaskView, registration: Entry) -> Entry:
-    """A registration's entry, with the footprint that later analyses are checked against if the task is one."""
-    if not task.profile.counts_in_pins:
-        is_counted = not task.profile.has_model  # an analysis with an epsilon
-        return replace(registration, analysed_rows=analysed_rows(store, task, registration) if is_counted else 0)
-    footprint = tuple(footprint_of(store, task, registration.dataset).items())
-    if has_row_sets(task) or task.profile.has_model:
+    """A registration's entry, with the footprint that later tasks are checked against if it has exact sums."""
+    rows = 0 if task.profile.has_model else analysed_rows(store, task, registration)
+    footprint = tuple(footprint_of(store, task, registration.dataset).items()) if task.profile.counts_in_pins else ()
+    if _has_pin(task) and not task.is_unstaged:
         from .pin_files import save_pin
         from .row_pins import use_of
 
-        footprint += ((PIN, save_pin(store.home, use_of(store, task, registration.dataset).pin)),)
-    rows = 0 if task.profile.has_model else analysed_rows(store, task, registration)
+        with suppress(PolicyError):  # `check_history` refuses a task that cannot do without its pin
+            footprint += ((PIN, save_pin(store.home, use_of(store, task, registration.dataset).pin)),)
     return replace(registration, footprint=footprint, analysed_rows=rows)
 
 
@@ -124,6 +136,45 @@ def footprint_of(store: DatasetStore, task: TaskView, name: str) -> Mapping[str,
     if isinstance(found, str):
         raise PolicyError(f"dataset {name} cannot be analysed: {found}")
     return found
+
+
+def _has_pin(task: TaskView) -> bool:
+    return task.has_exact_sums and is_of_table(task.terms)
+
+
+def _needs_same_data(task: TaskView, other: TaskView) -> bool:
+    """Whether two tasks conflict unless their data is known to be equal. Other pairs need evidence of a change."""
+    if not (task.profile.counts_in_pins and other.profile.counts_in_pins):
+        return False
+    is_first_version = task.is_unstaged and not (is_evaluation(task) and task.takes_abstentions)
+    return is_first_version or is_evaluation(task) == is_evaluation(other)
+
+
+def _changes(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Sequence[str]:
+    """The evidence that another task has used nearly the same data, as clauses for a message."""
+    if _has_pin(task) and _has_pin(other):
+        from .row_pins import common_row_changes
+
+        if (found := common_row_changes(store, task, entry.dataset, other)) is not None:
+            return found
+    if _dataset_name(store, other) != entry.dataset:
+        return ()
+    if _has_lost_people(store, other):
+        return ("it uses other rows",)
+    if other.participant is None or has_registered_content(store, other, replace(entry, view="")):
+        return ()
+    is_recorded = any(one.version for one in store.ledger.entries(other.key))
+    may_have_lost_people = not is_recorded and bool(load_withdrawals(store.home).people)
+    return (_CHANGED,) if may_have_lost_people or (task.has_exact_sums and other.has_exact_sums) else ()
+
+
+def _dataset_name(store: DatasetStore, task: TaskView) -> str:
+    """The dataset that a task was registered with, by the ledger or else the chain; empty if it is not known."""
+    registration = last_registration(store.ledger.entries(task.key))
+    if registration is not None and registration.dataset:
+        return registration.dataset
+    recognised = None if task.participant is None else store.recognise(task.id, task.participant.data_commitment)
+    return recognised[0] if recognised else ""
 
 
 def _has_lost_people(store: DatasetStore, other: TaskView) -> bool:
@@ -164,6 +215,8 @@ def _differences(
     store: DatasetStore, task: TaskView, others: Sequence[TaskView], entry: Entry
 ) -> Iterator[tuple[TaskView, Sequence[str]]]:
     """For other analyses, why the pair counts as differencing, as clauses for a message."""
+    if not task.profile.counts_in_pins:
+        return
     # On edition 5, a requester must not evade the rule for evaluations by asking for version 1.
     is_new_evaluation = is_evaluation(task) and task.takes_abstentions and not released_cohort(store, task)
     if not (_is_staged(task) or is_new_evaluation or task.profile.has_model):
@@ -171,7 +224,7 @@ def _differences(
     elif is_evaluation(task):
         for other in filter(is_evaluation, others):
             has_scored = other.is_open or other.status is None or other.round > COUNTING_ROUNDS + _is_staged(other)
-            yield other, _footprint_differences(store, task, other, entry) or (_SECOND_EVALUATION,) * has_scored
+            yield other, [*_footprint_differences(store, task, other, entry), *[_SECOND_EVALUATION] * has_scored]
     else:
         from .row_pins import pin_conflicts
 
@@ -180,7 +233,7 @@ def _differences(
             if found := conflicts[other.key]:
                 yield other, found
             elif _footprint_differences(store, task, other, entry):
-                yield other, (f"{_UNKNOWN} (its dataset has been changed or removed)",)
+                yield other, (_CHANGED,)
 
 
 def _footprint_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Sequence[str]:

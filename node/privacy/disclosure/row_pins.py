@@ -107,6 +107,20 @@ def pin_conflicts(
     return conflicts
 
 
+def common_row_changes(store: DatasetStore, task: TaskView, name: str, other: TaskView) -> tuple[str, ...] | None:
+    """How the data of two tasks differs; None if a pin is unknown, or if they have no row in common."""
+
+    def compute() -> tuple[str, ...] | None:
+        with suppress(PolicyError):
+            if (pin := earlier_pin(store, other)) is not None:
+                found = comparison(store, other, pin, use_of(store, task, name))
+                return found.differences if (found.positions >= 0).any() else None
+        return None
+
+    key = (*_use_key(store, task, name), _datasets_state(store), pin_id(store, other) or other.key)
+    return _remembered(_results, key, compute)
+
+
 def _other_split(pin: Pin, found: Comparison, use: Use) -> tuple[str, ...]:
     """Two models of the same rows still differ by the rows that only one of them held out for testing."""
     moved = use.moved_rows(pin, found.positions)
@@ -140,7 +154,8 @@ def _read_use(store: DatasetStore, task: TaskView, name: str) -> Use:
         source = store.keyed(store.path(name)), masks
     try:
         members = () if task.profile.has_model else member_tasks(analysis_task(store, task))
-        return read_use([one.task for one in members], shard, _salt(store), source)
+        analyses = [one.task for one in members if not one.task.analysis.evaluates_model]
+        return read_use(analyses, shard, _salt(store), source)
     except ValueError as error:
         raise PolicyError(f"dataset {name} cannot be analysed: {error}") from error
 

@@ -15,8 +15,8 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Entry, Event
 
 from .cohorts import released_cohort
-from .consent import approve_command
 from .requests import RequestedAnalysis, request_of
+from .risks import SITE_MEANS, is_accepted, risk_error
 
 _FIX = 'ask for site_effects = "none"'
 
@@ -31,13 +31,17 @@ def check_site_intercepts(store: DatasetStore, task: TaskView, entry: Entry, oth
         sites = most if other is task else min(most, len(released_cohort(store, other)))
         if sites >= needed:
             continue
-        remedy = f"{_FIX} in the linear model, or for at least {needed} sites"
-        if other is not task:
-            override = f"{approve_command(task)} --allow-differencing"
-            remedy = f"{_FIX} in the linear model if it has not run yet, or accept that risk with `{override}`"
-        raise PolicyError(
-            f"{text}. With fewer than {needed} sites, their difference gives each site's row count and mean: {remedy}"
-        )
+        finding = f"{text}. With fewer than {needed} sites, their difference gives each site's row count and mean"
+        if other is task:
+            raise PolicyError(f"{finding}: {_FIX} in the linear model, or for at least {needed} sites")
+        if not is_accepted(store, task, entry, SITE_MEANS, other):
+            finding += f": {_FIX} in the linear model if it has not run yet"
+            raise risk_error(store, task, entry, SITE_MEANS, finding)
+
+
+def has_intercept_pair(store: DatasetStore, task: TaskView, others: Sequence[TaskView]) -> bool:
+    """Whether the rule refuses the task because of another one, should too few sites take part."""
+    return any(other is not task for other, _ in _pairs(store, task, others))
 
 
 def site_intercept_warnings(store: DatasetStore, task: TaskView, others: Sequence[TaskView]) -> list[str]:

@@ -5,7 +5,7 @@ from bflnode.node.privacy.policy import Policy, PolicyError
 
 
 def check_raised_thresholds(policy: Policy, task: TaskView, name: str) -> None:
-    """Raise `PolicyError` if a model's exact sums, which pass no disclosure checks, would ignore a threshold.
+    """Raise `PolicyError` if exact sums without staged disclosure checks would ignore a threshold.
 
     The default thresholds are left to the owner's consent. The outcome depends on no row.
     """
@@ -16,13 +16,15 @@ def check_raised_thresholds(policy: Policy, task: TaskView, name: str) -> None:
         unmet["--max-leverage"] = policy.max_leverage, default.max_leverage
     # Without masks every member reads the site's own sums, whatever threshold the task declares.
     withstood = max(task.profile.colluders or 0, default.min_colluders)
-    if policy.min_colluders > withstood:
+    if policy.min_colluders > withstood and not task.is_analysis:  # `check_cohort_policy` has the analyses' rule
         unmet["--min-colluders"] = policy.min_colluders, withstood
     if not unmet:
         return
     raised = " ".join(f"{option} {value:g}" for option, (value, _) in unmet.items())
     relaxed = " ".join(f"{option} {value:g}" for option, (_, value) in unmet.items())
     other_task = "an analysis or a task with an epsilon"
+    if task.is_unstaged:
+        other_task = "the same analysis from a current bflnode, on a chain of edition 5 or later"
     if list(unmet) == ["--min-colluders"]:
         other_task = f"a task with secure aggregation and colluders = {policy.min_colluders}"
     raise PolicyError(

@@ -23,9 +23,10 @@ from bflnode.node.privacy.accounting.recovery import recover
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.table_content import with_view_digest
 from bflnode.node.privacy.disclosure.cohort_rules import analyses_without_site
-from bflnode.node.privacy.disclosure.exact import other_analyses, with_footprint
+from bflnode.node.privacy.disclosure.exact import noiseless_tasks, with_footprint
+from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.guarantee import has_fixed_delta
+from bflnode.node.privacy.guarantee import has_fixed_delta, is_of_table
 from bflnode.node.privacy.policy import PolicyError, load_policies
 from bflnode.node.privacy.preparation import missing_dataset_text
 from bflnode.node.state.actors import current_actor
@@ -86,19 +87,18 @@ def approval_entry(
     """The entry that approves a task for a dataset and reserves its cost.
 
     Others see whether a node takes part, so the cost is estimated from published counts alone. `named` lists the
-    accepted `NAMED_CONSENTS`.
+    accepted `NAMED_CONSENTS` and `RISKS`.
     """
     _require_fit(gate, task, name)
     entry = replace(gate.store.describe_view(Event.APPROVED, name, task.terms), task=task.key, approval=Approval.MANUAL)
     entry = replace(entry, consents=tuple(named))
     entry = with_view_digest(gate.store, task, entry)
     if task.profile.needs_exact_consent and consent:
-        entry = replace(entry, is_exact=True)
-        if consent is not Consent.DIFFERENCING:
-            return entry
-        others = other_analyses(gate.store, context, task, entry.budget)
+        entry = replace(entry, is_exact=True, allows_differencing=consent is Consent.DIFFERENCING)
+    if entry.allows_differencing or DIFFERENCING_RISKS.intersection(named):
+        others = noiseless_tasks(gate.store, context, task, entry.budget)
         keys = (other.key for other in (*others, *analyses_without_site(gate.store, context, task)))
-        return replace(entry, overrides=tuple(dict.fromkeys(keys)), allows_differencing=True)
+        entry = replace(entry, overrides=tuple(dict.fromkeys(keys)))
     if not task.is_private:
         return entry
     count = _registered_count(gate, task, name) or gate.published_count(task, entry)
@@ -152,7 +152,8 @@ def register(
     """Bind a task to a dataset, reserve its cost, and release the registration.
 
     A private task gets the noisy count, spread evenly over the classes. A recipe task has one class. An analysis gets
-    a constant, and other masked tasks get the count without its classes. The rest get the class histogram.
+    a constant, and other masked tasks get the count without its classes. The rest get the class histogram; of
+    a table, only the count and which classes occur.
     """
     gate.check(context, task, replace(approval_entry(gate, context, task, name), approval=approval))
     classes, profile = task.specification.classes, task.profile
@@ -168,6 +169,7 @@ def register(
     else:
         histogram = summary(gate.task_data(Event.COUNT, task, name).path).histogram
         histogram += (0,) * (classes - len(histogram))
+        histogram = _levelled(histogram) if is_of_table(task.terms) else histogram
     entry = _registration_entry(gate, task, name, sum(histogram), approval)
     entry = replace(entry, actor=current_actor()) if is_by_owner else entry
     commitment = gate.store.commitment(task.id, entry)
@@ -202,6 +204,12 @@ def registered_dataset(gate: Gate, context: Context, task: TaskView, old_salt: C
     if task.participant is not None and (registration is None or registration.dataset != name):
         _resume(gate, context, task, name, Approval.UNKNOWN)
     return name
+
+
+def _levelled(histogram: tuple[int, ...]) -> tuple[int, ...]:
+    """The same total, spread evenly over the classes that occur. Aggregation needs no more than that."""
+    shares = iter(uniform_histogram(sum(histogram), sum(count > 0 for count in histogram)))
+    return tuple(next(shares) if count else 0 for count in histogram)
 
 
 def _bound_name(gate: Gate, task: TaskView, old_salt: Callable[[], Hash]) -> str:

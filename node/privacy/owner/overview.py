@@ -104,7 +104,7 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
                 folders = {} if profile.defines_inputs else gate.store.folders()
                 name = min(found, key=lambda name: (bool(found[name]), name not in folders))
                 pending.append(offer(gate, context, task, name, found[name]))
-            elif not found and (has_manifest or not profile.has_model):
+            elif not found and (needs_decision or needs_consent or has_manifest or not profile.has_model):
                 pending.append(offer(gate, context, task, "", missing_dataset_text(gate.store.home, task)))
     return pending
 

@@ -4,8 +4,8 @@ The result has exact counts from the site's data. Show it only to the owner, and
 other machines can get.
 """
 
+from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
 
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.terms import plan_id
@@ -17,15 +17,16 @@ from bflnode.fl.models.architectures import UnknownArchitecture, architecture
 from bflnode.fl.sums.site_counts.rows import analysis_rows, people_text, training_rows
 from bflnode.fl.tables.schemas.columns import TargetClass, text_of
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.api.query_types import Query, QueryPart
+from bflnode.node.api.query_types import Query, QueryPart, QueryRisk
 from bflnode.node.privacy.context import NO_TASK, Context, TaskView
 from bflnode.node.privacy.disclosure.cohort_rules import newcomer_warning
 from bflnode.node.privacy.disclosure.cohorts import member_names
-from bflnode.node.privacy.disclosure.consent import NAMED_CONSENTS, UNSTAGED, latest_approval, needed_consents
+from bflnode.node.privacy.disclosure.consent import NAMED_CONSENTS, UNSTAGED, needed_consents
 from bflnode.node.privacy.disclosure.differencing import warnings as row_set_warnings
-from bflnode.node.privacy.disclosure.exact import check_analysis, other_analyses
-from bflnode.node.privacy.disclosure.filters import filter_effects
+from bflnode.node.privacy.disclosure.exact import other_analyses
+from bflnode.node.privacy.disclosure.filters import filter_effects, filter_objections, objection_warning
 from bflnode.node.privacy.disclosure.requests import Request, RequestedAnalysis, request_for, request_of
+from bflnode.node.privacy.disclosure.risks import OVERLAPPING_GROUPS, is_accepted
 from bflnode.node.privacy.disclosure.site_intercepts import site_intercept_warnings
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import is_of_table
@@ -34,10 +35,17 @@ from bflnode.node.state.privacy_ledger import Entry
 from bflnode.node.workers.sum_jobs import sum_task
 
 from .enrolment import Consent, approval_entry, candidates
+from .risk_list import EXACT, Risk, task_risks
 
 
 def task_query(
-    gate: Gate, context: Context, task: TaskView, dataset: str = "", consent: Consent = Consent.NONE
+    gate: Gate,
+    context: Context,
+    task: TaskView,
+    dataset: str = "",
+    consent: Consent = Consent.NONE,
+    *,
+    named: Sequence[str] = (),
 ) -> Query | None:
     """The query of an analysis or of a training task on tables; None for other tasks. Records nothing.
 
@@ -47,6 +55,7 @@ def task_query(
         task: open or over; only an open task gets figures about this site's rows.
         dataset: by default the dataset that the task is bound to, or else the first that it could use.
         consent: of an approval that is being prepared; by default the warnings assume the recorded approval.
+        named: the further risks that this approval accepts.
     """
     if task.profile.has_model and not is_of_table(task.terms):
         return None
@@ -63,6 +72,7 @@ def task_query(
         },
         "filters": [],
         "consents": {},
+        "risks": [],
         "warnings": [],
         "refusal": "",
     }
@@ -75,7 +85,7 @@ def task_query(
             query["dataset"] = dataset or _likely_dataset(gate, context, task, list(query["consents"]))
         if query["dataset"]:
             _add_site_figures(query, gate, task, request)
-            _add_verdict(query, gate, context, task, consent)
+            _add_verdict(query, gate, context, task, consent, named)
     except (PolicyError, DatasetError, UnknownArchitecture) as error:
         query["refusal"] = str(error)
     return query
@@ -123,32 +133,47 @@ def _add_site_figures(query: Query, gate: Gate, task: TaskView, request: Request
     query["warnings"] += () if task.is_private else warnings  # noise protects small groups too
 
 
-def _add_verdict(query: Query, gate: Gate, context: Context, task: TaskView, consent: Consent) -> None:
-    """Add the warnings that involve other tasks, and raise the gate's refusal of an approval."""
-    store = gate.store
-    entry = approval_entry(gate, context, task, query["dataset"], Consent.EXACT, named=list(query["consents"]))
+def risk_json(risk: Risk) -> QueryRisk:
+    """A risk in a command's answer."""
+    return {
+        "name": risk.name,
+        "text": risk.text,
+        "is_required": risk.is_required,
+        "details": list(risk.details),
+        "option": risk.option,
+    }
+
+
+def _add_verdict(
+    query: Query, gate: Gate, context: Context, task: TaskView, consent: Consent, named: Sequence[str]
+) -> None:
+    """Add the risks and the warnings that involve other tasks, and raise the gate's refusal of a plain approval."""
+    store, name, risks = gate.store, query["dataset"], list[Risk]()
+    with suppress(PolicyError):  # the check below gives the reason
+        risks = task_risks(gate, context, task, name)
+    query["risks"] = list(map(risk_json, risks))
+    is_bound = gate.ledger.binding(task.key) is not None
+    if is_bound and not consent:
+        assumed = approval_entry(gate, context, task, name)
+    else:
+        required = [risk.name for risk in risks if risk.is_required and risk.name != EXACT]
+        assumed = approval_entry(gate, context, task, name, consent or Consent.EXACT, named=[*required, *named])
     if task.profile.counts_in_pins:
-        others = list(other_analyses(store, context, task, entry.budget))
-        query["warnings"] += [f"it has {UNSTAGED}"] * task.is_unstaged
-        query["warnings"] += filter(None, [newcomer_warning(store, context, task)])
-        query["warnings"] += site_intercept_warnings(store, task, others)
-        with suppress(PolicyError):  # the check below gives the reason
-            has_override = _has_override(gate, context, task, entry, consent)
-            query["warnings"] += row_set_warnings(store, context, task, entry, has_override=has_override)
-    if gate.ledger.binding(task.key) is None:  # otherwise the node reports its obstacle, given the owner's overrides
-        gate.check(context, task, entry)
+        query["warnings"] += _analysis_warnings(gate, context, task, assumed)
+    if not is_bound:  # otherwise the node reports its obstacle, given the owner's overrides
+        gate.check(context, task, approval_entry(gate, context, task, name, Consent.EXACT, named=[*query["consents"]]))
 
 
-def _has_override(gate: Gate, context: Context, task: TaskView, entry: Entry, consent: Consent) -> bool:
-    """Whether the owner gives the differencing override, has given it, or cannot approve the task without it."""
-    recorded = None if consent else latest_approval(gate.store, task, replace(entry, is_exact=False))
-    if consent is Consent.DIFFERENCING or (recorded is not None and recorded.allows_differencing):
-        return True
-    try:
-        check_analysis(gate.store, context, task, entry)
-    except PolicyError as error:
-        return "--allow-differencing" in str(error)
-    return False
+def _analysis_warnings(gate: Gate, context: Context, task: TaskView, approval: Entry) -> list[str]:
+    store = gate.store
+    found = [objection_warning(*one) for one in filter_objections(store, task, approval).items()]
+    found += [f"it has {UNSTAGED}"] * task.is_unstaged
+    found += filter(None, [newcomer_warning(store, context, task)])
+    found += site_intercept_warnings(store, task, list(other_analyses(store, context, task, approval.budget)))
+    with suppress(PolicyError):  # the gate gives the reason
+        has_override = is_accepted(store, task, approval, OVERLAPPING_GROUPS)
+        found += row_set_warnings(store, context, task, approval, has_override=has_override)
+    return found
 
 
 def _analysis_part(analysis: RequestedAnalysis) -> QueryPart:

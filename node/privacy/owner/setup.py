@@ -19,6 +19,7 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.context import NO_TASK, Context, ContextReader, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.consent import needed_consents
+from bflnode.node.privacy.disclosure.filters import small_filters
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
@@ -30,7 +31,7 @@ _log = logging.getLogger(__name__)
 
 
 def founding_context(founding: TaskPublish) -> Context:
-    """The gate's context before there is a genesis, with the limit that joining is going to set."""
+    """The gate's context before there is a genesis, in which the first dataset may serve the founding task."""
     terms = terms_in_force(founding.terms, rules_of(LATEST_EDITION))
     task, limit = TaskView(NO_TASK, founding.specification, terms, is_founding=True), limit_agreed(terms)
     return Context(tasks=(task,), limit=Training().epsilon if limit is None else limit)
@@ -67,11 +68,20 @@ def consent_to_sums(
     store.set_policy(FIRST, policy.model_copy(update=changes))
 
 
+def allow_training_without_noise(home: Home) -> None:
+    """Let a founding task without noise use the first dataset. Other datasets and an explicit policy are unchanged."""
+    store = DatasetStore.of(home)
+    if FIRST in store.names() and (policy := store.policy(FIRST)).privacy == "default":
+        store.set_policy(FIRST, policy.model_copy(update={"privacy": "optional"}))
+
+
 def give_named_consents(home: Home, genesis: Genesis) -> None:
     """Accept every named risk of the founding tasks in a testnet's home, whose owner has written these tasks."""
     gate, context = Gate(DatasetStore.of(home)), genesis_context(home, genesis)
     for task in (one for one in context.tasks if one.profile.needs_exact_consent or selection_of(one.terms)):
-        if FIRST in gate.store.names() and (named := needed_consents(gate.store, task)):
+        if FIRST not in gate.store.names():
+            continue
+        if (named := needed_consents(gate.store, task)) or small_filters(gate.store, task, FIRST):
             with gate.ledger.locked():  # the registration still has to pass the gate
                 gate.ledger.append(approval_entry(gate, context, task, FIRST, Consent.EXACT, named=named))
 

@@ -1,7 +1,7 @@
 """Combines the pins of other tasks into a site's history, on the rows of the present dataset."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -26,23 +26,28 @@ class Earlier:
         task: its id, which seeds the projection.
         sets: indices among the pin's sets.
         positions: of the pin's rows in the present dataset; see `pins.Comparison`.
+        is_change_accepted: whether the owner accepts exposing the people who were removed or added since.
     """
 
     task: bytes
     pin: Pin
     sets: tuple[int, ...]
     positions: Positions
+    is_change_accepted: bool = False
 
 
 def history_of(own: Pin, present: Columns, earlier: Iterable[Earlier], min_cell: int) -> History:
     """The history for the leverage rule. It omits rows that a task lacks only because their target cell is empty.
 
     Those of earlier tasks are omitted only if they are few, since the rule does not protect an omitted row.
+    An accepted change omits the people whom it exposes anyway, so that the rule goes on protecting all others.
     """
     earlier = list(earlier)
     history, gone = _combined(len(present), earlier, "chosen")
     few = (one.pin.unlabelled for one in earlier if len(one.pin.unlabelled) < min_cell)
-    omitted = positions_in(np.concatenate([present.keys, gone]), np.unique(np.concatenate([own.unlabelled, *few])))
+    changed = (_changed_keys(one, present, min_cell) for one in earlier if one.is_change_accepted)
+    keys = np.unique(np.concatenate([own.unlabelled, *few, *changed]))
+    omitted = positions_in(np.concatenate([present.keys, gone]), keys)
     return History(history.bits, history.weights, history.gone, omitted[omitted >= 0])
 
 
@@ -79,10 +84,22 @@ def newly_isolated(
         return both, before, alone
 
     chosen, chosen_before, alone = leverages(own.chosen, history_of(own, present, earlier, min_cell))
-    actual, actual_before, _ = leverages(own.actual, _combined(len(present), earlier, "actual")[0])
+    with_gaps, gone = _combined(len(present), earlier, "actual")
+    if accepted := [_changed_keys(one, present, min_cell) for one in earlier if one.is_change_accepted]:
+        with_gaps = replace(
+            with_gaps, omitted=positions_in(np.concatenate([present.keys, gone]), np.concatenate(accepted))
+        )
+    actual, actual_before, _ = leverages(own.actual, with_gaps)
     by_overlap = (chosen >= ALONE) & (np.maximum(chosen_before, alone) < ALONE)
     by_empty_cells = isolates(actual, min_cell) & (actual >= np.maximum(chosen, actual_before) + MIN_RISE)
     return Isolated(int(np.count_nonzero(by_overlap)), int(np.count_nonzero(by_empty_cells)))
+
+
+def _changed_keys(earlier: Earlier, present: Columns, min_cell: int) -> Keys:
+    """The keys of the rows that are gone since an earlier task, and of the new ones if they are few."""
+    is_found = earlier.positions >= 0
+    new = np.delete(present.keys, earlier.positions[is_found])
+    return np.concatenate([earlier.pin.keys[~is_found], new if len(new) < min_cell else new[:0]])
 
 
 def _combined(rows: int, earlier: Sequence[Earlier], field: str) -> tuple[History, Keys]:

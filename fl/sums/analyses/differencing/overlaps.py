@@ -3,9 +3,10 @@
     values:  upper triangle of the matrix (`leverage.Membership`) | tally of the other tasks that the sites included
 
 It follows the one-way checks. In the next round, each site applies the leverage rule before it sends any value.
+`SubsetOverlaps` applies the same rule to the analyses' subsets two rounds earlier, before the one-way counts.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 from itertools import accumulate
@@ -16,7 +17,8 @@ from numpy.typing import NDArray
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.sums.analyses.limits import MIN_CELL
 from bflnode.fl.sums.analyses.rows import persons_of
-from bflnode.fl.sums.analyses.state import State
+from bflnode.fl.sums.analyses.state import State, Status
+from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
 
@@ -35,8 +37,16 @@ from .leverage import (
 from .row_sets import RowSets, without_empty_cells
 
 MAX_OWN_WIDTH = 384
-"""Columns for a task's own sets, which keeps the matrix within 2 MB. More sets are projected like earlier ones, and
-then the task's analyses pass or fail together."""
+"""Columns for a task's own sets, which keeps the matrix within 2 MB. In a task with more sets, equal ones share a
+column. Version 2 projects them like earlier sets instead, and then its analyses pass or fail together."""
+
+SUBSET_CHECK_VERSION = 3
+"""The first analysis version that checks subsets before the counts, and judges each analysis of a large plan alone."""
+
+_UNEQUAL = (
+    "in a plan of this size it is checked together with an analysis of the same groups, but discarded values give the "
+    "two different rows at this site, so it needs a task of its own"
+)
 
 TALLY_SLOTS = 64
 """Counters among which other tasks are spread by their id."""
@@ -74,9 +84,28 @@ class Overlaps:
         ends = [0, *accumulate(one.count for one in self.analyses)]
         self.spans = tuple(map(range, ends, ends[1:]))
         self.columns = tuple(dict.fromkeys(name for one in self.analyses for name in one.columns))
-        self._weights = projection(b"", ends[-1], MAX_OWN_WIDTH) if ends[-1] > MAX_OWN_WIDTH else None
-        self._width = HISTORY_WIDTH + min(ends[-1], MAX_OWN_WIDTH)
+        self._places = self._assign_places(ends[-1])
+        width = len(set(self._places.values()))
+        self._weights = projection(b"", width, MAX_OWN_WIDTH) if width > MAX_OWN_WIDTH else None
+        self._width = HISTORY_WIDTH + min(width, MAX_OWN_WIDTH)
         self.size = self._width * (self._width + 1) // 2 + TALLY_SLOTS
+
+    @property
+    def is_joint(self) -> bool:
+        """Whether the analyses can only pass or fail together."""
+        return self._weights is not None
+
+    def _assign_places(self, count: int, /) -> dict[int, int]:
+        """For each set in the matrix, its place among the task's own columns."""
+        if count <= MAX_OWN_WIDTH or self.analyses[0].task.version < SUBSET_CHECK_VERSION:
+            return {index: index for index in range(count)}
+        places = _numbered(dict(enumerate(key for one in self.analyses for key in one.definitions)))
+        if (distinct := len(set(places.values()))) > MAX_OWN_WIDTH:
+            raise UnsupportedTaskError(
+                f"the analyses have {distinct} different subsets, groups and levels, but the disclosure checks take at "
+                f"most {MAX_OWN_WIDTH}: merge levels, or split the plan into several tasks"
+            )
+        return places
 
     def masks(self, shard: Shard) -> Mask:
         """(sets, stored rows) of all analyses."""
@@ -108,7 +137,13 @@ class Overlaps:
         return np.concatenate([matrix[np.triu_indices(self._width)], tally])
 
     def verdict(
-        self, pooled: Vector, site: SiteRows, summed: Collection[int], min_cell: int = MIN_CELL
+        self,
+        pooled: Vector,
+        site: SiteRows,
+        summed: Collection[int],
+        min_cell: int = MIN_CELL,
+        *,
+        uses_history: bool = True,
     ) -> dict[int, str]:
         """The analyses to which a site objects, with its reasons.
 
@@ -120,19 +155,30 @@ class Overlaps:
             site: as it was for `sums`.
             summed: the sets of the analyses that are still running.
             min_cell: the fewest people that a combination of sets may isolate.
+            uses_history: whether the sets of other tasks count.
         """
         matrix, membership, summed = np.zeros((self._width, self._width)), self._membership(site), set(summed)
         matrix[np.triu_indices(self._width)] = pooled[:-TALLY_SLOTS]
         matrix += np.triu(matrix, 1).T
-        own = {at: [HISTORY_WIDTH + one for one in span if one in summed] for at, span in enumerate(self.spans)}
-        own = {at: columns for at, columns in own.items() if columns}
+        unequal = dict.fromkeys(self._misrepresented(site, summed), _UNEQUAL)
+        own = {at: self._columns_of(summed.intersection(span)) for at, span in enumerate(self.spans)}
+        own = {at: columns for at, columns in own.items() if columns and at not in unequal}
+        history = range(HISTORY_WIDTH if uses_history else 0)
 
         def reason(columns: Sequence[int], subject: str) -> str:
-            leverages = per_person(membership.leverages(matrix, [*range(HISTORY_WIDTH), *columns]), site.persons)
+            if not (chosen := list(dict.fromkeys((*history, *columns)))):
+                return ""
+            leverages = per_person(membership.leverages(matrix, chosen), site.persons)
             return _isolation_text(subject, leverages, min_cell)
 
         if full := self._limit_text(matrix):
-            return dict.fromkeys(own, full)
+            return unequal | dict.fromkeys(own, full)
+        return unequal | self._in_plan_order(own, reason)
+
+    def _in_plan_order(
+        self, own: Mapping[int, list[int]], reason: Callable[[Sequence[int], str], str]
+    ) -> dict[int, str]:
+        """The objections, given each analysis' columns and the test of a set of columns."""
         subject = "its subset, levels and filters, alone or with those of other analyses,"
         every = [column for columns in own.values() for column in columns]
         found = reason(every if self._weights is None else range(HISTORY_WIDTH, self._width), subject)
@@ -159,13 +205,64 @@ class Overlaps:
             return f"the task has more than {limit} independent row sets, the most that can be checked"
         return ""
 
+    def _columns_of(self, sets: Collection[int]) -> list[int]:
+        return sorted({HISTORY_WIDTH + self._places[index] for index in sets})
+
     def _membership(self, site: SiteRows) -> Membership:
-        is_sent = np.isin(np.arange(len(site.sets)), list(site.sent))
-        return Membership(site.history, site.sets & is_sent[:, None], self._weights)
+        return Membership(site.history, self._own_columns(site), self._weights)
+
+    def _own_columns(self, site: SiteRows) -> Mask:
+        """(places, rows). Each place has the union of its sets."""
+        columns = np.zeros((len(set(self._places.values())), site.sets.shape[1]), np.bool_)
+        for index in site.sent:
+            columns[self._places[index]] |= site.sets[index]
+        return columns
+
+    def _misrepresented(self, site: SiteRows, summed: Collection[int], /) -> list[int]:
+        """The analyses with a set that differs from its shared column, and that the matrix therefore cannot clear."""
+        columns = self._own_columns(site)
+        sent = (index for index in site.sent if index in summed)
+        unequal = {index for index in sent if not np.array_equal(site.sets[index], columns[self._places[index]])}
+        return [at for at, span in enumerate(self.spans) if unequal.intersection(span)]
 
     def _alone(self, shard: Shard, states: Sequence[State]) -> SiteRows:
         sets = self.masks(without_empty_cells(shard, self.columns))
         return SiteRows(sets, persons_of(shard), self.summed(states), History())
+
+
+class SubsetOverlaps(Overlaps):
+    """The same check in the task's first round, on the sets that decide the counts of the outcome.
+
+    No pooled count is known yet, and the matrix would describe the only person of a rare level. So the repetitions of
+    an analysis `by` a column share one place, and their levels wait for the full matrix.
+    """
+
+    def summed(self, states: Sequence[State]) -> list[int]:
+        """The indices of the sets over which the running analyses are going to count."""
+        running = (span for span, state in zip(self.spans, states, strict=True) if state.status is Status.RUNNING)
+        return [index for span in running for index in span if index in self._places]
+
+    def values_of(self, analyses: Collection[int]) -> Mask:
+        """Which of the summed values count rows of these analyses, and are of no use to the others."""
+        is_needed = np.arange(self._width) < HISTORY_WIDTH
+        for at, span in enumerate(self.spans):
+            if at not in analyses:
+                is_needed[self._columns_of(self._places.keys() & span)] = True
+        first, second = np.triu_indices(self._width)
+        return np.concatenate([~(is_needed[first] & is_needed[second]), np.zeros(TALLY_SLOTS, np.bool_)])
+
+    def _assign_places(self, _count: int, /) -> dict[int, int]:
+        pairs = zip(self.analyses, self.spans, strict=True)
+        return _numbered({span[index]: (one.task.name, index) for one, span in pairs for index in one.counted})
+
+    def _misrepresented(self, _site: SiteRows, _summed: Collection[int], /) -> list[int]:
+        return []
+
+
+def _numbered(keys: Mapping[int, Hashable]) -> dict[int, int]:
+    """Replace each key by its rank of first occurrence."""
+    numbers: dict[Hashable, int] = {}
+    return {index: numbers.setdefault(key, len(numbers)) for index, key in keys.items()}
 
 
 def tally_slot(task: bytes) -> int:

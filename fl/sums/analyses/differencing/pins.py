@@ -12,6 +12,8 @@ import numpy as np
 from .columns import ColumnDigest, Columns, Keys, Positions, numbered, positions_in
 from .leverage import Bits
 
+OTHER_TIMES = "it reports survival at other times"
+
 UNRECOGNISED = (
     "the node cannot tell which rows are the same (register the table once with a data dictionary, or add both "
     "datasets with --unit)"
@@ -82,7 +84,7 @@ def compare(pin: Pin, own: Pin, present: Columns, earlier: Callable[[], Columns 
     else:
         found = list(_changed_columns(pin, present, shared, positions, earlier))
     if any(own.report_times.get(key, times) != times for key, times in pin.report_times.items()):
-        found.append("it reports survival at other times")
+        found.append(OTHER_TIMES)
     return Comparison(positions, tuple(found))
 
 

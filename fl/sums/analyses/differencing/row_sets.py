@@ -5,7 +5,7 @@ time and hazard cut. Empty cells are not a choice, and one patient's missing val
 So the sets are taken from a copy of the data in which each empty cell has the most common value of its column.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -32,6 +32,8 @@ class RowSets:
 
     Attributes:
         count: their number, which depends only on the task.
+        definitions: one key per set. Sets with equal keys have the same rows, unless a filter discards values.
+        counted: the indices of the sets that decide the analysis' count of events: its rows, and its censoring time.
         columns: the names of all columns that the analysis reads.
         time: the name of its follow-up time; empty if it uses none.
     """
@@ -57,6 +59,13 @@ class RowSets:
         self._censor_at = planned.censor_at if planned else None
         self._cuts = planned.hazard_cuts if planned else ()
         self.count = len(self._groups) + len(self._terms) + (self._censor_at is not None) + len(self._cuts)
+        self.counted = (0,) if self._censor_at is None else (0, len(self._groups) + len(self._terms))
+        parts: list[Hashable] = [one and (self._selection.columns[one[0]].name, one[1]) for one in self._groups]
+        parts += supports
+        parts += [] if self._censor_at is None else [("censored", self.time, self._censor_at)]
+        parts += [("after", self.time, self._censor_at, cut) for cut in self._cuts]
+        subset = frozenset(planned.subset if planned else ())
+        self.definitions = tuple((subset, part) for part in parts)
 
     def masks(self, shard: Shard) -> Mask:
         """(sets, stored rows)."""

@@ -6,6 +6,7 @@ Each analysis passes through its own stages (`members.Stage`), and fails without
 """
 
 import hashlib
+from collections.abc import Collection
 from dataclasses import replace
 from itertools import accumulate
 
@@ -24,7 +25,7 @@ from .objections import random_slot
 from .own_fits import site_estimate_parts
 from .site_rules import SiteRules
 from .state import TaskState
-from .task_check import task_check
+from .task_check import TaskCheck, subset_check, task_check
 
 MAX_LENGTH = 640_000
 """Words of a task's vector: two of the largest regressions. The final state then still fits into a proof."""
@@ -47,12 +48,15 @@ class StagedEngine:
 
     def __init__(self, task: SumTask) -> None:
         self.task, self.check = task, task_check(task)
+        self.subset_check = subset_check(task)
+        checks = {int(Stage.ROWS): self.subset_check, _CHECK_ROUND: self.check}
+        self._checks: dict[int, TaskCheck] = {done: check for done, check in checks.items() if check is not None}
         self.members = tuple(Member(one, has_task_check=self.check is not None) for one in member_tasks(task))
         self.stages = max(member.extra_stages() for member in self.members)
         self._inputs = [self._find_inputs(index) for index in range(len(self.members))]
         self._offsets = [0, *accumulate(member.length + 1 for member in self.members)]
-        self._check_layout = {} if self.check is None else {CHECKED: self.check.size}
-        self.length = self._offsets[-1] + packed_length(self._check_layout)
+        check_size = max((check.size for check in self._checks.values()), default=0)
+        self.length = self._offsets[-1] + packed_length({CHECKED: check_size})
         if self.length > MAX_LENGTH:
             raise UnsupportedTaskError(
                 f"the analyses together need {self.length:,} words per round, but the limit is {MAX_LENGTH:,}: remove "
@@ -128,24 +132,23 @@ class StagedEngine:
             analyses.append(following)
         is_final = all(one.status is not Status.RUNNING for one in analyses)
         shared = State(Status.FINISHED if is_final else Status.RUNNING, done + 1, total.sites)
-        if self.check is not None and done == _CHECK_ROUND and not is_final:
-            shared = shared.updated(unpack(self._check_layout, total.values[self._offsets[-1] :]))
+        if done in self._checks and not is_final:
+            shared = shared.updated(unpack({CHECKED: self._checks[done].size}, total.values[self._offsets[-1] :]))
         return RoundResult(start.model, TaskState(shared, tuple(analyses)).to_bytes(), is_final)
 
     def _statistic(self, start: RoundStart, shard: Shard, rules: SiteRules) -> Statistic:
         state = self.read_state(start.state)
         if state.is_final or state.shared.rounds >= start.number:
             raise ValueError("the state is not that of an earlier round")
-        (step, running, pooled), values = self.overlap_step(start.state), np.zeros(self.length)
-        reasons = dict.fromkeys(rules.refused, "this site's policy does not allow it")
-        if self.check is not None and pooled is not None:
+        values, done = np.zeros(self.length), state.shared.rounds
+        running = [index for index, one in enumerate(state.analyses) if one.status is Status.RUNNING]
+        reasons = dict.fromkeys(rules.refused, "this site's policy does not allow it") | dict(rules.filter_reasons)
+        if (judged := self._checks.get(done - 1)) is not None:
             if rules.overlap_reasons is None:
-                reasons = {**self.check.objections(pooled, shard, state.analyses, rules.min_cell), **reasons}
+                reasons = {**judged.objections(state.shared[CHECKED], shard, state.analyses, rules.min_cell), **reasons}
             reasons = dict(rules.overlap_reasons or ()) | reasons
-        if self.check is not None and step == "send":
-            sums = np.frombuffer(rules.overlap_sums, "<f8")
-            parts = {CHECKED: sums if len(sums) else self.check.site_sums(shard, state.analyses)}
-            values[self._offsets[-1] :] = pack(self._check_layout, dict(parts), self.length - self._offsets[-1])
+        if done in self._checks:
+            values[self._offsets[-1] :] = self._check_slot(state, shard, rules, refused=reasons)
         objections = []
         for index in running:
             member, first, end = self.members[index], self._offsets[index], self._offsets[index + 1]
@@ -158,6 +161,17 @@ class StagedEngine:
                 values[first:end] = random_slot(rules.secret, context, member.length)
                 objections.append(f"{member.source.label}: {error}")
         return Statistic(values, objections=tuple(objections))
+
+    def _check_slot(self, state: TaskState, shard: Shard, rules: SiteRules, *, refused: Collection[int]) -> Vector:
+        """The site's part of a task-wide check. An objection in the first round also hides the analysis' size here."""
+        check, length = self._checks[state.shared.rounds], self.length - self._offsets[-1]
+        sums = np.frombuffer(rules.overlap_sums, "<f8")
+        sums = sums if len(sums) else check.site_sums(shard, state.analyses)
+        words = pack({CHECKED: check.size}, {CHECKED: sums}, length)
+        if refused and self.subset_check is not None and check is self.subset_check:
+            whole_words = np.flatnonzero(self.subset_check.values_of(refused))
+            words[whole_words] = random_slot(rules.secret, CHECKED.encode(), length)[whole_words]
+        return words
 
     def _site_slot(self, index: int, state: TaskState, start: RoundStart, shard: Shard, rules: SiteRules) -> Vector:
         member, own = self.members[index], self._with_inputs(index, state)

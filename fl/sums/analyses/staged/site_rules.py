@@ -17,6 +17,7 @@ class SiteRules:
         overlap_sums: the site's values of the task-wide check with its other tasks, as little-endian float64.
         overlap_reasons: its objections from that check. Without these two, the engine checks the task alone.
         position: the site's index in the cohort, which is the place of its own estimates; None withholds them.
+        filter_reasons: further positions to which the site objects in any round, with its reasons.
     """
 
     min_cell: int = MIN_CELL
@@ -26,3 +27,4 @@ class SiteRules:
     overlap_sums: bytes = field(default=b"", repr=False)
     overlap_reasons: tuple[tuple[int, str], ...] | None = None
     position: int | None = None
+    filter_reasons: tuple[tuple[int, str], ...] = ()

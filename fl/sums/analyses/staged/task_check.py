@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from bflnode.fl.data.samples import Shard
-from bflnode.fl.sums.analyses.differencing.overlaps import Overlaps
+from bflnode.fl.sums.analyses.differencing.overlaps import SUBSET_CHECK_VERSION, Overlaps, SubsetOverlaps
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
@@ -32,3 +32,10 @@ class TaskCheck(Protocol):
 def task_check(task: SumTask) -> TaskCheck | None:
     """The leverage rule on the task's row sets; None for an evaluation, whose rows the requester cannot choose."""
     return None if task.analysis.evaluates_model else Overlaps([member.task for member in member_tasks(task)])
+
+
+def subset_check(task: SumTask) -> SubsetOverlaps | None:
+    """The leverage rule before the one-way counts; None for an evaluation, and in version 2."""
+    if task.analysis.evaluates_model or task.version < SUBSET_CHECK_VERSION:
+        return None
+    return SubsetOverlaps([member.task for member in member_tasks(task)])

@@ -1,0 +1,167 @@
+"""The gate's policy checks: one list for each class of output. Each check raises `PolicyError` to refuse.
+
+Checks that read no row come first, so that the reason of a site that has not consented never depends on its data.
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from types import MappingProxyType
+
+from bflnode.consensus.chain.terms import selection_of, sends_statistics
+from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.models.forest import TREES
+from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+
+from .context import NO_TASK, Context, TaskView
+from .datasets.store import DatasetStore
+from .disclosure.cohort_rules import check_cohort_policy, check_empty_columns, check_site_totals
+from .disclosure.consent import check_consent, check_metrics_consent, check_training_filters
+from .disclosure.exact import check_history, other_analyses
+from .disclosure.thresholds import check_raised_thresholds
+from .guarantee import is_of_table
+from .output_classes import OutputClass, output_class
+from .policy import Policy, PolicyError
+from .preparation import manifest_model
+
+
+@dataclass(frozen=True, slots=True)
+class Release:
+    """An output that is about to leave, or an approval of a task's outputs.
+
+    Attributes:
+        policy: the policy of the entry's dataset.
+        requires_privacy: resolves that policy's default, which may read the whole ledger.
+    """
+
+    store: DatasetStore
+    context: Context
+    task: TaskView
+    entry: Entry
+    policy: Policy
+    requires_privacy: Callable[[], bool]
+
+    @property
+    def is_member_file(self) -> bool:
+        """Whether this is the size in a founder's member file, which precedes the task and any consent to it."""
+        return self.task.id == NO_TASK and self.entry.event is Event.COUNT
+
+
+def check_policy(release: Release) -> None:
+    """Apply the checks of all outputs, then those of the output's class."""
+    for check in (_not_rejected, _allowed_requester, _supported_terms):
+        check(release)
+    for check in CHECKS[output_class(release.task, release.entry)]:
+        check(release)
+
+
+def _not_rejected(release: Release) -> None:
+    entry = release.entry
+    is_owners = entry.approval is Approval.MANUAL or entry.event is Event.COUNT  # a count precedes a registration
+    if not is_owners and release.store.ledger.decision(release.task.key) is Event.REJECTED:
+        raise PolicyError("the owner has rejected it; `bflnode task approve` reverses that")
+
+
+def _allowed_requester(release: Release) -> None:
+    task, name, requesters = release.task, release.entry.dataset, release.policy.requesters
+    if requesters and not task.is_founding and account_text(task.requester) not in requesters:
+        raise PolicyError(f"its requester may not use dataset {name}: see `bflnode data policy {name}`")
+
+
+def _supported_terms(release: Release) -> None:
+    """The chain refuses most of these too, but a site does not depend on that."""
+    task, specification = release.task, release.task.specification
+    if task.has_recipe and (specification.classes != 1 or sends_statistics(task.terms)):
+        raise PolicyError("a recipe task must have one class, and train locally: ask its requester to publish it again")
+    if task.profile.reveals_rows and (task.is_private or not task.is_masked):
+        raise PolicyError("trees need secure aggregation, and cannot give an epsilon: ask for another task")
+    if specification.architecture.startswith(f"{TREES}/") and task.profile.trains_locally:
+        raise PolicyError("trees cannot be trained by gradient steps: ask its requester to publish it again")
+    has_numeric_target = is_of_table(task.terms) and specification.classes == 1 and not task.has_recipe
+    if has_numeric_target and not sends_statistics(task.terms):
+        raise PolicyError('gradient training cannot fit a numeric target: ask for a task with solver = "newton"')
+
+
+def _privacy_unit(release: Release) -> None:
+    entry, unit = release.entry, release.policy.unit
+    if unit and entry.version and not entry.unit:
+        raise PolicyError(f"dataset {entry.dataset} has lost its privacy unit: add it again with --unit {unit}")
+
+
+def _optional_privacy(release: Release) -> None:
+    if not release.requires_privacy():
+        return
+    name, action = release.entry.dataset, "trains without noise"
+    if release.entry.event is Event.PROBE:
+        action = "publishes raw samples"
+    fault = f"and the task {action}: ask for a task with an epsilon"
+    if release.task.has_recipe:
+        fault = "which a recipe cannot give: use another dataset"
+    raise PolicyError(
+        f"dataset {name} requires differential privacy, {fault}, or give up the guarantee with "
+        f"`bflnode data policy {name} --privacy optional`"
+    )
+
+
+def _approved_code(release: Release) -> None:
+    """The node adds no noise to a recipe's output, so the owner's approval of the code is the only protection."""
+    task, home, name = release.task, release.store.home, release.entry.dataset
+    if not task.has_recipe or release.is_member_file:
+        return
+    if release.entry.event is Event.PROBE:
+        raise PolicyError("a recipe task cannot publish raw samples: ask for a task that compares updates")
+    requester, model = None if task.is_founding else task.requester, manifest_model(home, task)
+    recipe = None if model is None else model.manifest.recipe  # training needs the manifest, and checks again
+    settings = () if recipe is None else recipe.settings
+    try:
+        RecipeStore(home).installation(task.specification.architecture, task.id, requester, name, settings)
+    except DatasetError as error:
+        raise PolicyError(str(error)) from error
+
+
+def _thresholds(release: Release) -> None:
+    """A staged analysis applies the owner's thresholds in its rounds. Other exact sums cannot."""
+    task = release.task
+    if task.has_exact_sums and (task.profile.has_model or task.is_unstaged):
+        check_raised_thresholds(release.policy, task, release.entry.dataset)
+
+
+def _metrics_consent(release: Release) -> None:
+    check_metrics_consent(release.store, release.task, release.entry)
+
+
+def _consent_and_filters(release: Release) -> None:
+    task = release.task
+    is_accepted_by_joining = task.is_founding and not task.profile.counts_in_pins
+    if not (is_accepted_by_joining or release.is_member_file):
+        check = check_consent if task.has_exact_sums else check_training_filters
+        check(release.store, task, release.entry)
+
+
+def _unchanged_data(release: Release) -> None:
+    """Training may go on, and start again, without people who have withdrawn. Exact figures would show them."""
+    task = release.task
+    has_exact_metrics = selection_of(task.terms) is not None and not task.is_private
+    if (task.has_exact_sums or has_exact_metrics) and not release.is_member_file:
+        check_history(release.store, release.context, task, release.entry)
+
+
+def _cohort(release: Release) -> None:
+    store, context, task, entry = release.store, release.context, release.task, release.entry
+    if task.profile.counts_in_pins and not release.is_member_file:
+        check_cohort_policy(store, task, entry)
+        check_empty_columns(store, task, entry)
+        check_site_totals(store, context, task, entry, list(other_analyses(store, context, task, entry.budget)))
+
+
+_WITHOUT_NOISE = (_thresholds, _consent_and_filters, _metrics_consent, _cohort, _unchanged_data)
+
+CHECKS: Mapping[OutputClass, tuple[Callable[[Release], None], ...]] = MappingProxyType(
+    {
+        OutputClass.PRIVATE: (_privacy_unit, _metrics_consent),
+        OutputClass.POOLED: _WITHOUT_NOISE,
+        OutputClass.OPEN: (_optional_privacy, _approved_code, *_WITHOUT_NOISE),
+    }
+)
+"""An open output passes every check of a pooled one, so no task escapes a check by showing more."""

@@ -76,6 +76,8 @@ class Query(TypedDict):
     filters: list[QueryFilter]
     consents: dict[str, str]
     """The risks that need `task approve --allow NAME`, by name."""
+    model_origin: NotRequired[str]
+    """Where the weights come from, if the open task scores a model that its requester supplied."""
     risks: NotRequired[list[QueryRisk]]
     """All risks for this dataset, as on the steward's page; empty if no consent allows the task."""
     warnings: list[str]

@@ -1,21 +1,17 @@
 """The dry run's forecast of whether a task on tables will beat training alone. It stays on the requester's machine."""
 
 from collections.abc import Iterator
-from contextlib import suppress
 
 from bflnode.consensus.chain.terms import MAX_EPSILON_MILLI
-from bflnode.fl.data.samples import DatasetError, LabelledData, load_shard
 from bflnode.fl.models.architectures import SPLINES
 from bflnode.fl.serving.outlook import Doubt, Proposal, boosting_leads, doubt_about
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.fl.tables.views.derivation import derivation
-from bflnode.fl.tables.views.rows import view_of
 from bflnode.node.config.home import Home
-from bflnode.node.data.datasets import summary
-from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.task_file import MILLI
+
+from .own_data import fitting_data
 
 NO_DATASET = (
     "No local dataset fits this task, so there is no forecast of whether it beats training alone. Sites with "
@@ -38,33 +34,15 @@ def outlook_notes(home: Home, order: Draft) -> Iterator[str]:
     if terms.selection is not None and not terms.selection.trains:
         return
     schema = Schema.from_bytes(order.schema)
-    if (found := _training_rows(home, order, schema)) is None:
+    if (found := next(fitting_data(home, order), None)) is None:
         yield NO_DATASET
         return
-    name, train = found
+    name, train = found.name, found.rows.train
     shares_noise = profile_of(order.body).offers_shared_noise
     task = Proposal(kind == SPLINES, specification.clients_start, terms.epsilon_milli / MILLI, shares_noise)
     if doubt := doubt_about(task, schema, train, boosting_leads(schema, train)):
         chance = "is unlikely to" if doubt.cause == "boosting" else "may well not"
         yield f"Warning: this task {chance} beat training alone: {_reason(doubt, task, name)} {_advice(doubt)}"
-
-
-def _training_rows(home: Home, order: Draft, schema: Schema) -> tuple[str, LabelledData] | None:
-    """The first dataset that fits. A registered table's view is derived in memory: the schema is not stored yet."""
-    store = DatasetStore.of(home)
-    for name in store.names():
-        with suppress(DatasetError):
-            known = summary(store.path(name))
-            if known.is_table:
-                derived = derivation(Schema.from_bytes(known.dictionary), schema)
-                train = view_of(load_shard(store.path(name)), derived).train
-            elif known.misfit(order.body.specification, order.body.terms):
-                continue
-            else:
-                train = load_shard(store.path(name), exact=False).train
-            if len(train):
-                return name, train
-    return None
 
 
 def _reason(doubt: Doubt, task: Proposal, dataset: str) -> str:

@@ -174,6 +174,7 @@ class Context:
         is_automatic: `tasks.automatic`.
         is_client: `training.enabled`.
         index: from `ContextReader`; read it by `task_index`.
+        model_origins: by task id, where the model that an open task scores comes from; only for the owner's screens.
     """
 
     tasks: tuple[TaskView, ...] = ()
@@ -185,6 +186,7 @@ class Context:
     is_client: bool = True
     accepts_unchanged_models: bool = field(default=False, compare=False)
     index: TaskIndex | None = field(default=None, compare=False, repr=False)
+    model_origins: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
 
     def task_index(self) -> TaskIndex | None:
         """The index; None if there is none, or if this is a copy with other tasks."""

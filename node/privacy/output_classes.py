@@ -1,4 +1,4 @@
-"""The three classes of output, and the class that each kind of task declares. The gate has a list of checks per class."""
+"""The three classes of output, and the class that each kind of task declares. `checks` has a list per class."""
 
 from collections.abc import Mapping
 from enum import StrEnum

@@ -29,6 +29,7 @@ from bflnode.node.state.journal import Journal
 from bflnode.node.state.privacy_ledger import Entry
 
 from .descriptions import ABSTAINED, MAX_REASON, NEXT_ROUND
+from .model_origins import model_origins
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +97,7 @@ def load_gate(home: Home, reader: Questions, *, is_writing: bool = True) -> tupl
     import_history(store, context, Journal(home.rounds), is_durable=is_writing)
     if is_writing:
         recover(store, context)
-    return Gate(store), context
+    return Gate(store), replace(context, model_origins=model_origins(reader, context))
 
 
 def open_task(reader: Questions, context: Context, reference: str) -> TaskView:
@@ -217,12 +218,14 @@ def _refuse_with_risks(gate: Gate, context: Context, task: TaskView, choices: Ch
         return
     _require_known(choices, risks)
     lacking = [risk for risk in risks if risk.is_required and risk.name not in choices.accepted]
-    if not any(risk.name in RISKS for risk in lacking):
+    if not any(risk.details for risk in lacking):
         return  # the gate's own advice is complete
     options = [risk.option for risk in risks if risk.is_required or risk.name in choices.accepted]
     if len(gate.store.names()) > 1:
         options.insert(0, f"--data {choices.dataset}")
-    reasons = ". Also, ".join(risk.details[0] if risk.details else risk.text for risk in lacking)
+    reasons = ". Also, ".join(
+        "; ".join(risk.details if risk.name in RISKS else (risk.text, *risk.details)) for risk in lacking
+    )
     raise PolicyError(
         f"{reasons}. To accept {'these risks' if lacking[1:] else 'that risk'}, run "
         f"`bflnode task approve {short(task.key)} {' '.join(options)}`"

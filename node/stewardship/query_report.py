@@ -48,6 +48,8 @@ def _facts(query: Query) -> Iterator[tuple[str, str]]:
         yield line
         if part["rows"] is not None:
             yield "  rows here", _rows_text(part, query["dataset"])
+    if "model_origin" in query:
+        yield "scored model", query["model_origin"]
     if query["classes"]:
         classes = (name if values == name else f"{name}: {values}" for name, values in query["classes"].items())
         yield "classes", _shortened("; ".join(classes))

@@ -16,6 +16,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.config.toml_file import first_fault
 from bflnode.node.formatting import tokens_text
 from bflnode.node.operations.drafting import draft_task
+from bflnode.node.operations.plan_trial import trial_notes
 from bflnode.node.operations.publishing import publish_draft, require_publishable
 from bflnode.node.operations.quote import Plan, plan_text
 from bflnode.node.operations.review import has_settings_of, review_draft
@@ -76,6 +77,8 @@ class Request:
             plan, earlier = review_draft(reader, self.home, order), _earlier_task(reader, order)
         if earlier is not None:
             return Quote(plan["name"], 0.0, "", AnalysisTask(self.home, earlier, self.report), plan)
+        with translated():
+            plan["notes"] += trial_notes(self.home, order)
         return Quote(plan["name"], plan["cost"] / TOKEN, plan["obstacle"], None, plan)
 
     def publish(self) -> AnalysisTask:

@@ -192,8 +192,9 @@ def task_publish(
         plan = review_draft(reader, home, order)
         if dry_run:
             from bflnode.node.operations.outlook import outlook_notes
+            from bflnode.node.operations.plan_trial import trial_notes
 
-            plan["notes"] += outlook_notes(home, order)
+            plan["notes"] += [*outlook_notes(home, order), *trial_notes(home, order)]
             emit(plan, as_json, render_plan)
             return
         require_publishable(reader, home, order, plan)

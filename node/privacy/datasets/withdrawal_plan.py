@@ -331,9 +331,9 @@ def _task_effects(
             yield TaskEffect(task.key, name, "continues", text)
         elif not task.is_private:
             text = (
-                f"has {'sums' if task.profile.pins_data else 'models'} without noise that include these people, so later "
-                "results without noise can expose them (differencing). The node refuses later exact analyses of these "
-                "rows: use tasks with an epsilon, or accept the risk with "
+                f"has {'sums' if task.profile.pins_data else 'models'} without noise that include these people, so "
+                "later results without noise can expose them (differencing). The node refuses later exact analyses of "
+                "these rows: use tasks with an epsilon, or accept the risk with "
                 "`bflnode task approve TASK --exact --allow changed-data`"
             )
             yield TaskEffect(task.key, name, "finished", text)

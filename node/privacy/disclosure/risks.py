@@ -24,7 +24,7 @@ RISKS: Mapping[str, str] = MappingProxyType(
     {
         CHANGED_DATA: "members can subtract an earlier result, and learn the values of the people who have been "
         "withdrawn, added or corrected since",
-        REPEATED_QUERY: "members can compare this result with a very similar earlier one, and learn one person's outcome",
+        REPEATED_QUERY: "members can compare this result with a similar earlier one, and learn one person's outcome",
         SITE_TOTALS: "members can subtract a result without this site, and learn this site's totals",
         OTHER_SITES: "members can learn the totals of a site that stays out or joins, without that site's consent",
         SITE_MEANS: "members can combine this result with an earlier one, and learn each site's size and means",

@@ -76,6 +76,8 @@ def task_query(
         "warnings": [],
         "refusal": "",
     }
+    if origin := context.model_origins.get(task.key):
+        query["model_origin"] = origin
     try:
         request = request_of(gate.store, task)
         query["parts"] = [_analysis_part(one) for one in request.analyses] or _model_parts(task, request.schema)
@@ -148,7 +150,7 @@ def _add_verdict(
     query: Query, gate: Gate, context: Context, task: TaskView, consent: Consent, named: Sequence[str]
 ) -> None:
     """Add the risks and the warnings that involve other tasks, and raise the gate's refusal of a plain approval."""
-    store, name, risks = gate.store, query["dataset"], list[Risk]()
+    name, risks = query["dataset"], list[Risk]()
     with suppress(PolicyError):  # the check below gives the reason
         risks = task_risks(gate, context, task, name)
     query["risks"] = list(map(risk_json, risks))

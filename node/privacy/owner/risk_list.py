@@ -11,6 +11,7 @@ from bflnode.node.privacy.disclosure.differencing import warnings as row_set_war
 from bflnode.node.privacy.disclosure.exact import has_row_sets, other_analyses
 from bflnode.node.privacy.disclosure.filters import small_filters
 from bflnode.node.privacy.disclosure.risks import (
+    METRICS_CONSENTS,
     OTHER_SITES,
     OVERLAPPING_GROUPS,
     RISKS,
@@ -50,7 +51,12 @@ class Risk:
 
 def task_risks(gate: Gate, context: Context, task: TaskView, name: str) -> list[Risk]:
     """The risks of a task for a dataset, required ones first. Raises `PolicyError` if no consent allows the task."""
-    risks = {one: Risk(one, NAMED_CONSENTS[one].risk) for one in needed_consents(gate.store, task)}
+    origin = context.model_origins.get(task.key)
+    scored = (f"the scored model: {origin}",) if origin else ()
+    risks = {
+        one: Risk(one, NAMED_CONSENTS[one].risk, details=scored * (one in METRICS_CONSENTS))
+        for one in needed_consents(gate.store, task)
+    }
     for _ in range(len(RISKS) + 1):
         entry = approval_entry(gate, context, task, name, Consent.EXACT, named=list(risks))
         try:

@@ -1,0 +1,41 @@
+"""Finds where a scored model comes from. Weights that a requester has crafted can single out one test patient."""
+
+from contextlib import suppress
+
+from bflnode.consensus.chain.terms import selection_of
+from bflnode.node.api.errors import InspectionError, RpcError
+from bflnode.node.api.methods import Questions
+from bflnode.node.formatting import short
+from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.disclosure.exact import is_evaluation
+
+UNKNOWN_ORIGIN = (
+    "weights that the requester supplied, which are NOT a known result of this chain. Crafted weights can single out "
+    "one person: ask the requester where they come from"
+)
+
+
+def model_origins(reader: Questions, context: Context) -> dict[str, str]:
+    """The origin of the model of each open task that scores its requester's weights, by task id."""
+    return {task.key: _origin(reader, context, task) for task in context.open_tasks if _scores_supplied_model(task)}
+
+
+def _scores_supplied_model(task: TaskView) -> bool:
+    if not task.profile.has_model:
+        return is_evaluation(task)
+    selection = selection_of(task.terms)
+    return selection is not None and not selection.trains
+
+
+def _origin(reader: Questions, context: Context, task: TaskView) -> str:
+    """A task that only started from the same weights does not vouch for them."""
+    model, architecture = task.specification.initial_model, task.specification.architecture
+    for other in reversed(context.tasks):
+        theirs = other.specification
+        if not other.profile.has_model or theirs.architecture != architecture or theirs.initial_model == model:
+            continue
+        with suppress(InspectionError, RpcError):
+            found = reader.model(identifier=model.hex(), task=other.key)
+            part = "took no part" if other.participant is None else "took part"
+            return f"from task {theirs.name!r} ({short(other.key)}), in which this site {part}: {found['origin']}"
+    return UNKNOWN_ORIGIN

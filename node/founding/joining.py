@@ -12,7 +12,8 @@ from pathlib import Path
 
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.privacy.owner.setup import consent_to_sums
+from bflnode.node.privacy.guarantee import limit_agreed
+from bflnode.node.privacy.owner.setup import allow_training_without_noise, consent_to_sums
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 
@@ -91,7 +92,12 @@ def join(joining: Joining) -> None:
             None, (founded.initial_model, founded.schema, founded.probe_set, founded.manifest, founded.plan)
         ):
             blobs.put(file)
-        set_up_home(home, joining.path, HomeSetup(network_key=joining.network_key, accepts_task_epsilon=True))
+        lacks_noise = limit_agreed(founded.genesis.tasks[0].terms) == 0
+        if lacks_noise:
+            allow_training_without_noise(home)
+        set_up_home(
+            home, joining.path, HomeSetup(network_key=joining.network_key, accepts_task_epsilon=not lacks_noise)
+        )
     except OSError as error:
         raise HomeError(f"cannot initialise the home {home.root}: {error.strerror}: {error.filename}") from error
 

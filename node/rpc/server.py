@@ -50,6 +50,7 @@ from bflnode.node.stewardship.login_links import reset_codes
 from bflnode.storage.errors import StorageError
 
 from .access import has_token, is_trusted, token_of, without_writes
+from .local_users import is_other_user
 from .logins import Logins
 from .methods import RpcMethods, UnknownMethodError
 from .metrics import CONTENT_TYPE
@@ -231,10 +232,17 @@ def make_application(methods: RpcMethods, token: str | None = None, host_names: 
     logins = Logins(methods.home, methods.dashboard)
     guarded = partial(_guarded, token=token, host_names=(*host_names, *filter(None, [logins.public_host])))
 
-    def is_owner(request: Request) -> bool:
+    def may_write(request: Request) -> bool:
         if not _is_literal(_host_name(request.headers.get("host", ""))):
             return has_token(request.headers, token)  # it may come from a local proxy that adds no forwarding header
         return is_trusted("" if request.client is None else request.client.host, request.headers, token)
+
+    def is_owner(request: Request) -> bool:
+        """Other users of this machine cannot read the home, so they get no figures about its data either."""
+        if has_token(request.headers, token):
+            return True
+        client, server = request.client, request.scope.get("server")
+        return may_write(request) and not (client and server and server[1] and is_other_user(client, server))
 
     async def page(path: str, request: Request) -> Response:
         request.scope[USER] = user = logins.user(request)
@@ -274,8 +282,8 @@ def make_application(methods: RpcMethods, token: str | None = None, host_names: 
             return Response(status_code=400)
         if body is None:
             return PlainTextResponse(f"a request has at most {MAX_REQUEST_BYTES} bytes\n", status_code=413)
-        allowed = methods.call if is_owner(request) else without_writes(methods.call_for_others)
-        answer = await answer_request(allowed, body)
+        allowed = methods.call if is_owner(request) else methods.call_for_others
+        answer = await answer_request(allowed if may_write(request) else without_writes(allowed), body)
         return Response(status_code=204) if answer is None else Response(encoded(answer), media_type="application/json")
 
     own, public = Pages(methods.call, methods.named_accounts), Pages(methods.call_for_others, methods.named_accounts)

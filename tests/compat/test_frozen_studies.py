@@ -163,7 +163,7 @@ def test_the_network_finishes_its_tasks_across_an_upgrade_keeps_its_pins_and_ver
         read("task", "publish", sites / "next.toml", "--yes", *south)
         read("data", "add", "fewer", *fewer, *east)
         eventually("east can approve", lambda: "next" in run("task", "pending", *east).stdout)
-        assert "--allow-differencing" in complaint(
+        assert "--allow changed-data" in complaint(
             run("task", "approve", "next", "--exact", "--data", "fewer", *east), 1
         )
         read("task", "approve", "next", "--exact", "--data", "trial", *east)

@@ -46,9 +46,15 @@ def has_intercept_pair(store: DatasetStore, task: TaskView, others: Sequence[Tas
 
 def site_intercept_warnings(store: DatasetStore, task: TaskView, others: Sequence[TaskView]) -> list[str]:
     """One warning for each task, this one included, with which the rule applies at any number of sites."""
+    texts = [text for _, text in _pairs(store, task, others)]
+    imputed = [one.task.name for one in request_of(store, task).analyses if _imputes_within_sites(one)]
+    if imputed and not texts:
+        texts.append(
+            f"the imputations of {imputed[0]} sum squares within sites, and other analyses may pool the same ones"
+        )
     return [
         f"{text}. Their difference shows how the sites' means differ, and with few sites each site's own mean"
-        for _, text in _pairs(store, task, others)
+        for text in texts
     ]
 
 
@@ -81,6 +87,11 @@ def _common_column(centred: Sequence[RequestedAnalysis], pooled: Sequence[Reques
 
 def _is_centred(analysis: RequestedAnalysis) -> bool:
     return analysis.task.method == "linear" and analysis.task.has_site_effects
+
+
+def _imputes_within_sites(analysis: RequestedAnalysis) -> bool:
+    task = analysis.task
+    return task.planned is not None and task.planned.imputations > 0 and task.has_site_effects
 
 
 def _is_pooled(analysis: RequestedAnalysis) -> bool:

@@ -5,7 +5,7 @@ import shutil
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from bflnode.consensus.chain.sum_terms import Method, SumTerms
+from bflnode.consensus.chain.sum_terms import LATEST_VERSION, Method, SumTerms
 from bflnode.consensus.chain.task import Participant, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.keys import account_text
@@ -80,8 +80,8 @@ class Site:
     def context(self):
         return Context(tasks=tuple(map(self.view, self.chain.tasks)))
 
-    def join(self, task, name="trial", consent=Consent.EXACT):
-        approve(self.gate, self.context(), self.view(task), name, consent)
+    def join(self, task, name="trial", consent=Consent.EXACT, named=()):
+        approve(self.gate, self.context(), self.view(task), name, consent, named=named)
         body = register(self.gate, self.context(), self.view(task), name, Approval.MANUAL)
         record = Participant(self.account, body.samples, body.histogram, body.data_commitment, NO_BLOB, 0, False, 0)
         task.participants[self.account] = record
@@ -113,7 +113,7 @@ class Consortium:
         for site in self.sites:
             site.add(schema, name, **options)
 
-    def publish(self, *analyses, schema=None, version=2):
+    def publish(self, *analyses, schema=None, version=LATEST_VERSION):
         """A task with a plan, or with only the name of an analysis."""
         schema, has_plan = schema or self.schema, not isinstance(analyses[0], str)
         files = [schema.to_bytes(), *([build_plan(analyses, schema).to_bytes()] if has_plan else [])]

@@ -69,7 +69,7 @@ async def test_a_newcomer_is_asked_at_its_own_node_and_the_others_are_not(tmp_pa
         assert "without this site" in query(new)["warnings"][-1]
         await world.step(old)
         assert [await new.do(duty) for duty in new.duties()] == [None], "blanket consent is not enough"
-        assert ("this site's totals" in new.refusal, "--allow-differencing" in new.refusal) == (True, level > 1)
+        assert ("this site's totals" in new.refusal, "--allow site-totals" in new.refusal) == (True, level > 1)
         consent(new, level)
         await first_release(world, world.sites)
 

@@ -1,5 +1,6 @@
-"""What an owner's consent covers, and the filters that no consent allows."""
+"""What an owner's consent covers, and the filters that it does not."""
 
+import re
 from dataclasses import replace
 
 import numpy as np
@@ -11,6 +12,7 @@ from bflnode.fl.formulas.terms import Condition, Factor
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure import consent as rules
+from bflnode.node.privacy.disclosure.filters import filter_objections
 from bflnode.node.privacy.disclosure.objections import site_rules
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner.enrolment import Consent, approve, candidates, reject
@@ -31,6 +33,10 @@ AGES = np.sort(all_records(table(0)).exact[:, 0])
 
 def older(*, keeping):
     return replace(PLAIN, subset=(Condition("age", ">=", (float(AGES[-keeping]),)),))
+
+
+def objections(site):
+    return list(filter_objections(site.gate.store, site.task, site.gate.ledger.binding(site.task.key)).values())
 
 
 async def registers(site):
@@ -107,21 +113,19 @@ async def test_a_filter_that_singles_out_few_people_is_refused_with_a_local_reas
         "outside_subset": ROWS - keeping,
         "are_test_rows": False,
     }
-    assert (any("singles out" in one for one in found["warnings"]), bool(found["refusal"])) == (bool(verb),) * 2
-    if verb:
-        with pytest.raises(PolicyError, match=f"{verb} fewer than {min_cell} "):
-            consent(site, Consent.DIFFERENCING)
-    else:
-        consent(site)
-    assert await registers(site) == (not verb)
+    assert any("singles out" in one for one in found["warnings"]) == bool(verb)
+    consent(site, Consent.DIFFERENCING)
+    assert [f"{verb} fewer than {min_cell} " in reason for reason in objections(site)] == [True] * bool(verb)
+    assert await registers(site)
 
 
 async def test_conditions_that_single_out_people_only_together_are_refused(tmp_path):
     world = World(tmp_path, 1, exact=True)
     band = (Condition("age", ">=", (float(AGES[30]),)), Condition("age", "<", (float(AGES[32]),)))
     publish_plan(world, replace(PLAIN, subset=band))
-    with pytest.raises(PolicyError, match=r"and age < \S+ keeps fewer than 5"):
-        consent(world.sites[0])
+    consent(world.sites[0])
+    [reason] = objections(world.sites[0])
+    assert re.search(r"and age < \S+ keeps fewer than 5", reason)
 
 
 @pytest.mark.parametrize(("empty", "is_refused"), [(2, False), (ROWS - 2, True)])
@@ -195,8 +199,8 @@ async def test_a_requester_cannot_escape_raised_thresholds_with_version_1(tmp_pa
     world.publish(Method.DESCRIBE)
     assert not await registers(site)
     assert f"it has {rules.UNSTAGED}" in query(site)["warnings"]
-    consent(site)
-    assert await registers(site)
+    with pytest.raises(PolicyError, match="--min-cell 10, which this task's exact sums cannot honour"):
+        consent(site, Consent.DIFFERENCING)
 
 
 @pytest.mark.parametrize("is_masked", [True, False])
@@ -234,9 +238,18 @@ def test_a_raised_threshold_stops_a_founding_newton_task_until_the_advice_is_fol
         site.train(0, number)
 
 
-def test_requiring_privacy_warns_of_earlier_blanket_consent(tmp_path):
+def test_requiring_privacy_ends_earlier_blanket_consent(tmp_path):
     site, requiring = Site(tmp_path), ("data", "policy", "shard", "--privacy", "required")
     assert site.command(*requiring, "--exact")["warnings"] == []
     [warning] = site.command(*requiring)["warnings"]
+    assert "Only results with privacy noise." in run("data", "policy", "--home", site.home.root).stdout
     site.command(*warning.split("`")[1].split()[1:])
     assert site.command(*requiring)["warnings"] == []
+
+
+def test_founding_without_noise_leaves_later_tables_protected(tmp_path):
+    site = Site(tmp_path, settings="rounds = 1\nepsilon = 0")
+    counts = site.register(0).histogram
+    added = site.command("data", "add", "others", patients(tmp_path, "others"))
+    assert (added["policy"]["requires_privacy"], site.context.limit) == (True, 4)
+    assert abs(counts[0] - counts[1]) <= 1

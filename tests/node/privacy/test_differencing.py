@@ -137,7 +137,7 @@ def test_tasks_that_run_at_the_same_time_are_checked_together(trial, second, is_
 @pytest.mark.slow
 def test_a_site_objects_if_another_left_out_a_task(trial):
     assert trial.run(EVERYONE, OLDER) == DONE * 2
-    task, lagging = trial.play(trial.start(TRICK), 2), trial.sites[EXPOSED - 1]
+    task, lagging = trial.start(TRICK), trial.sites[EXPOSED - 1]
     context = lagging.context
     lagging.context = lambda: replace(context(), tasks=context().tasks[1:])
 
@@ -154,7 +154,7 @@ def test_repeated_sets_take_no_room_and_a_full_history_needs_the_override(trial,
     task = trial.play(trial.start(OLDER))
 
     assert "more than 2 independent row sets" in task.objections[0]
-    assert "--allow-differencing" in task.objections[0]
+    assert "--allow overlapping-groups" in task.objections[0]
     assert trial.run(OLDER, overriding={0, 1, 2}) == DONE
 
 

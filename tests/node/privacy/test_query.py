@@ -40,6 +40,12 @@ subset = "age >= 40"
     "model": 'outcome = "ill"\ncolumns = ["age"]\nepsilon = 0\nsolver = "gradient"',
 }
 
+TRIALS = {
+    "plan": "on your dataset table, the analysis describe has groups of fewer than 5 people",
+    "oldest": "the analysis describe will fail: the filter age > 117 keeps fewer than 5",
+    "unknown": "the plan was not tried",
+}
+
 
 def write_table(folder):
     """100 people aged 20 to 119, of whom two are in a rare ward, and the oldest seven have no pulse."""
@@ -67,6 +73,7 @@ async def test_the_commands_show_the_query_and_other_machines_get_no_figures(tmp
             schema = DICTIONARY.replace("HIGH", "100" if name == "model" else "120")
             schema += "height = { centre = 170, scale = 9 }" * (name == "unknown")
             (tmp_path / "task.toml").write_text(f'name = "{name}"\nreward = 0.001\nparticipants = 3\n{text}\n{schema}')
+            assert TRIALS.get(name, "") in await ask("publish", tmp_path / "task.toml", "--dry-run")
             await ask("publish", tmp_path / "task.toml", "--yes")
         pending = await ask("pending", "--json")
         assert [one["name"] for one in pending] == list(TASKS)
@@ -91,8 +98,8 @@ async def test_the_commands_show_the_query_and_other_machines_get_no_figures(tmp
         assert {one["obstacle"] for one in public[1]} <= {LOCAL_REASON, ""}
         assert "kept" not in json.dumps((await methods.call("status", {}))["pending_tasks"])
 
-        refusal = complaint(await by_command(node, "task", "approve", "oldest", "--exact", "--allow-differencing"), 1)
-        assert "keeps fewer than 5 of this site's people" in refusal
+        assert "will stop the analysis describe before any of its counts leave" in await ask("show", "oldest")
+        assert [one["option"] for one in oldest["query"]["risks"]] == ["--exact", "--allow small-filter"]
         assert "omit --allow" in complaint(
             await by_command(node, "task", "approve", "plan", "--exact", "--allow", "x"), 1
         )

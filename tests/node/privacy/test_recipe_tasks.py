@@ -80,7 +80,7 @@ def test_a_recipe_needs_approval_for_the_dataset_and_the_requester_until_its_mod
     ("name", "epsilon_milli", "reason"),
     [
         ("shard", 0, "requires differential"),
-        ("shard", 2000, "requires differential"),
+        ("shard", 2000, "claims an epsilon"),
         ("scans", 2000, "claims an epsilon"),
     ],
 )

@@ -45,7 +45,7 @@ def test_a_site_without_a_column_is_not_counted_and_must_consent_as_an_absent_on
 
     with pytest.raises(PolicyError, match=r"no values of age, so this site has no rows for the task: .* task reject"):
         site.join(trial.publish(BY_AGE), consent=Consent.DIFFERENCING)
-    with pytest.raises(PolicyError, match=r"no rows for 1 of the task's 2 analyses.*--allow-differencing"):
+    with pytest.raises(PolicyError, match=r"no rows for 1 of the task's 2 analyses.*--allow site-totals"):
         site.join(trial.publish(*plan))
     task = trial.start(*plan, overriding={0})
 
@@ -102,7 +102,7 @@ def test_the_refusal_after_a_withdrawal_says_whom_the_override_exposes(trial):
     withdraw(store, plan_withdrawal(store, site.context(), [site.rows[0]["id"]], ""), is_node_running=False)
 
     for analysis in (EVERYONE, {"analysis": "describe", "columns": ["sex"]}):
-        with pytest.raises(PolicyError, match=r"the very people who withdrew.* an epsilon .* --allow-differencing`$"):
+        with pytest.raises(PolicyError, match=r"the very people who withdrew.* an epsilon .* --allow changed-data`$"):
             site.join(trial.publish(analysis))
 
 

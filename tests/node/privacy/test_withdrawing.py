@@ -352,7 +352,7 @@ async def test_exact_sums_stop_and_the_owner_can_go_on_by_accepting_the_risk(tmp
     assert [await site.do(duty) for duty in site.duties()] == [None]
     await world.play(world.sites[1:])
     world.publish(Method.DESCRIBE, shape={"rounds": 25})
-    assert ([await site.do(duty) for duty in site.duties()], "--allow-differencing" in site.refusal) == ([None], True)
+    assert ([await site.do(duty) for duty in site.duties()], "--allow changed-data" in site.refusal) == ([None], True)
     approve(site.gate, site.context(), site.task, "shard", Consent.DIFFERENCING)
     await world.play()
     assert (world.chain.task.status, world.totals[1].sites) == (TaskStatus.DONE, 4)

@@ -26,20 +26,21 @@ def warning(site, task, consent=Consent.NONE):
     return text
 
 
-def test_after_a_withdrawal_no_objection_is_promised_and_the_page_advises_no_command(trial):
+def test_after_a_withdrawal_the_risk_is_named_and_the_page_advises_no_command(trial):
     assert trial.run(EVERYONE) == DONE
     site = trial.sites[0]
     plan = plan_withdrawal(site.gate.store, site.context(), [site.rows[0]["id"]], "")
     preview = page_advice(" ".join(withdrawal_consequences(plan_json(plan))))
-    assert ("by approving the task with the override" in preview, "task approve" in preview) == (True, False)
+    assert ("by approving the task with consent to changed-data" in preview, "task approve" in preview) == (True, False)
     withdraw(site.gate.store, plan, is_node_running=False)
 
     task = trial.publish(EVERYONE)
     for consent in Consent:
-        text = warning(site, task, consent)
-        assert ("does NOT object" in text, "will object" in text, "subset" in text) == (True, False, False)
+        found = query(site, task, consent)
+        assert [one["name"] for one in found["risks"] if one["is_required"]] == ["exact", "changed-data"]
+        assert found["warnings"] == [], "no objection is promised for the person who withdrew"
     assert page_advice(query(site, task)["refusal"]).endswith(
-        "stay out by rejecting the task. To expose them nonetheless, approve the task with the override"
+        "stay out by rejecting the task. To accept that risk, approve the task with consent to changed-data"
     )
 
 

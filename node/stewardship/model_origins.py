@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from bflnode.consensus.chain.terms import selection_of
+from bflnode.consensus.chain.terms import scores_initial_model, selection_of
 from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.api.methods import Questions
 from bflnode.node.formatting import short
@@ -11,7 +11,7 @@ from bflnode.node.privacy.disclosure.exact import is_evaluation
 
 UNKNOWN_ORIGIN = (
     "weights that the requester supplied, which are NOT a known result of this chain. Crafted weights can single out "
-    "one person: ask the requester where they come from"
+    "one person: unless the task trains from scratch, ask the requester where they come from"
 )
 
 
@@ -24,7 +24,7 @@ def _scores_supplied_model(task: TaskView) -> bool:
     if not task.profile.has_model:
         return is_evaluation(task)
     selection = selection_of(task.terms)
-    return selection is not None and not selection.trains
+    return selection is not None and (not selection.trains or scores_initial_model(task.terms))
 
 
 def _origin(reader: Questions, context: Context, task: TaskView) -> str:

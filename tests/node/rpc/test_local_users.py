@@ -10,7 +10,8 @@ import pytest
 import trio
 
 from bflnode.node.rpc.access import token_of
-from tests.node.nodes import by_command, running, until_done
+from bflnode.node.rpc.server import serve
+from tests.node.nodes import running, until_done
 from tests.node.privacy.sites import founded
 
 NOBODY = 65534
@@ -33,11 +34,12 @@ def journal(address, user, **headers):
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a socket to another user")
 async def test_another_local_user_needs_the_token_for_local_metrics(tmp_path):
     [home] = founded(tmp_path, settings="rounds = 1")
-    async with running([home], training={"control": False}) as [node]:
+    async with running([home], training={"control": False}) as [node], trio.open_nursery() as nursery:
         await until_done([node])
-        address = urlsplit(json.loads((await by_command(node, "status", "--json")).stdout)["rpc"])
+        address = urlsplit(await nursery.start(serve, node))
         token = {"Authorization": f"Bearer {token_of(home)}"}
         answers = await trio.to_thread.run_sync(
             lambda: [journal(address, 0), journal(address, NOBODY), journal(address, NOBODY, **token)]
         )
+        nursery.cancel_scope.cancel()
     assert list(map(len, answers)) == [1, 0, 1]

@@ -173,6 +173,11 @@ class TaskManifest:
         _require(_are_names(self.class_names), "classes need unique, printable names")
         _require(not (self.recipe and (self.class_names or self.preprocessing)), "a recipe prepares its own inputs")
 
+    @property
+    def recipe_settings(self) -> Values:
+        """The task's settings for its recipe; empty without a recipe."""
+        return () if self.recipe is None else self.recipe.settings
+
     def to_bytes(self) -> bytes:
         """Canonical JSON. Unset parts are omitted, so that a new optional part changes no existing manifest."""
         encoder, recipe = self.preprocessing.encoder, self.recipe

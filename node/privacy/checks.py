@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 
-from bflnode.consensus.chain.terms import selection_of, sends_statistics
+from bflnode.consensus.chain.terms import selection_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.forest import TREES
@@ -72,14 +72,14 @@ def _allowed_requester(release: Release) -> None:
 def _supported_terms(release: Release) -> None:
     """The chain refuses most of these too, but a site does not depend on that."""
     task, specification = release.task, release.task.specification
-    if task.has_recipe and (specification.classes != 1 or sends_statistics(task.terms)):
+    if task.profile.needs_code_approval and (specification.classes != 1 or not task.profile.trains_locally):
         raise PolicyError("a recipe task must have one class, and train locally: ask its requester to publish it again")
-    if task.profile.reveals_rows and (task.is_private or not task.is_masked):
+    if task.profile.reveals_rows and (task.is_private or task.profile.colluders is None):
         raise PolicyError("trees need secure aggregation, and cannot give an epsilon: ask for another task")
     if specification.architecture.startswith(f"{TREES}/") and task.profile.trains_locally:
         raise PolicyError("trees cannot be trained by gradient steps: ask its requester to publish it again")
-    has_numeric_target = is_of_table(task.terms) and specification.classes == 1 and not task.has_recipe
-    if has_numeric_target and not sends_statistics(task.terms):
+    has_numeric_target = is_of_table(task.terms) and specification.classes == 1 and not task.profile.needs_code_approval
+    if has_numeric_target and task.profile.trains_locally:
         raise PolicyError('gradient training cannot fit a numeric target: ask for a task with solver = "newton"')
 
 
@@ -96,7 +96,7 @@ def _optional_privacy(release: Release) -> None:
     if release.entry.event is Event.PROBE:
         action = "publishes raw samples"
     fault = f"and the task {action}: ask for a task with an epsilon"
-    if release.task.has_recipe:
+    if release.task.profile.needs_code_approval:
         fault = "which a recipe cannot give: use another dataset"
     raise PolicyError(
         f"dataset {name} requires differential privacy, {fault}, or give up the guarantee with "
@@ -107,13 +107,12 @@ def _optional_privacy(release: Release) -> None:
 def _approved_code(release: Release) -> None:
     """The node adds no noise to a recipe's output, so the owner's approval of the code is the only protection."""
     task, home, name = release.task, release.store.home, release.entry.dataset
-    if not task.has_recipe or release.is_member_file:
+    if not task.profile.needs_code_approval or release.is_member_file:
         return
     if release.entry.event is Event.PROBE:
         raise PolicyError("a recipe task cannot publish raw samples: ask for a task that compares updates")
     requester, model = None if task.is_founding else task.requester, manifest_model(home, task)
-    recipe = None if model is None else model.manifest.recipe  # training needs the manifest, and checks again
-    settings = () if recipe is None else recipe.settings
+    settings = () if model is None else model.manifest.recipe_settings  # training needs the manifest, and checks again
     try:
         RecipeStore(home).installation(task.specification.architecture, task.id, requester, name, settings)
     except DatasetError as error:
@@ -123,7 +122,7 @@ def _approved_code(release: Release) -> None:
 def _thresholds(release: Release) -> None:
     """A staged analysis applies the owner's thresholds in its rounds. Other exact sums cannot."""
     task = release.task
-    if task.has_exact_sums and (task.profile.has_model or task.is_unstaged):
+    if task.profile.needs_exact_consent and (task.profile.has_model or task.is_unstaged):
         check_raised_thresholds(release.policy, task, release.entry.dataset)
 
 
@@ -135,7 +134,7 @@ def _consent_and_filters(release: Release) -> None:
     task = release.task
     is_accepted_by_joining = task.is_founding and not task.profile.counts_in_pins
     if not (is_accepted_by_joining or release.is_member_file):
-        check = check_consent if task.has_exact_sums else check_training_filters
+        check = check_consent if task.profile.needs_exact_consent else check_training_filters
         check(release.store, task, release.entry)
 
 
@@ -143,7 +142,7 @@ def _unchanged_data(release: Release) -> None:
     """Training may go on, and start again, without people who have withdrawn. Exact figures would show them."""
     task = release.task
     has_exact_metrics = selection_of(task.terms) is not None and not task.is_private
-    if (task.has_exact_sums or has_exact_metrics) and not release.is_member_file:
+    if (task.profile.needs_exact_consent or has_exact_metrics) and not release.is_member_file:
         check_history(release.store, release.context, task, release.entry)
 
 

@@ -46,7 +46,7 @@ OUTPUT_CLASSES: Mapping[tuple[str, bool], OutputClass] = MappingProxyType(
 
 def output_class(task: TaskView, entry: Entry) -> OutputClass:
     """The class of one output of a task; raises `PolicyError` if the task's kind declares none."""
-    kind = "recipe" if task.has_recipe else task.profile.method
+    kind = "recipe" if task.profile.needs_code_approval else task.profile.method
     declared = OUTPUT_CLASSES.get((kind, task.is_private))
     if declared is None:
         raise PolicyError(

@@ -46,7 +46,7 @@ def filter_effects(store: DatasetStore, task: TaskView, name: str) -> list[Filte
 
 def small_filters(store: DatasetStore, task: TaskView, name: str) -> dict[str, str]:
     """The staged analyses with a filter that singles out few of this site's people, by name, each with the reason."""
-    if not task.is_analysis or task.is_unstaged:
+    if not _can_object(task):
         return {}
     derived, table, min_cell = store.derivation(name, task.terms), store.path(name), store.policy(name).min_cell
     request, found = request_of(store, task), dict[str, str]()
@@ -68,7 +68,7 @@ def check_small_filters(store: DatasetStore, task: TaskView, entry: Entry) -> No
     """Raise `PolicyError` for a small filter that the site cannot object to, or that the owner has not seen."""
     if is_accepted(store, task, entry, SMALL_FILTER):
         return
-    if not task.is_analysis or task.is_unstaged:
+    if not _can_object(task):
         try:
             check_filter_sizes(store, task, entry.dataset)
         except _SmallFilterError as error:
@@ -102,6 +102,10 @@ def check_filter_sizes(store: DatasetStore, task: TaskView, name: str) -> None:
                 f"{effect.fault(min_cell)}, whom the task could expose: run `bflnode task reject {task.key[:12]}`, and "
                 "do not tell the requester this reason"
             )
+
+
+def _can_object(task: TaskView) -> bool:
+    return not (task.profile.has_model or task.is_private or task.is_unstaged)
 
 
 def _subset_effects(

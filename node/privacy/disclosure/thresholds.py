@@ -16,7 +16,7 @@ def check_raised_thresholds(policy: Policy, task: TaskView, name: str) -> None:
         unmet["--max-leverage"] = policy.max_leverage, default.max_leverage
     # Without masks every member reads the site's own sums, whatever threshold the task declares.
     withstood = max(task.profile.colluders or 0, default.min_colluders)
-    if policy.min_colluders > withstood and not task.is_analysis:  # `check_cohort_policy` has the analyses' rule
+    if policy.min_colluders > withstood and task.profile.has_model:  # `check_cohort_policy` has the analyses' rule
         unmet["--min-colluders"] = policy.min_colluders, withstood
     if not unmet:
         return

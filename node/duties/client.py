@@ -76,6 +76,8 @@ class ClientWork(Work):
 
     def __init__(self, tools: Tools) -> None:
         super().__init__(tools)
+        self.recipe_warnings: dict[bytes, tuple[str, ...]] = {}
+        """By task: what a recipe's last training did differently from its author's intent."""
         self._steps = steps = OutputSteps(replace(tools, gate=self._gate))
         self._reporting = Reporting(replace(tools, gate=self._gate))
         self._pipelines: dict[UpdateFormat, tuple[_Source, tuple[Step, ...]]] = {
@@ -304,6 +306,8 @@ class ClientWork(Work):
         before, after = dict(result.received_metrics), dict(result.post_metrics)
         changes = "".join(f", {name} {before[name]:.3f} -> {after[name]:.3f}" for name in after if name in before)
         _log.info("learning round %d: trained in %.1f s%s", slot.number, result.seconds, changes)
+        if result.warnings:
+            self.recipe_warnings[slot.task] = result.warnings
         for warning in result.warnings:
             _log.warning("learning round %d: %s", slot.number, warning)
         reported = {"received": before, "training": dict(result.training_metrics), "post": after}

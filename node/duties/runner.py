@@ -210,6 +210,10 @@ class DutyRunner:
             is_client=self.is_client,
         )
 
+    def recipe_warnings(self, task: Hash) -> tuple[str, ...]:
+        """The warnings of a task's recipe since the node started. They may quote data."""
+        return self._work.recipe_warnings.get(task, ())
+
     def reason_against(self, task: Hash) -> str:
         """Why this node hasn't registered for a task, or accepted it; empty if nothing is known."""
         for duty in self._running:

@@ -44,6 +44,7 @@ class Cause(StrEnum):
     LEFT_OUT = "left-out"
     SCREENED = "screened"
     TASK_CANCELLED = "task-cancelled"
+    RECIPE = "recipe"
     EVALUATION = "evaluation"
     NO_ACCOUNT = "no-account"
     REMOVED = "removed"

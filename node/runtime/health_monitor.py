@@ -30,7 +30,9 @@ from bflnode.node.p2p.peers import Peer, Peers
 from bflnode.node.p2p.protection.handler_failures import EXPIRY_S
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.journal import Journal
+from bflnode.node.state.participation import task_label
 from bflnode.node.state.pruning import EVICTION_REMEDY, Pruner, eviction_text
+from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.sync.following import Follower
 from bflnode.node.sync.synchroniser import Synchroniser
 from bflnode.storage.blob_store import BlobStore
@@ -158,6 +160,10 @@ class Watch:
         for problem in node.evaluation_problems() if is_owner else ():
             remedy = "correct the cause in the error; only this node's own metrics are affected"
             yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
+        for task in recent_tasks(state) if is_owner else ():
+            for warning in node.participant.recipe_warnings(task.id):
+                remedy = "tell the requester, who cannot see this warning"
+                yield Rated(Finding(Cause.RECIPE, "the recipe's author", f"{task_label(task)}: {warning}", remedy))
 
     def _handler_findings(self) -> Iterator[Rated]:
         """Message handlers that keep failing.

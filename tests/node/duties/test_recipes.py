@@ -88,6 +88,28 @@ async def test_a_failing_recipe_costs_only_that_clients_round(tmp_path, monkeypa
     assert "in train" in logs(homes[2])
 
 
+@pytest.mark.slow
+async def test_a_recipe_is_screened_on_request_and_its_warnings_reach_only_the_owner(tmp_path):
+    faulty = """
+if config.node_config.get("faulty"):
+    from bflnode_runner.channel import alert
+    alert("bias is odd")
+    model["bias"] += 1000
+"""
+    homes, folder = small_network(tmp_path, validators=3).homes, tiny_recipe(tmp_path / "own", in_train=faulty)
+    for home in homes:
+        RecipeStore(home).add(folder, ["shard"], node_config={"faulty": home is homes[0]})
+    async with running(homes) as nodes:
+        first = nodes[0]
+        await until_done(nodes)
+        await publish(first, tmp_path, 'rounds = 1\nscreen = "on"\nwait_for_all = true\nmin_participants = 2')
+        await until_done(nodes)
+        (settled,) = settled_rounds(first, 1)
+        assert [is_included(settled, node.key.account) for node in nodes] == [False, True, True]
+        assert "task 1 ('own'): bias is odd" in (await by_command(first, "health")).output
+        assert "bias is odd" not in str(first.watch.warnings(is_owner=False))
+
+
 async def never_reveal(*_):
     await trio.sleep_forever()
 

@@ -30,6 +30,8 @@ from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.data.datasets import summary
+from bflnode.node.privacy.output_classes import OUTPUT_CLASSES, OutputClass
+from bflnode.node.state.privacy_ledger import RELEASES, Event
 from bflnode.node.workers.learners import learner_for, run_score
 from bflnode.node.workers.worker_protocol import Noise, ScoreJob, TrainJob
 
@@ -255,6 +257,25 @@ def test_dp_sgd_gives_a_finite_model_with_any_settings(tables, tmp_path, name):
             learner_for(job).train(replace(job, noise=noise), lambda *_: None, 1)
             trained = parse(Path(job.output_path).read_bytes(), network.table)
             assert all(np.isfinite(tensor).all() for tensor in trained.values()), seed
+
+
+CASES = {
+    "gradient": test_dp_sgd,
+    "newton": test_newtons_method,
+    "class-means": test_class_means,
+    "describe": test_describe,
+    "evaluate": test_evaluate,
+    Event.COUNT: test_the_registered_count,
+    Event.REGISTRATION: test_the_registered_count,
+    Event.METRIC: test_select,
+}
+"""The update of each kind of private task, and the outputs that the kinds share."""
+
+
+def test_every_private_output_has_a_case():
+    updates = {kind for (kind, _), declared in OUTPUT_CLASSES.items() if declared is OutputClass.PRIVATE}
+    shared = RELEASES - {Event.MODEL, Event.MASKED, Event.PROBE}  # the updates, and raw samples, which are open
+    assert updates | shared == CASES.keys()
 
 
 def equal_rows(count, inputs):

@@ -36,15 +36,15 @@ from .codec.keys import admission_payload, verify
 from .codec.rejection import Premature, Reason, Rejection
 from .codec.types import AccountId, Signature
 from .economy import valuation
-from .governance.decisions import decide
+from .governance.decisions import bond_offered_stake, decide
 from .governance.upgrade import upgrade
 from .rounds import registration
 from .rounds.phases import apply
 from .rounds.publication import accept, cancel, check_publish, cost, publish
 from .rounds.replacement import dismiss
 from .rounds.sums import abstain
-from .store.membership import add_to_pool, admission_obstacle, is_removed
-from .store.tables import ACCOUNTS, Account, current_edition
+from .store.membership import STAKE_OFFERS, add_to_pool, admission_obstacle, is_removed
+from .store.tables import ACCOUNTS, Account, Tokens, current_edition
 from .store.workspace import Workspace
 from .validators.staking import bond, check_bond, check_tombstone, check_unbond, check_unjail, tombstone, unbond, unjail
 
@@ -74,6 +74,10 @@ def apply_transaction(work: Workspace, transaction: Transaction) -> None:
         case TaskAbstain():
             _require_payment(work, transaction)
             abstain(work, transaction.sender, body)
+            _pay_fee(work, transaction)
+        case Bond(amount) if STAKE_OFFERS.get(work.view, transaction.sender) == Tokens(amount):
+            _require_payment(work, transaction)
+            bond_offered_stake(work, transaction.sender, amount)
             _pay_fee(work, transaction)
         case Bond() | Unbond() | Unjail():
             _change_stake(work, transaction, body)

@@ -27,6 +27,7 @@ from .commands.operations.debug import debug
 from .commands.operations.doctor import doctor
 from .commands.operations.founding import found, join
 from .commands.operations.init import init
+from .commands.operations.invitation import invite
 from .commands.operations.keys import keys_new, keys_protect, keys_switch, keys_unprotect
 from .commands.operations.node import health, journal, start, status, stop
 from .commands.operations.notifications import notifications
@@ -74,7 +75,7 @@ def bflnode() -> None:
     """  # noqa: D301 - click keeps the lines after a backspace character
 
 
-bflnode.add_section("Getting started", testnet, init, found, join, completion)
+bflnode.add_section("Getting started", testnet, init, found, invite, join, completion)
 bflnode.add_section("Node", start, stop, status, health, page, peers, notifications, doctor, debug)
 bflnode.add_section(
     "Training", data, encoder, recipe, task, model, learning_round, learning_rounds, clusters, journal, experiment

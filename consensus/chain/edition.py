@@ -196,6 +196,12 @@ class Rules:
     renews_committees: bool = False
     """A validator that a decision retires leaves all open committees. Else rounds wait for it until their deadline."""
 
+    has_stake_offers: bool = False
+    """A decision may offer stake, which the member's node bonds once it has caught up. Else stake votes at once."""
+
+    removes_votes: bool = False
+    """A decision may leave a member without a vote. Else only the member's removal ends its vote."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -263,6 +269,8 @@ _SIXTH = replace(
     has_third_analysis_version=True,
     compares_same_sites=True,
     renews_committees=True,
+    has_stake_offers=True,
+    removes_votes=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

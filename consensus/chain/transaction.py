@@ -252,6 +252,10 @@ class ActionKind(IntEnum):
     """End voting by stake: founders and members that a decision added have one vote each from now on."""
     GIVE_VOTE = 8
     """Give `account` one vote, where members vote. A separate action, because ADD_MEMBER was released without it."""
+    OFFER_STAKE = 9
+    """Let `account` bond `amount` once, at the consortium's cost. A newcomer then validates when its node is ready."""
+    REMOVE_VOTE = 10
+    """Leave `account`, which has no stake, without a vote, also after a later `MEMBER_VOTES`."""
 
 
 @dataclass(frozen=True, slots=True)

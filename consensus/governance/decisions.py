@@ -19,6 +19,7 @@ from bflnode.consensus.store.membership import (
     DECISIONS,
     GOVERNANCE,
     MEMBERS,
+    STAKE_OFFERS,
     AppliedDecision,
     Members,
     add_to_pool,
@@ -45,7 +46,7 @@ from bflnode.consensus.store.workspace import EventKind, Workspace
 from bflnode.consensus.validators.staking import choose_validators, refresh_validators, set_stake
 
 from .succession import STOPPABLE, remove_account, retire_validator, stop_task
-from .votes import decision_votes, members_after, tally
+from .votes import decision_votes, gives_vote, members_after, tally
 from .votes import electorate as electorate
 
 _FIELDS: Mapping[ActionKind, tuple[str, ...]] = {
@@ -57,6 +58,8 @@ _FIELDS: Mapping[ActionKind, tuple[str, ...]] = {
     ActionKind.RETIRE_ADMISSION: (),
     ActionKind.MEMBER_VOTES: (),
     ActionKind.GIVE_VOTE: ("account",),
+    ActionKind.OFFER_STAKE: ("account", "amount"),
+    ActionKind.REMOVE_VOTE: ("account",),
 }
 
 _REMOVALS = (ActionKind.REMOVE_MEMBER, ActionKind.REPLACE_KEY)
@@ -219,6 +222,10 @@ def _check_action(work: Workspace, action: Action, actions: Sequence[Action]) ->
             has_members = work.rules.has_member_votes and members_after(work.genesis, view, actions) is not None
             _require(has_members, Reason.UNSUPPORTED, "this chain votes by stake: add --member-votes")
             _require_account(view, action.account, actions)
+        case ActionKind.OFFER_STAKE:
+            _check_offer(work, action, actions)
+        case ActionKind.REMOVE_VOTE:
+            _check_vote_removal(work, action.account, actions)
         case ActionKind.STOP_TASK:
             task, what = TASKS.get(view, action.task), f"task {_short(action.task)}"
             _require(task is not None, Reason.UNKNOWN_TASK, f"there is no {what}: see `bflnode task list`")
@@ -232,6 +239,45 @@ def _check_action(work: Workspace, action: Action, actions: Sequence[Action]) ->
             _require(voting_members(view) is None, Reason.DUPLICATE, fault)
         case _:
             assert_never(action.kind)
+
+
+def _check_offer(work: Workspace, offer: Action, actions: Sequence[Action]) -> None:
+    fault = "an offer of stake needs edition 6: run `bflnode chain upgrade`"
+    _require(work.rules.has_stake_offers, Reason.UNSUPPORTED, fault)
+    fault = "an offer of stake needs closed bonding: retire admission first"
+    _require(is_bonding_closed(work.view), Reason.UNSUPPORTED, fault)
+    _require_account(work.view, offer.account, actions)
+    minimum = work.genesis.parameters.minimum_stake
+    fault = f"the stake is below the minimum of {minimum} micro-tokens: raise it"
+    _require(offer.amount >= minimum, Reason.INSUFFICIENT_STAKE, fault)
+    offers = sum((action.kind, action.account) == (offer.kind, offer.account) for action in actions)
+    has_stake = stakes_after(work.view, actions).get(offer.account, NO_STAKE).bonded > 0
+    fault = f"account {_short(offer.account)} has stake or another offer: leave the offer out"
+    _require(offers == 1 and not has_stake, Reason.DUPLICATE, fault)
+
+
+def _check_vote_removal(work: Workspace, account: AccountId, actions: Sequence[Action]) -> None:
+    fault = "removing a vote needs edition 6: run `bflnode chain upgrade`"
+    _require(work.rules.removes_votes, Reason.UNSUPPORTED, fault)
+    _require_account(work.view, account, actions)
+    fault = f"account {_short(account)} has stake, which comes with a vote: add --remove-validator"
+    _require(not stakes_after(work.view, actions).get(account, NO_STAKE).bonded, Reason.UNSUPPORTED, fault)
+    gains = any(action.heir == account or (action.account == account and gives_vote(action)) for action in actions)
+    _require(not gains, Reason.MALFORMED, f"it gives and removes the vote of account {_short(account)}: choose one")
+
+
+def bond_offered_stake(work: Workspace, account: AccountId, amount: Amount) -> None:
+    """Bond the stake that a decision has offered, and fund it like that of ADD_MEMBER.
+
+    Raises:
+        Rejection: TOMBSTONED, LIMIT (the supply). Nothing has changed then.
+    """
+    seat = Action(ActionKind.ADD_MEMBER, account, amount)
+    _check_action(work, seat, [seat])
+    fault = "the stake would exceed the maximum token supply: ask the members for a lower one"
+    _require(_supply(work.view) + minted_by(work.view, [seat]) <= MAX_SUPPLY, Reason.LIMIT, fault)
+    _fund(work, [seat])
+    _apply(work, seat)
 
 
 def _require_account(reader: StateReader, account: AccountId, actions: Sequence[Action]) -> None:
@@ -251,6 +297,9 @@ def _fund(work: Workspace, actions: Sequence[Action]) -> None:
 
 
 def _apply(work: Workspace, action: Action) -> None:
+    ends_offer = action.kind in (ActionKind.ADD_MEMBER, ActionKind.REMOVE_VOTE, *_REMOVALS)
+    if ends_offer and STAKE_OFFERS.get(work.view, action.account) is not None:
+        STAKE_OFFERS.delete(work.view, action.account)
     match action.kind:
         case ActionKind.ADD_MEMBER:
             _open_account(work, action.account)
@@ -266,7 +315,9 @@ def _apply(work: Workspace, action: Action) -> None:
             stop_task(work, action.task)
         case ActionKind.RETIRE_ADMISSION:
             GOVERNANCE.put(work.view, replace(governance(work.view), is_retired=True))
-        case ActionKind.MEMBER_VOTES | ActionKind.GIVE_VOTE:
+        case ActionKind.OFFER_STAKE:
+            STAKE_OFFERS.put(work.view, action.account, Tokens(action.amount))
+        case ActionKind.MEMBER_VOTES | ActionKind.GIVE_VOTE | ActionKind.REMOVE_VOTE:
             pass  # `decide` has written the members
         case _:
             assert_never(action.kind)

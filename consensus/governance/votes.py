@@ -43,6 +43,12 @@ def tally(votes: Votes, approvers: Collection[AccountId]) -> tuple[int, int]:
     return sum(votes.get(account, 0) for account in approvers), sum(votes.values())
 
 
+def gives_vote(action: Action) -> bool:
+    """Whether an action gives its account a vote where members vote. Stake always comes with one."""
+    has_stake = action.kind in (ActionKind.ADD_MEMBER, ActionKind.OFFER_STAKE) and action.amount > 0
+    return has_stake or action.kind is ActionKind.GIVE_VOTE
+
+
 def members_after(genesis: Genesis, reader: StateReader, actions: Sequence[Action]) -> tuple[AccountId, ...] | None:
     """The members with a vote after a decision, ascending; None if stake still votes."""
     before = voting_members(reader)
@@ -50,8 +56,10 @@ def members_after(genesis: Genesis, reader: StateReader, actions: Sequence[Actio
         return None
     members = _members_so_far(genesis, reader) if before is None else set(before)
     for action in actions:  # no valid decision both adds and removes a key, so their order does not matter
-        if action.kind is ActionKind.GIVE_VOTE or (action.kind is ActionKind.ADD_MEMBER and action.amount):
+        if gives_vote(action):
             members.add(action.account)
+        elif action.kind is ActionKind.REMOVE_VOTE:
+            members.discard(action.account)
         elif action.kind in (ActionKind.REMOVE_MEMBER, ActionKind.REPLACE_KEY) and action.account in members:
             members.remove(action.account)
             members.update([action.heir] if action.kind is ActionKind.REPLACE_KEY else [])
@@ -60,9 +68,13 @@ def members_after(genesis: Genesis, reader: StateReader, actions: Sequence[Actio
 
 def _members_so_far(genesis: Genesis, reader: StateReader) -> set[AccountId]:
     """The current keys of the founders and of the members that decisions added, on a chain that votes by stake."""
-    actions = (action for _, decision in DECISIONS.scan(reader) for action in decision.actions)
-    added = [action.account for action in actions if action.kind is ActionKind.ADD_MEMBER]
-    keys = {current_key(reader, account) for account in (*(one.account for one in genesis.validators), *added)}
+    keys = {current_key(reader, validator.account) for validator in genesis.validators}
+    for _, decision in DECISIONS.scan(reader):
+        for action in sorted(decision.actions, key=lambda action: action.kind):
+            if action.kind in (ActionKind.ADD_MEMBER, ActionKind.OFFER_STAKE):
+                keys.add(current_key(reader, action.account))
+            elif action.kind is ActionKind.REMOVE_VOTE:
+                keys.discard(current_key(reader, action.account))
     return {account for account in keys if not is_removed(reader, account)}
 
 

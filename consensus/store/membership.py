@@ -5,6 +5,7 @@
     decision/<number>          applied decisions
     removed/<account>          removed and replaced keys; their accounts are deleted
     predecessor/<account>      the key that an heir replaced
+    offer/<account>            stake that a decision has offered, until it is bonded
 
 The rules that change this state are in `decisions` and `succession`.
 """
@@ -77,6 +78,7 @@ MEMBERS = Cell(b"cell/members", Members)
 DECISIONS = Table(b"decision/", AppliedDecision)
 REMOVED = Table(b"removed/", Removal)
 PREDECESSORS = Table(b"predecessor/", Predecessor)
+STAKE_OFFERS = Table(b"offer/", Tokens)
 
 
 def governance(reader: StateReader) -> Governance:

@@ -234,6 +234,21 @@ class Home:
         return self.root / "data" / "decisions"
 
     @property
+    def sent_decisions(self) -> Path:
+        """Folder of the decisions that this node exchanges with other members."""
+        return self.root / "data" / "sent-decisions"
+
+    @property
+    def invitations(self) -> Path:
+        """Folder of the invitations that this member has issued."""
+        return self.root / "data" / "invitations"
+
+    @property
+    def invitation_file(self) -> Path:
+        """The invitation with which this node joins, until it is admitted."""
+        return self.root / "data" / "invitation"
+
+    @property
     def network_key_file(self) -> Path:
         """Default place of a private network's key."""
         return self.root / "config" / "network.key"

@@ -5,10 +5,12 @@ A folder protects all that is in it. Which ones they are is said by who lays the
 """
 
 import contextlib
+import fcntl
 import logging
 import os
 import stat
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 _log = logging.getLogger(__name__)
@@ -85,3 +87,16 @@ def is_open_to_all(path: Path) -> bool:
         return False
     needed = stat.S_IXOTH if stat.S_ISDIR(modes[0]) else stat.S_IROTH
     return bool(modes[0] & needed) and all(mode & stat.S_IXOTH for mode in modes[1:])
+
+
+@contextmanager
+def locked_folder(folder: Path) -> Iterator[None]:
+    """Create a private folder if necessary, and exclude other threads and processes. Raises `OSError`."""
+    make_private_folder(folder)
+    descriptor = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        fcntl.flock(descriptor, fcntl.LOCK_UN)  # a forked child may still have the descriptor
+        os.close(descriptor)

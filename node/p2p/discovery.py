@@ -74,6 +74,7 @@ class Discovery:
 
     Attributes:
         wants_peers: whether to dial candidates now. A follower that reaches the validators needs no others.
+        fallback: further addresses to try now.
     """
 
     def __init__(
@@ -90,6 +91,7 @@ class Discovery:
         self._settings = settings
         self._greeted = greeted
         self.wants_peers: Callable[[], bool] = lambda: True
+        self.fallback: Callable[[], Iterable[str]] = tuple
         self._candidates, self._candidates_to_dial = trio.open_memory_channel[str](MAX_CANDIDATES)
         self._waiting: set[str] = set()
 
@@ -172,6 +174,8 @@ class Discovery:
             if not found:
                 for address in random.sample(self._settings.bootstrap, len(self._settings.bootstrap)):
                     self.suggest(address)
+            for address in self.fallback():
+                self.suggest(address)
             if found < self._settings.wanted_peers:
                 for address in self._book.sample(BOOK_SAMPLE):
                     self.suggest(address)

@@ -88,6 +88,10 @@ MAX_FOLLOW_BYTES = 32 * 1024
 SNAPSHOTS_IN_PARTS = "/bflnode/snapshots/2"
 """As SNAPSHOTS, with the snapshots of several parts, which nodes before protocol version 6 cannot read."""
 
+DECISIONS = "/bflnode/decisions/1"
+JOIN = "/bflnode/join/1"
+"""A pending decision for another member, and the requests of an invitation's holder. Both came with version 7."""
+
 MAX_LISTED_ACCOUNTS = MAX_VALIDATORS
 MAX_ACCOUNT_LIST_BYTES = 40 * MAX_LISTED_ACCOUNTS
 """An account takes 34 bytes; the rest is room for a blob id."""
@@ -143,6 +147,8 @@ RATES = {
     MEMBERSHIP: Rate(1, 20),
     ARCHIVES: Rate(16, 128),
     FOLLOW: Rate(2, 20),
+    DECISIONS: Rate(16, 128, unit_bytes=2 * 1024),
+    JOIN: Rate(2, 20),
     FINALS: Rate(64, 256, unit_bytes=64 * 1024),
 }
 """What a peer may send in the long run and at once. Several times what an honest one does: a validator sends two votes

@@ -20,6 +20,7 @@ from bflnode.node.stewardship import decisions
 from bflnode.node.stewardship.approvals import load_gate, open_task, reject_task
 from bflnode.node.stewardship.descriptions import ABSTAINED, next_step, people_text
 from bflnode.node.stewardship.pending_decisions import discard_decision
+from bflnode.node.stewardship.sent_decisions import SentDecisions
 from bflnode.node.stewardship.task_review import TaskReview, approve_reviewed
 
 from .forms import Fields
@@ -94,6 +95,8 @@ class StewardActions:
             raise HomeError("the decision's effects have changed since you opened the page: review it again")
         keys = [*decisions.seated_keys(self._home, file), self._home.account_key_file]
         decisions.add_pending(self._reader, self._home, decisions.sign(self._home, file, keys))
+        if SentDecisions(self._home).copy_of(file):
+            return "Signed. This node sends the signature, and the decision applies once enough members have signed."
         return "Signed. Send the signed file to the member who collects the signatures."
 
     def apply(self, file: DecisionFile, _: Fields) -> str:

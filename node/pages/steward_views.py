@@ -30,6 +30,7 @@ from bflnode.node.stewardship.approvals import abstention_advice, load_gate
 from bflnode.node.stewardship.descriptions import ABSTAINED, policy_badge, policy_facts
 from bflnode.node.stewardship.pending_decisions import awaits_signature, decision_key, stored_decisions
 from bflnode.node.stewardship.query_report import query_facts
+from bflnode.node.stewardship.sent_decisions import SentDecisions
 from bflnode.node.stewardship.task_review import review_task
 from bflnode.storage.task_archives import MissingArchiveError
 
@@ -161,6 +162,7 @@ class StewardViews:
             "key": key,
             "decision": shown | {"summary": decisions.named_summary(self._home, chain, file)},
             "invalid": invalid,
+            "sent": SentDecisions(self._home).copy_of(file),
             "can_sign": not invalid and awaits_signature(self._home, chain, file),
             "has_signed": account_text(self._home.load_account()) in shown["approvers"],
         }

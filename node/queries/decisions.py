@@ -37,7 +37,7 @@ from bflnode.node.api import decision_types
 from bflnode.node.api.errors import ParameterError
 from bflnode.node.formatting import listed, percent, short
 from bflnode.node.runtime.member_names import chain_names
-from bflnode.node.state.decision_file import describe, token_count
+from bflnode.node.state.decision_file import FAULT_TOLERANT, describe, token_count
 
 from .inspector import Inspector
 
@@ -93,7 +93,7 @@ def _decision_json(inspector: Inspector, record: AppliedDecision) -> decision_ty
         "trust": anchor if header.height == record.height else None,
         "earliest_trust": anchor,
         "actions": [record_to_json(action) for action in record.actions],
-        "summary": [describe(action) for action in record.actions],
+        "summary": [describe(action, record.actions) for action in record.actions],
     }
 
 
@@ -144,6 +144,8 @@ def _effects(work: Workspace, body: Decide) -> Iterator[str]:
         elif ACCOUNTS.get(work.view, action.account) is not None:
             balance, stake = work.balance(action.account), stake_of(work.view, action.account).bonded
             yield f"Today {who} has {token_count(balance)} and a stake of {token_count(stake)}."
+        if action.kind is ActionKind.OFFER_STAKE and len(current_validators(work.view)) + 1 < FAULT_TOLERANT:
+            yield f"WARNING: with under {FAULT_TOLERANT} equal validators, the chain halts whenever one is offline."
         is_removal = action.kind in (ActionKind.REMOVE_MEMBER, ActionKind.REPLACE_KEY)
         if is_removal and action.account == work.genesis.admission_key:
             yield f"{who} holds the admission key, which stops working: only decisions will add members."

@@ -128,6 +128,8 @@ class Watch:
 
     def look(self, *, is_owner: bool = True) -> tuple[Finding, ...]:
         """The problems that make the node not ready now. Only the owner gets error messages, which may quote data."""
+        if obstacle := self._node.applicant.obstacle:
+            return (Finding(Cause.NO_ACCOUNT, "the network's members", "this node is not admitted yet", obstacle),)
         return (*diagnose(self.facts()), *(one.finding for one in self._rated(is_owner) if one.is_problem))
 
     def warnings(self, *, is_owner: bool = True) -> tuple[Finding, ...]:
@@ -141,6 +143,8 @@ class Watch:
 
     def _rated(self, is_owner: bool) -> Iterator[Rated]:
         node, chain, account = self._node, self._node.chain, self._node.key.account
+        if node.applicant.obstacle:
+            return
         genesis, state = chain.genesis, chain.tree
         has_credential = node.participant.credential is not None
         yield from account_findings(genesis, state, account, has_credential=has_credential, refusals=self._refusals())
@@ -210,7 +214,7 @@ class Watch:
         async with trio.open_nursery() as nursery:
             while True:
                 facts = self.facts()
-                self._tell(diagnose(facts))
+                self._tell(() if self._node.applicant.obstacle else diagnose(facts))
                 screening.follow(self._node.chain.tree, self._node.key.account)
                 rounds.follow(self._node.chain.tree)
                 if self._is_time_to_ask(facts):

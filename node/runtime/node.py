@@ -7,8 +7,10 @@ network --pushes--> agreement driver --blocks--> chain --changed--> participant 
 """
 
 import logging
+import random
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import cached_property
 from importlib.metadata import version
 
 import trio
@@ -34,12 +36,19 @@ from bflnode.node.duties.local_baseline import Controls
 from bflnode.node.duties.requester import SealKeys
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.duties.scoring import Scorer
+from bflnode.node.founding.founding_file import read_founding_file
+from bflnode.node.invitations.applicant import Applicant
+from bflnode.node.invitations.reception import Reception
+from bflnode.node.invitations.stake_offers import accept_stake_offers
 from bflnode.node.keys.async_signing import KeyWatch, asked
 from bflnode.node.keys.private_files import close_to_others
+from bflnode.node.p2p.discovery import BOOK_SAMPLE
 from bflnode.node.p2p.local_discovery import announce_locally
 from bflnode.node.p2p.messages import (
+    DECISIONS,
     FINALS,
     FOLLOW,
+    JOIN,
     MAX_VERSION_LENGTH,
     OPTIONAL_REQUESTS,
     PUSHES,
@@ -63,6 +72,7 @@ from bflnode.node.state.journal import Journal
 from bflnode.node.state.participation import awaited_sites
 from bflnode.node.state.pruning import Pruner
 from bflnode.node.state.recovery import mark_unstarted_home, open_chain, resume_signing
+from bflnode.node.stewardship.decision_relay import DecisionRelay
 from bflnode.node.sync.announcements import FinalBlocks
 from bflnode.node.sync.archive_sync import fetch_archives, fetch_queries
 from bflnode.node.sync.blob_relay import RelayingExchange
@@ -83,7 +93,7 @@ from bflnode.storage.signer_wal import SignerWal
 from bflnode.storage.snapshot_store import SnapshotStore
 
 from .health_monitor import Watch
-from .member_names import keep_names
+from .member_names import chain_names, founder_names, keep_names
 from .router import FollowerRouter
 from .standing_advice import advice
 from .unjailing import Unjailer
@@ -137,7 +147,12 @@ class Node:
         self.peers = make_peers(self.network, self._own_side(), home, configuration)
         is_private, credential = bool(configuration.p2p.private_key_file), home.load_credential()
         self.access: PeerAccess = PeerAccess(
-            self.chain, self.network, self.peers, is_private=is_private, credential=credential
+            self.chain,
+            self.network,
+            self.peers,
+            is_private=is_private,
+            credential=credential,
+            is_invited=home.invitation_file.exists(),
         )
         self.relays = Relays(self.network, self.peers, self._validators_to_hear, self._has_account)
         self.mempool = Mempool(
@@ -186,6 +201,9 @@ class Node:
             self.follower.consensus_peers,
         )
         self.unjailer = self._make_unjailer()
+        self.decisions = DecisionRelay(home, self.chain, self.network, self.peers, self.participant.send)
+        self.reception = Reception(home, self.chain, self.key.account, self._shared_names)
+        self.applicant = Applicant(home, self.chain, self.network, self.peers, self.key)
         self.watch = Watch(self)
         self._standing: Standing | None = None
         self._switchboard = self._make_router()
@@ -203,7 +221,27 @@ class Node:
         )
         follower = Follower(parts)
         self.peers.discovery.wants_peers = follower.wants_peers
+        self.peers.discovery.fallback = self._fallback_addresses
         return follower
+
+    def _fallback_addresses(self) -> list[str]:
+        """Some founders, while no validator is connected: the validators may have changed in this node's absence."""
+        validators = current_validators(self.chain.tree)
+        if any(account in validators for account in (self.key.account, *self.peers.accounts().values())):
+            return []
+        return random.sample(self._founders, min(BOOK_SAMPLE, len(self._founders)))
+
+    @cached_property
+    def _founders(self) -> list[str]:
+        try:
+            founding = read_founding_file(self.home.genesis_file)
+        except HomeError as error:
+            _log.warning("the founders' addresses are unknown: %s", error)
+            return []
+        return [one.member.multiaddr for one in founding.members if one.member.multiaddr] if founding else []
+
+    def _shared_names(self) -> dict[str, str]:
+        return dict(chain_names(self.chain.tree, founder_names(self.home)).accounts)
 
     def awaited_sites(self) -> set[AccountId]:
         """The sites for which open tasks wait."""
@@ -213,6 +251,7 @@ class Node:
         return FollowerRouter(
             feed=self.feed,
             follower=self.follower,
+            services={DECISIONS: self.decisions.answer, JOIN: self.reception.answer},
             access=self.access,
             relays=self.relays,
             forwarder=self._forwarder,
@@ -234,7 +273,7 @@ class Node:
             listen=(f"{host_part(p2p.host)}/tcp/{p2p.port}",),
             topics=(transactions_topic(chain_id), blocks_topic(chain_id)),
             pushes=(*PUSHES, FINALS),
-            requests=(*REQUESTS, *OPTIONAL_REQUESTS, FOLLOW, SNAPSHOTS_IN_PARTS),
+            requests=(*REQUESTS, *OPTIONAL_REQUESTS, FOLLOW, SNAPSHOTS_IN_PARTS, DECISIONS, JOIN),
             max_peers=p2p.max_peers,
             max_followers=p2p.follower_slots,
             reserved_peers=RESERVED_FOR_VALIDATORS,
@@ -366,8 +405,9 @@ class Node:
             nursery.start_soon(self._agree)
             nursery.start_soon(self.key_watch.run, self.agreement.sign_again)
             nursery.start_soon(self.accusations.run)
-            nursery.start_soon(self.synchroniser.run)
-            nursery.start_soon(self.follower.run)
+            nursery.start_soon(self._follow_chain, nursery)
+            nursery.start_soon(self.decisions.run)
+            nursery.start_soon(accept_stake_offers, self.chain, self.key.account, self.participant.send, self._is_ready)
             nursery.start_soon(self.relay.run)
             nursery.start_soon(self.participant.run)
             nursery.start_soon(self.scorer.run)
@@ -390,6 +430,17 @@ class Node:
                     announce_locally, self.network, self.chain.genesis.chain_id, self.peers.discovery.suggest
                 )
             nursery.start_soon(self.pruner.run, self.chain)
+
+    async def _follow_chain(self, nursery: trio.Nursery) -> None:
+        """Request blocks only once admitted: block sync backs off from peers that refuse it."""
+        await self.applicant.wait_for_admission()
+        nursery.start_soon(self.synchroniser.run)
+        nursery.start_soon(self.follower.run)
+        await self.applicant.delete_invitation()
+
+    def _is_ready(self) -> bool:
+        """Whether this node could validate the next block."""
+        return self.is_synchronised and self.watch.can_vote()
 
     async def _agree(self) -> None:
         """Run consensus. A validator that is a quorum by itself first asks its peers: its home may be an old copy."""
@@ -444,6 +495,7 @@ class Node:
 
     async def on_disconnected(self, peer: PeerId) -> None:
         """A peer is gone."""
+        self.decisions.forget(peer)
         await self._switchboard.on_disconnected(peer)
 
     async def _follow_edition(self) -> None:

@@ -4,7 +4,7 @@ Bytes become typed messages here or in that part; what follows from them is that
 """
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 
@@ -146,7 +146,7 @@ class Switchboard:
             )
             self.relay.receive(pending, peer)
         except TransportError as error:
-            _log.info("no pending transactions from %s: %s", peer, error)
+            _log.debug("no pending transactions from %s: %s", peer, error)
         except Rejection as rejection:
             self.network.punish(peer, f"pending transactions: {rejection}")
 
@@ -185,6 +185,8 @@ class MemberRouter(Switchboard):
     relays: Relays
     forwarder: Forwarder
     exchange: RelayingExchange
+    services: Mapping[str, Callable[[PeerId, bytes], Awaitable[bytes]]] = field(default_factory=dict)
+    """Handlers that authorise the sender themselves, by protocol."""
 
     def on_push(self, protocol: str, sender: PeerId, data: bytes) -> None:
         """Take a pushed message, and forward a subscriber's transactions."""
@@ -193,6 +195,8 @@ class MemberRouter(Switchboard):
 
     async def on_request(self, protocol: str, sender: PeerId, data: bytes) -> bytes:
         """Answer a peer; one that is not served may only identify itself."""
+        if protocol in self.services:
+            return await self.services[protocol](sender, data)
         if protocol in (HELLO, ABOUT) or self.peers.get(sender) is None:
             return await Switchboard.on_request(self, protocol, sender, data)
         if protocol == MEMBERSHIP:

@@ -23,6 +23,9 @@ from bflnode.node.formatting import plain_tokens
 MAX_FILE_BYTES = 256 * 1024
 """A decision with the most actions and approvals takes 150 kB."""
 
+FAULT_TOLERANT = 4
+"""The fewest equal validators of which one may fail."""
+
 
 @dataclass(frozen=True, slots=True)
 class DecisionFile(Record):
@@ -39,6 +42,13 @@ class DecisionFile(Record):
     def has_content_of(self, other: "DecisionFile") -> bool:
         """Whether two files are copies of one decision, whichever approvals they have."""
         return (self.chain_id, decision_payload(self.decision)) == (other.chain_id, decision_payload(other.decision))
+
+    def verify(self) -> None:
+        """Check the form of the actions, and every signature. Raises `Rejection`."""
+        check_form(self.decision.actions)
+        payload = decision_payload(self.decision)
+        for approval in self.decision.approvals:
+            verify(approval.account, "decide", self.chain_id, payload, approval.signature)
 
     def approved_by(self, key: AccountKey) -> Self:
         """The file with this key's signature."""
@@ -80,9 +90,7 @@ def parse_decision(text: str, source: str) -> DecisionFile:
     """Parse a decision and verify its signatures. Raises `HomeError`, with a message that names the source."""
     try:
         file = parse_record(DecisionFile, text, "file")
-        check_form(file.decision.actions)
-        for approval in file.decision.approvals:
-            verify(approval.account, "decide", file.chain_id, decision_payload(file.decision), approval.signature)
+        file.verify()
     except RecordJsonError as error:
         fault = f"{error.path}: {error.fault}"
         raise HomeError(f"{source} is not a decision ({fault}): make one with `bflnode decision draft`") from error
@@ -92,8 +100,8 @@ def parse_decision(text: str, source: str) -> DecisionFile:
     return file
 
 
-def describe(action: Action) -> str:
-    """An action in plain words, with whole account ids."""
+def describe(action: Action, actions: Sequence[Action] = ()) -> str:
+    """An action in plain words, with whole account ids. `actions` are all those of its decision."""
     who, tokens = f"account {account_text(action.account)}", token_count(action.amount)
     match action.kind:
         case ActionKind.ADD_MEMBER:
@@ -102,6 +110,8 @@ def describe(action: Action) -> str:
                     f"Set the stake of {who} to {tokens}: it {'validates' if action.amount else 'does not validate'}."
                 )
             role = f"with a stake of {tokens}, which votes" if action.amount else "without stake: it does not validate"
+            if any((other.kind, other.account) == (ActionKind.OFFER_STAKE, action.account) for other in actions):
+                role = "at first without stake"
             return f"Make {who} a member named {action.name!r}, {role}. Members can read all blocks and models."
         case ActionKind.REMOVE_MEMBER:
             return f"Remove {who} permanently. Its tasks are stopped; its balance and stake go to the admission pool."
@@ -120,6 +130,10 @@ def describe(action: Action) -> str:
             return "End voting by stake permanently: founders and members added by a decision have one vote each."
         case ActionKind.GIVE_VOTE:
             return f"Give {who} one vote in decisions and upgrades."
+        case ActionKind.OFFER_STAKE:
+            return f"Make {who} a validator with a vote and a stake of {tokens}, once its node has caught up."
+        case ActionKind.REMOVE_VOTE:
+            return f"Leave {who} without a vote in decisions and upgrades."
         case _:
             assert_never(action.kind)
 

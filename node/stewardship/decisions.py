@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.chain.transaction import ActionKind
+from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME, ActionKind
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.api.decision_types import Decisions
 from bflnode.node.api.methods import Questions
@@ -17,6 +17,7 @@ from bflnode.node.state.decision_file import DecisionFile, describe
 from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
 
 from .pending_decisions import store_decision
+from .sent_decisions import SentDecisions
 
 
 def consortium(reader: Questions) -> Decisions:
@@ -48,14 +49,14 @@ def described(file: DecisionFile) -> dict[str, Any]:
         "number": body.number,
         "last_height": body.last_height,
         "code": file.code,
-        "summary": [describe(action) for action in body.actions],
+        "summary": [describe(action, body.actions) for action in body.actions],
         "approvers": [account_text(approval.account) for approval in body.approvals],
     }
 
 
 def named_summary(home: Home, chain: Decisions, file: DecisionFile) -> list[str]:
     """The actions in words, with the names of members. Other accounts keep their whole ids."""
-    summary = [describe(action) for action in file.decision.actions]
+    summary = [describe(action, file.decision.actions) for action in file.decision.actions]
     for name, account in member_names(home, chain).items():
         summary = [text.replace(f"account {account}", f"{name} (account {short(account)})") for text in summary]
     return summary
@@ -74,6 +75,9 @@ def review(reader: Questions, home: Home, file: DecisionFile) -> dict[str, Any]:
         for action in file.decision.actions
         if names.get(action.name, account_text(action.account)) != account_text(action.account)
     ]
+    sent = SentDecisions(home).copy_of(file)
+    if sent is not None and sent.codes[0] != file.code:
+        effects.append(f"Drafted again, because another decision applied first. Its first code was {sent.codes[0]}.")
     obstacle = checked["obstacle"] and with_names(checked["obstacle"], labels)
     return described(file) | {"effects": effects, "obstacle": obstacle}
 
@@ -103,6 +107,21 @@ def seated_keys(home: Home, file: DecisionFile) -> list[Path]:
     return [key for key in (home.account_key_file, next_key_file(home)) if key.exists() and read_account(key) in seated]
 
 
+def name_fault(name: str) -> str | None:
+    """The reason why a text cannot be a member's name, if any."""
+    if name.isascii() and 0 < len(name) <= MAX_MEMBER_NAME and name == name.strip() and "," not in name:
+        return None
+    return f"a name has 1 to {MAX_MEMBER_NAME} ASCII characters, without commas or surrounding spaces"
+
+
+def equal_stake(chain: Decisions, account: str = "") -> int:
+    """The median of the stakes of all validators but `account`, weighted by stake."""
+    stakes = sorted(one["stake"] for one in chain["members"] if one["stake"] and one["account"] != account)
+    if not stakes:
+        raise HomeError("there is no other validator for `equal` to match: give the stake in tokens")
+    return next(stake for count, stake in enumerate(stakes, 1) if 2 * sum(stakes[:count]) >= sum(stakes))
+
+
 def has_vote(home: Home, chain: Decisions) -> bool:
     """Whether the approval of this home's account counts."""
     own = account_text(home.load_account())
@@ -126,10 +145,11 @@ def record_action(home: Home, event: Event, file: DecisionFile) -> None:
 
 def next_steps(home: Home, file: DecisionFile) -> Iterator[str]:
     """The work that is left for operators once a decision is applied."""
-    is_private = bool(load_configuration(home).p2p.private_key_file)
+    sent = SentDecisions(home).copy_of(file)
+    needs_key = bool(load_configuration(home).p2p.private_key_file) and not (sent and sent.is_join_request)
     for action in file.decision.actions:
         account = account_text(action.account)
-        if action.kind is ActionKind.ADD_MEMBER and action.name and is_private:
+        if action.kind is ActionKind.ADD_MEMBER and action.name and needs_key:
             yield f"if {action.name} is new, send it the pre-shared key: `bflnode keys admit --out FILE {account}`"
         elif action.kind is ActionKind.REPLACE_KEY:
             yield f"the owner of {short(account)} stops its node, runs `bflnode keys switch`, and starts it again"

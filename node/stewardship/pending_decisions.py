@@ -2,6 +2,7 @@
 
 The files come from an upload, from `decision add`, or from any tool that copies them there. They are verified whenever
 they are read, and copies of one decision count as one, with all their approvals. No peer can put a file there.
+The open ones of `sent_decisions` are pending too, and count as further copies.
 """
 
 from contextlib import suppress
@@ -16,6 +17,8 @@ from bflnode.node.config.home import KEY_MODE, Home, HomeError
 from bflnode.node.state.decision_file import DecisionFile, read_decision
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
+
+from .sent_decisions import SentDecisions
 
 MAX_FILES = 300
 """A copy from each of 256 members, and some other drafts. The newest files are read."""
@@ -41,12 +44,14 @@ def stored_decisions(home: Home, chain: Decisions) -> StoredDecisions:
         paths.sort(key=lambda path: path.stat().st_mtime, reverse=True)
     found: dict[str, DecisionFile] = {}
     faults = [f"{home.decisions} has more than {MAX_FILES} files: delete the old ones"] * (len(paths) > MAX_FILES)
+    chain_id, sent = ChainId(bytes.fromhex(chain["chain_id"])), SentDecisions(home)
+    copies = {sent.path(one.key): one.file for one in sent.of_chain(chain_id) if one.is_listed}
     for path in paths[:MAX_FILES]:
         try:
-            file = read_decision([path], ChainId(bytes.fromhex(chain["chain_id"])))
+            copies[path] = read_decision([path], chain_id)
         except HomeError as error:
             faults.append(str(error))
-            continue
+    for path, file in copies.items():
         if file.decision.number <= len(chain["decisions"]) or file.decision.last_height <= chain["height"]:
             continue
         known = found.get(decision_key(file), file)
@@ -64,18 +69,21 @@ def store_decision(home: Home, chain: Decisions, file: DecisionFile) -> Decision
             if not known.has_content_of(file):
                 raise HomeError(f"another pending decision has the code {file.code}: ask the authors of both")
             file = file.with_approvals(known.decision.approvals)
-    _write(home, file)
+    if not SentDecisions(home).add_approvals(file):
+        _write(home, file)
     return file
 
 
 def update_pending(home: Home, file: DecisionFile) -> None:
     """Add a file's approvals to the decision, if that is pending here."""
+    SentDecisions(home).add_approvals(file)
     if copies := _copies(home, file):
         _write(home, file.with_approvals(one for copy in copies.values() for one in copy.decision.approvals))
 
 
 def discard_decision(home: Home, file: DecisionFile) -> None:
-    """Delete every copy of a decision from the folder."""
+    """Delete every copy of a decision from the folder, and hide a sent one."""
+    SentDecisions(home).discard(file)
     with disk_errors(home.decisions, "deleting the decision"):
         for path in _copies(home, file):
             path.unlink(missing_ok=True)

@@ -35,16 +35,25 @@ class PeerAccess:
         peers: the greeted peers.
         is_private: whether the network has a pre-shared key. An open network serves everybody.
         credential: this node's admission credential, if any.
+        is_invited: whether this node joins by invitation, which implies a network that serves only members.
     """
 
     def __init__(
-        self, chain: Chain, network: Network, peers: Peers, *, is_private: bool, credential: Signature | None
+        self,
+        chain: Chain,
+        network: Network,
+        peers: Peers,
+        *,
+        is_private: bool,
+        credential: Signature | None,
+        is_invited: bool = False,
     ) -> None:
         self._chain = chain
         self._network = network
         self._peers = peers
         self._is_private = is_private
         self._credential = credential
+        self._is_invited = is_invited
         self._presented: dict[PeerId, Signature | None] = {}
         self._verdicts: dict[PeerId, tuple[tuple[int, AccountId], bool]] = {}
 
@@ -53,6 +62,8 @@ class PeerAccess:
         if not self._is_private:
             return True
         known, chain = self._peers.get(peer), self._chain
+        if self._is_invited and not is_members_only(chain.tree):  # it has yet to sync the end of admission
+            return known is not None and ACCOUNTS.get(chain.tree, known.account) is not None
         if known is None:
             return not is_members_only(chain.tree)
         basis = (chain.tip_commit.height, known.account)
@@ -78,6 +89,8 @@ class PeerAccess:
 
     async def introduce(self, peer: PeerId) -> None:
         """Present this node's credential to a new peer, unless the node knows that its account exists."""
+        if self._is_invited:
+            return
         if self._is_private and ACCOUNTS.get(self._chain.tree, self._peers.own_account) is None:
             await present_credential(self._network, self._peers, peer, self._credential)
 

@@ -52,6 +52,8 @@ def test_the_page_names_exactly_the_protocols_that_there_are() -> None:
         *messages.REQUESTS,
         *messages.OPTIONAL_REQUESTS,
         messages.FOLLOW,
+        messages.DECISIONS,
+        messages.JOIN,
         messages.FINALS,
         messages.SNAPSHOTS_IN_PARTS,
         NOTICE,

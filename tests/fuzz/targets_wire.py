@@ -20,7 +20,7 @@ from bflnode.consensus.chain.block import (
     sign_vote,
 )
 from bflnode.consensus.chain.specification import ProbeMode
-from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Transaction
+from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Decide, Transaction
 from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_MANIFEST_BYTES, BlobManifest, manifest_of
 from bflnode.consensus.codec.encoding import decode, encode
 from bflnode.consensus.codec.records import Record
@@ -30,6 +30,7 @@ from bflnode.consensus.store.state_proof import MAX_PROOF_BYTES, StateProof, pro
 from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, AgreementStatus, RoundStatus, Step, Tally
 from bflnode.fl.tensors.compression import DecodedModel, compress, update_format
 from bflnode.fl.tensors.weights import InvalidWeights, Tensor, parse, read_table, serialize, table_of
+from bflnode.node.invitations.invitation import JoinMessage, JoinStep, JoinTerms, Role
 from bflnode.node.p2p.about import chain_fault, genesis_digests, version_fault
 from bflnode.node.p2p.messages import (
     MAX_ABOUT_BYTES,
@@ -58,10 +59,12 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.transport.streams import MAX_REQUEST_BYTES, FrameStream, TransportError, framed
 from bflnode.node.p2p.transport.yamux import YamuxStream
+from bflnode.node.stewardship.decision_relay import DecisionOffer
 from tests.consensus.harness import Harness, learned
 from tests.fuzz.rule import Target, require_readable
 
 PEER = "12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN"
+ROLE = Role("south", 5, 7, True)
 CLIENTS = 5
 """Of the matrix target: a triangle of ten entries."""
 
@@ -318,6 +321,9 @@ def wire_targets() -> dict[str, Target]:
         "manifest-request": of_record(ManifestRequest, (ManifestRequest(manifests()[0].id),), 256),
         "account-list": of_record(AccountList, (AccountList((bytes(32),)),), MAX_ACCOUNT_LIST_BYTES),
         "locate-request": of_record(LocateRequest, (LocateRequest(bytes(32), (bytes(32),)),), MAX_ACCOUNT_LIST_BYTES),
+        "join-request": of_record(JoinMessage, (JoinMessage(JoinStep.APPLY, bytes(32), bytes(32), bytes(64), 0),), 256),
+        "join-terms": of_record(JoinTerms, (JoinTerms(ROLE, bytes(32), True, ((bytes(32), ROLE),)),)),
+        "decision-offer": of_record(DecisionOffer, (DecisionOffer(Decide(2, 9, ROLE.actions(b"a" * 32)), 1, True),)),
         "membership-request": of_record(MembershipRequest, (MembershipRequest(bytes(64)),), 128),
         "chunk-request": of_record(ChunkRequest, (ChunkRequest(manifests()[0].id, 3),), 256),
         "manifest": of_record(BlobManifest, manifests(), MAX_MANIFEST_BYTES),

@@ -3,8 +3,11 @@
 import re
 from typing import TYPE_CHECKING
 
+import click
+
 from bflnode.node.formatting import short, task_label
 
+from .advice import with_home
 from .options import CommandError
 
 if TYPE_CHECKING:
@@ -89,3 +92,12 @@ def find_member(reference: str, names: "Mapping[str, str]", chain: "Decisions") 
     except ValueError as error:
         remedy = "`bflnode decision list` shows the members, and a new account needs its whole id"
         raise CommandError(f"no member matches, and {error}: {remedy}") from error
+
+
+def show_unsigned(home: "Home", chain: "Decisions") -> None:
+    """Print a line for each pending decision that lacks this member's signature."""
+    from bflnode.node.stewardship.pending_decisions import awaits_signature, stored_decisions
+
+    for file in stored_decisions(home, chain).files:
+        if awaits_signature(home, chain, file):
+            click.echo(with_home(f"A decision needs your review: `bflnode decision approve {file.code.split()[0]}`"))

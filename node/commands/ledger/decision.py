@@ -1,5 +1,6 @@
-"""The commands `decision draft`, `add`, `approve`, `apply` and `list`."""
+"""The commands `decision draft`, `add`, `approve`, `apply`, `discard` and `list`."""
 
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -16,11 +17,23 @@ from bflnode.node.commands.console.options import (
     reading_options,
     require_free,
     require_terminal,
+    rpc_url,
 )
 from bflnode.node.commands.console.output import emit, facts, printable, table
 from bflnode.node.commands.console.sending import hand_in, require_running, sending_options
 from bflnode.node.formatting import moment, percent, short
 
+from .sent_decision import (
+    find_sent,
+    is_code,
+    pending_json,
+    require_sendable,
+    send_approved,
+    show_action,
+    show_ended,
+    show_pending,
+    show_sent,
+)
 from .upgrade import VALID_BLOCKS
 
 if TYPE_CHECKING:
@@ -38,6 +51,8 @@ EQUAL = "equal"
 
 @click.group(
     epilog=examples(
+        "bflnode decision draft --add-validator west --send",
+        "bflnode decision approve 3a47",
         "bflnode decision draft --add-member west 3fa9… equal -o west.json",
         "bflnode decision approve west.json -o north.json",
         "bflnode decision apply north.json south.json east.json",
@@ -47,9 +62,11 @@ EQUAL = "equal"
 def decision() -> None:
     """Change members, validators and keys, grant tokens and stop tasks.
 
-    One member drafts a decision, more than two thirds of the members approve it, and any member applies it. A chain
-    without named validators counts stake instead, until a decision with --member-votes. Decisions need edition 4:
-    see `bflnode chain upgrade`.
+    One member drafts a decision with --send, and it applies once more than two thirds of the members have approved
+    it. `decision list` shows the pending ones. Members can also exchange files, and run `decision apply`.
+
+    A chain without named validators counts stake instead, until a decision with --member-votes. Decisions need
+    edition 4: see `bflnode chain upgrade`.
     """
 
 
@@ -57,7 +74,7 @@ def decision() -> None:
     epilog=examples(
         "bflnode decision draft --add-member west 3fa9… equal -o west.json",
         "bflnode decision draft --add-member pharma 77c1… 0 --no-vote --grant pharma 500 --retire-admission -o a.json",
-        "bflnode decision draft --add-validator west --remove-validator south -o validators.json",
+        "bflnode decision draft --add-validator west --remove-validator south --send",
         "bflnode decision draft --replace-key south 90be… -o key.json",
         "bflnode decision draft --remove east --stop-task 7 -o east.json",
     )
@@ -78,6 +95,7 @@ def decision() -> None:
     metavar="MEMBER",
     help="Unbond a validator's stake. It stays a member, and keeps its vote unless the chain votes by stake.",
 )
+@click.option("--remove-vote", multiple=True, metavar="MEMBER", help="End the vote of a member that has no stake.")
 @click.option("--member-votes", is_flag=True, help="End voting by stake: each member has one vote. Needs edition 5.")
 @click.option("--remove", multiple=True, metavar="MEMBER", help="Remove a member permanently; it loses its tokens.")
 @click.option(
@@ -98,21 +116,29 @@ def decision() -> None:
     metavar="N",
     help="Number of further blocks for which the draft is valid.",
 )
-@click.option("-o", "--output", "--out", "out", required=True, type=FILE, help="Where to write the draft.")
+@click.option("--send", is_flag=True, help="Sign the draft, and have this node send it to the other members.")
+@click.option("--yes", is_flag=True, help="With --send, do not ask for confirmation at a terminal.")
+@click.option("-o", "--output", "--out", "out", type=FILE, help="Write the draft to this file.")
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @reading_options
-def draft(out: Path, force: bool, home: "Home", as_json: bool, **given: Any) -> None:
-    """Write a decision for the members to approve.
+def draft(out: Path | None, force: bool, home: "Home", as_json: bool, **given: Any) -> None:
+    """Draft a decision for the members to approve.
 
     All actions apply together, or none. On a chain that votes by stake, at most one may change a stake. MEMBER is a
-    name, an account id or a prefix of one. Applying any other decision first makes the draft invalid.
+    name, an account id or a prefix of one. If another decision applies first, a draft file becomes invalid, and
+    a sent draft is drafted again for new approvals.
     """
     from bflnode.consensus.chain.transaction import MAX_ACTIONS, Decide
     from bflnode.consensus.codec.types import ChainId
     from bflnode.node.state.decision_file import DecisionFile
     from bflnode.node.stewardship.decisions import consortium, review
 
-    require_free(out, force)
+    if out is None and not given.get("send"):
+        raise click.UsageError("give --send to send the draft to the members, or --output FILE to write it to a file.")
+    if given.get("send") and rpc_url():
+        raise click.UsageError("--send signs with a home's key: give --home instead of --rpc.")
+    if out is not None:
+        require_free(out, force)
     with reading(home) as reader:
         chain = consortium(reader)
         actions = tuple(_actions(reader, chain, member_names(home, chain), given))
@@ -121,6 +147,14 @@ def draft(out: Path, force: bool, home: "Home", as_json: bool, **given: Any) -> 
         body = Decide(len(chain["decisions"]) + 1, chain["height"] + given["valid_blocks"], actions)
         file = DecisionFile(ChainId(bytes.fromhex(chain["chain_id"])), body)
         answer = review(reader, home, file)
+        if given.get("no_vote") and _forgets_no_vote(chain, actions):
+            answer["effects"].append(
+                "WARNING: before edition 6, the chain does not record --no-vote. A later decision with --member-votes "
+                "gives the member a vote, unless it also has --remove-vote."
+            )
+    if out is None or given.get("send"):
+        _sign_and_send(home, file, out, asks=sys.stdin.isatty() and not given.get("yes"), as_json=as_json)
+        return
     _write(out, file)
     emit(answer | {"file": str(out)}, as_json, _show)
     if not as_json:
@@ -128,26 +162,39 @@ def draft(out: Path, force: bool, home: "Home", as_json: bool, **given: Any) -> 
         click.echo(f"wrote {out}: each {voter} runs `bflnode decision approve {out.name} -o ITS-NAME.json`")
 
 
+def _forgets_no_vote(chain: "Decisions", actions: tuple["Action", ...]) -> bool:
+    from bflnode.consensus.chain.transaction import ActionKind
+
+    kinds = {action.kind for action in actions}
+    return not chain["has_member_votes"] and kinds.isdisjoint({ActionKind.REMOVE_VOTE, ActionKind.MEMBER_VOTES})
+
+
 def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given: dict[str, Any]) -> Iterator["Action"]:
-    from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME, Action, ActionKind
+    from bflnode.consensus.chain.edition import rules_of
+    from bflnode.consensus.chain.transaction import Action, ActionKind
     from bflnode.consensus.codec.keys import account_text
     from bflnode.consensus.codec.types import Hash
+    from bflnode.node.stewardship.decisions import equal_stake, name_fault
 
     if given.get("no_vote") and not given["add_member"]:
         raise click.UsageError("--no-vote is for --add-member.")
     for name, reference, stake in given["add_member"]:
         account = find_member(reference, names, chain)
-        if not (name.isascii() and 0 < len(name) <= MAX_MEMBER_NAME and name == name.strip() and "," not in name):
-            fault = f"a name has 1 to {MAX_MEMBER_NAME} ASCII characters, without commas or surrounding spaces"
+        if fault := name_fault(name):
             raise click.BadParameter(fault, param_hint="--add-member")
         if names.setdefault(name, account_text(account)) != account_text(account):
             raise CommandError(f"another member is named {name}: choose another name, or use --replace-key")
-        amount = _equal_stake(chain, names[name]) if stake == EQUAL else _tokens(stake, "--add-member")
+        amount = equal_stake(chain, names[name]) if stake == EQUAL else _tokens(stake, "--add-member")
         yield Action(ActionKind.ADD_MEMBER, account, amount, name)
         if amount and given.get("no_vote"):
             raise click.UsageError("stake comes with a vote: give --add-member the stake 0, or leave out --no-vote.")
         if not amount and (chain["has_member_votes"] or given.get("member_votes")) and not given.get("no_vote"):
             yield Action(ActionKind.GIVE_VOTE, account)
+        withholds_vote = given.get("no_vote") and not chain["has_member_votes"]
+        if withholds_vote and rules_of(reader.edition()["edition"]).removes_votes:
+            yield Action(ActionKind.REMOVE_VOTE, account)
+    for reference in given.get("remove_vote", ()):
+        yield Action(ActionKind.REMOVE_VOTE, find_member(reference, names, chain))
     yield from _validator_changes(chain, names, given)
     for reference in given["remove"]:
         yield Action(ActionKind.REMOVE_MEMBER, find_member(reference, names, chain))
@@ -169,6 +216,7 @@ def _validator_changes(chain: "Decisions", names: dict[str, str], given: dict[st
     """ADD_MEMBER without a name, which only sets the stake of an account that has a vote already."""
     from bflnode.consensus.chain.transaction import Action, ActionKind
     from bflnode.consensus.codec.keys import account_text
+    from bflnode.node.stewardship.decisions import equal_stake
 
     members = {one["account"]: one for one in chain["members"]}
     for option, is_added in (("add_validator", True), ("remove_validator", False)):
@@ -182,14 +230,7 @@ def _validator_changes(chain: "Decisions", names: dict[str, str], given: dict[st
                 raise CommandError(
                     f"{printable(reference)} has {'stake already' if is_added else 'no stake'}: leave it out"
                 )
-            yield Action(ActionKind.ADD_MEMBER, account, _equal_stake(chain, member["account"]) if is_added else 0)
-
-
-def _equal_stake(chain: "Decisions", account: str) -> int:
-    stakes = sorted(one["stake"] for one in chain["members"] if one["stake"] and one["account"] != account)
-    if not stakes:
-        raise CommandError(f"there is no other validator for `{EQUAL}` to match: give the stake in tokens")
-    return next(stake for count, stake in enumerate(stakes, 1) if 2 * sum(stakes[:count]) >= sum(stakes))
+            yield Action(ActionKind.ADD_MEMBER, account, equal_stake(chain, member["account"]) if is_added else 0)
 
 
 def _tokens(text: str, option: str) -> int:
@@ -244,10 +285,12 @@ def add(files: tuple[Path, ...], home: "Home", as_json: bool) -> None:
 
 @decision.command(
     epilog=examples(
-        "bflnode decision approve west.json -o north.json", "bflnode decision approve west.json --yes --json"
+        "bflnode decision approve 3a47",
+        "bflnode decision approve west.json -o north.json",
+        "bflnode decision approve west.json --yes --json",
     )
 )
-@click.argument("path", metavar="FILE", type=FILE)
+@click.argument("path", metavar="ID|FILE", type=FILE)
 @click.option(
     "-o",
     "--output",
@@ -262,16 +305,57 @@ def add(files: tuple[Path, ...], home: "Home", as_json: bool) -> None:
 def approve(path: Path, out: Path | None, force: bool, yes: bool, home: "Home", as_json: bool) -> None:
     """Show a decision in plain words, and sign it.
 
+    ID is the start of a pending decision's code, from `decision list`. This node sends the signature to the other
+    members, and the decision applies once it has enough. FILE is a draft that a member gave you.
+
     An approval cannot be withdrawn. If the decision gives stake to this home's new key, that key signs too, as a
     promise to run its node.
     """
     from bflnode.node.state.decision_file import read_decision
-    from bflnode.node.stewardship.decisions import consortium, described, has_vote, review, seated_keys, sign
+    from bflnode.node.stewardship.decisions import described
     from bflnode.node.stewardship.pending_decisions import update_pending
 
     if out is not None:
         require_free(out, force)
+    if not path.is_file() and is_code(str(path)):
+        sent = find_sent(home.require(), str(path))
+        if sent.ending:
+            show_ended(sent, as_json)
+        else:
+            _sign_and_send(home, sent.file, out, asks=not yes, as_json=as_json)
+        return
     file = read_decision([path], home.require().load_genesis().chain_id)
+    file, effects = _review_and_sign(home, file, asks=not yes, as_json=as_json)
+    _write(out or path, file)
+    update_pending(home, file)
+    answer = described(file) | {"effects": effects, "file": str(out or path)}
+    done = f"wrote {out or path}: send it to the member who runs `bflnode decision apply`"
+    emit(answer, as_json, lambda _: click.echo(done))
+
+
+def _sign_and_send(home: "Home", file: "DecisionFile", out: Path | None, *, asks: bool, as_json: bool) -> None:
+    require_sendable(home, file)
+    file, effects = _review_and_sign(home, file, asks=asks, as_json=as_json)
+    if out is not None:
+        _write(out, file)
+    answer = send_approved(home, file) | {"effects": effects}
+    emit(answer, as_json, _show_applied if answer["status"] == "included" else show_sent)
+
+
+def _review_and_sign(
+    home: "Home", file: "DecisionFile", *, asks: bool, as_json: bool
+) -> tuple["DecisionFile", list[str]]:
+    """The signed decision, and the effects that were shown."""
+    from bflnode.node.stewardship.decisions import (
+        consortium,
+        described,
+        has_vote,
+        named_summary,
+        review,
+        seated_keys,
+        sign,
+    )
+
     keys = seated_keys(home, file)
     answer = described(file) | {"effects": ["Start this node as soon as the decision is applied."]}
     lacking = "stake"
@@ -280,21 +364,38 @@ def approve(path: Path, out: Path | None, force: bool, yes: bool, home: "Home", 
             chain = consortium(reader)
             lacking = "vote" if chain["has_member_votes"] else "stake"
             if has_vote(home, chain):
-                answer, keys = review(reader, home, file), [*keys, home.account_key_file]
+                answer = review(reader, home, file) | {"summary": named_summary(home, chain, file)}
+                keys.append(home.account_key_file)
     if not keys:
         raise CommandError(
             f"this account has no {lacking}, so its approval does not count: see `bflnode decision list`"
         )
     _show(answer, err=as_json)
-    if not yes:
+    if asks:
         require_terminal("review the decision, then give --yes")
         click.confirm("Sign this decision?", abort=True, err=True)
-    file = sign(home, file, keys)
-    _write(out or path, file)
-    update_pending(home, file)
-    answer = described(file) | {"effects": answer["effects"], "file": str(out or path)}
-    done = f"wrote {out or path}: send it to the member who runs `bflnode decision apply`"
-    emit(answer, as_json, lambda _: click.echo(done))
+    return sign(home, file, keys), answer["effects"]
+
+
+@decision.command(epilog=examples("bflnode decision discard 3a47", "bflnode decision discard 3a47 --json"))
+@click.argument("code", metavar="ID")
+@local_options
+def discard(code: str, home: "Home", as_json: bool) -> None:
+    """Remove a pending decision from this member's list.
+
+    ID is the start of its code, from `decision list`. Signatures that were sent stay valid, and other members can still
+    approve the decision. A join request that nobody has signed is declined.
+    """
+    from bflnode.node.state.privacy_ledger import Event
+    from bflnode.node.stewardship.decisions import described, record_action
+    from bflnode.node.stewardship.pending_decisions import discard_decision
+
+    sent = find_sent(home.require(), code)
+    if sent.ending:
+        raise CommandError(f"decision {code} is no longer pending: {sent.ending}")
+    discard_decision(home, sent.file)
+    record_action(home, Event.DISCARDED, sent.file)
+    emit(described(sent.file), as_json, lambda _: click.echo(f"discarded {sent.file.code}; signatures stay valid"))
 
 
 @decision.command(
@@ -352,12 +453,15 @@ def _show_applied(answer: dict[str, Any]) -> None:
 @decision.command("list", epilog=examples("bflnode decision list", "bflnode decision list --json"))
 @reading_options
 def list_decisions(home: "Home", as_json: bool) -> None:
-    """List the members and the applied decisions."""
+    """List the members, and the applied and pending decisions."""
     from bflnode.node.stewardship.decisions import consortium
 
     with reading(home) as reader:
         chain = consortium(reader)
-    emit(chain, as_json, lambda _: _show_list(chain, member_names(home, chain)))
+    pending = [] if rpc_url() else pending_json(home, chain)
+    emit({**chain, "pending": pending}, as_json, lambda _: _show_list(chain, member_names(home, chain)))
+    if not as_json:
+        show_pending(pending)
 
 
 def _show_list(chain: "Decisions", names: dict[str, str]) -> None:
@@ -378,7 +482,8 @@ def _show_list(chain: "Decisions", names: dict[str, str]) -> None:
     )
     for one in chain["decisions"]:
         click.echo(f"Decision {one['number']}, block {one['height']}, {moment(one['time_ms'])}:")
-        click.echo("\n".join(f"  {printable(text)}" for text in one["summary"]))
+        for text in one["summary"]:
+            show_action(text)
     bonding = "closed: only decisions change the validators" if chain["is_bonding_closed"] else "open"
     facts(
         [

@@ -166,7 +166,7 @@ def genesis_members(genesis: "Genesis", names: Mapping[str, str]) -> list[Member
 def show_terms(
     genesis_file: Path, members: Sequence[MemberRow] | None = None, extra: Sequence[tuple[str, str]] = ()
 ) -> None:
-    """Print a network's members, by default its founders, and its terms."""
+    """Print a network's members, by default its founders, and its terms. `extra` adds or replaces terms."""
     from bflnode.node.config.home import read_genesis
     from bflnode.node.formatting import plain_tokens
     from bflnode.node.founding.founding_file import read_founding_file
@@ -187,7 +187,7 @@ def show_terms(
     votes = "members" if genesis.members else "stake"
     rows.append(("decisions", f"need more than two thirds of the {votes}"))
     rows.append(("admission", "by the admission key's holder" if genesis.has_admission_key else "only by a decision"))
-    facts([*rows, *extra])
+    facts([*(row for row in rows if row[0] not in dict(extra)), *extra])
 
 
 def _task_facts(genesis: "Genesis") -> list[tuple[str, str]]:

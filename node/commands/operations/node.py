@@ -26,7 +26,7 @@ from bflnode.node.api.named_metrics import (
 from bflnode.node.commands.console.comparison import comparison_facts, print_comparison, print_rounds
 from bflnode.node.commands.console.event_files import event_files, tensorboard_option
 from bflnode.node.commands.console.measures import beside_accuracy, metric_facts
-from bflnode.node.commands.console.members import Labels, labels_of, task_labels
+from bflnode.node.commands.console.members import Labels, labels_of, show_unsigned, task_labels
 from bflnode.node.commands.console.options import (
     NOT_READY,
     UNREACHABLE,
@@ -371,9 +371,12 @@ def status(home: "Home", as_json: bool) -> None:
     """
     with reading(home) as reader:
         answer = reader.status()
+        chain = reader.decisions() if not (as_json or rpc_url()) and home.sent_decisions.exists() else None
         label = labels_of(reader, home)
         titles = task_labels(reader) if answer["accuracy"] and not as_json else {}
     emit(answer, as_json, lambda _: _render_status(answer, home, label, titles))
+    if chain is not None:
+        show_unsigned(home, chain)
 
 
 def _render_status(answer: "chain_types.Status", home: "Home", label: Labels, titles: dict[str, str]) -> None:

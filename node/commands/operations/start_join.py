@@ -15,6 +15,7 @@ from bflnode.node.commands.datasets.data_source import source_options
 from bflnode.node.commands.datasets.data_tables import offer_options
 from bflnode.node.config.default_home import DEFAULT_TESTNET
 
+from .invitation import join_by_invitation
 from .new_home import JoinRequest, describe_home, host_only, note_existing_home, show_home, show_home_terms
 
 if TYPE_CHECKING:
@@ -72,11 +73,7 @@ def join_network(home: "Home", request: JoinRequest) -> None:
     if os.path.isdir(folder) or Path(folder).name == DEFAULT_TESTNET:  # noqa: PTH112
         _join_testnet(home, request, Path(folder))
     else:
-        _join_by_invitation(home, request)
-
-
-def _join_by_invitation(_home: "Home", _request: JoinRequest) -> None:
-    raise CommandError("--join names no testnet's folder: create one with `bflnode testnet up`")
+        join_by_invitation(home, request)
 
 
 def _join_testnet(home: "Home", request: JoinRequest, folder: Path) -> None:

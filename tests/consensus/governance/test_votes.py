@@ -7,13 +7,13 @@ import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.genesis import MAX_MEMBERS, GenesisError, validate_genesis
-from bflnode.consensus.chain.transaction import Action, ActionKind, Upgrade
+from bflnode.consensus.chain.transaction import Action, ActionKind, Bond, Upgrade
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.consensus.governance import upgrade
 from bflnode.consensus.governance.votes import can_decide, carried_members, decision_votes
 from bflnode.consensus.store.membership import voting_members
-from bflnode.consensus.store.tables import EDITION, current_edition
+from bflnode.consensus.store.tables import EDITION, current_edition, current_validators, stake_of
 from bflnode.consensus.store.workspace import Workspace
 from tests.consensus.deciding import RETIRE, decision, grant, member, new_actor, removal
 from tests.consensus.governance.test_upgrade import LAST_HEIGHT, approvals
@@ -183,3 +183,60 @@ def test_a_genesis_with_invalid_members_is_refused() -> None:
     ):
         with pytest.raises(GenesisError, match=fault):
             validate_genesis(replace(genesis, **changes))
+
+
+def offer(harness: Harness, actor: int, amount: int = TOKEN) -> Action:
+    return Action(ActionKind.OFFER_STAKE, harness.account(actor), amount)
+
+
+def no_vote(harness: Harness, actor: int) -> Action:
+    return Action(ActionKind.REMOVE_VOTE, harness.account(actor))
+
+
+def test_offered_stake_votes_only_once_its_member_bonds_exactly_that_amount() -> None:
+    harness = chain()
+    new = new_actor(harness)
+    key, account = harness.keys[new], harness.account(new)
+    harness.block(decision(harness, member(harness, new), grant(harness, new, 2 * TOKEN), offer(harness, new), by=ALL))
+    assert (new in voters(harness), account in current_validators(harness.tree)) == (True, False)
+
+    assert harness.rejection(harness.sign(key, Bond(TOKEN + 1))).reason is Reason.BARRED
+    harness.block(harness.sign(key, Bond(TOKEN)))
+
+    assert (stake_of(harness.tree, account).bonded, account in current_validators(harness.tree)) == (TOKEN, True)
+    assert harness.rejection(harness.sign(key, Bond(TOKEN), nonce=1)).reason is Reason.BARRED
+
+
+@pytest.mark.parametrize("ending", [member, no_vote])
+def test_a_later_decision_on_the_member_ends_its_offer(ending: Any) -> None:
+    harness = chain()
+    harness.block(decision(harness, offer(harness, 8), grant(harness, 8, TOKEN), by=ALL))
+    harness.block(decision(harness, ending(harness, 8), by=ALL))
+
+    assert harness.rejection(harness.sign(harness.keys[8], Bond(TOKEN))).reason is Reason.BARRED
+
+
+def test_contradictory_offers_and_votes_and_older_editions_are_rejected() -> None:
+    new, old = chain(), chain(edition=5)
+    for harness, actions, reason in (
+        (new, [offer(new, 0)], Reason.DUPLICATE),
+        (new, [offer(new, 8), offer(new, 8, 2 * TOKEN)], Reason.DUPLICATE),
+        (new, [offer(new, 8, 0)], Reason.INSUFFICIENT_STAKE),
+        (new, [offer(new, 8), removal(new, 8)], Reason.UNKNOWN_ACCOUNT),
+        (new, [offer(new, 8), no_vote(new, 8)], Reason.MALFORMED),
+        (new, [no_vote(new, 0)], Reason.UNSUPPORTED),
+        (old, [offer(old, 8)], Reason.UNSUPPORTED),
+        (old, [no_vote(old, 8)], Reason.UNSUPPORTED),
+    ):
+        assert harness.rejection(decision(harness, *actions, by=ALL)).reason is reason
+
+
+def test_switch_to_member_votes_leaves_out_members_without_a_vote() -> None:
+    harness = chain(members=0, has_fixed_validators=False)
+    site, requester, earlier = (new_actor(harness) for _ in range(3))
+    added = [member(harness, actor) for actor in (site, requester, earlier)]
+    harness.block(decision(harness, no_vote(harness, requester), *added))
+
+    harness.block(decision(harness, SWITCH, no_vote(harness, earlier)))
+
+    assert voters(harness) == {0, 1, 2, 3, site}

@@ -138,3 +138,27 @@ def test_switched_home_keeps_its_data_key_and_votes_on_the_next_block(is_lost: b
         assert (wal.is_new, why_silent(wal, harness.height + 1, None)) == (False, None)
     old = account_text(harness.account(0))
     assert "removed this account" in complaint(run("keys", "admit", old, "--home", home.root), 1)
+
+
+def test_no_vote_is_recorded_where_stake_votes_and_older_chains_warn() -> None:
+    home_of(Path("old"), opened(edition=5))
+    command = ("decision", "draft", "--add-member", "pharma", NEW, 0, "--no-vote", "-o", "draft.json", "--force")
+
+    assert read(*command)["summary"][1:] == [f"Leave account {NEW} without a vote in decisions and upgrades."]
+    assert "unless it also has --remove-vote" in read(*command, "--home", "old")["effects"][-1]
+
+
+def test_stopped_node_keeps_a_sent_draft_until_it_is_discarded_and_sends_no_uploaded_file(home: Home) -> None:
+    draft("--retire-admission")
+    uploaded = read("decision", "add", "draft.json")["code"]
+    assert not list(home.sent_decisions.glob("*"))
+
+    sent = read("decision", "draft", "--remove", "south", "--send")
+
+    assert "sends it once it runs" in sent["next_steps"][0]
+    pending = {one["code"]: one["signed_by"] for one in read("decision", "list")["pending"]}
+    assert pending == {sent["code"]: ["north"], uploaded: []}
+    for code in pending:
+        read("decision", "discard", code)
+    assert read("decision", "list")["pending"] == []
+    assert "has reached this node" in complaint(run("decision", "approve", "0000 0000"), 1)

@@ -1,0 +1,169 @@
+"""The parts of the `decision` commands that find, send and show decisions which travel between nodes."""
+
+import re
+import time
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.commands.console.advice import with_home
+from bflnode.node.commands.console.options import CommandError, reading
+from bflnode.node.commands.console.output import emit, printable
+from bflnode.node.formatting import short
+
+if TYPE_CHECKING:
+    from bflnode.node.api.decision_types import Decisions
+    from bflnode.node.config.home import Home
+    from bflnode.node.state.decision_file import DecisionFile
+    from bflnode.node.stewardship.sent_decisions import SentDecision
+
+ARRIVAL_S = 8.0
+"""How long a running node gets to receive or redraft a decision that the user names."""
+
+POLL_S = 0.2
+
+
+def is_code(text: str) -> bool:
+    """Whether a text can be the start of a decision's code."""
+    return re.fullmatch(r"[0-9a-fA-F]{1,16}", text.replace(" ", "")) is not None
+
+
+def find_sent(home: "Home", code: str) -> "SentDecision":
+    """The decision of which any draft has a code with this start; raises `CommandError`."""
+    from bflnode.node.stewardship.decisions import consortium
+    from bflnode.node.stewardship.sent_decisions import MIN_CODE_DIGITS
+
+    digits, deadline_s = code.replace(" ", "").lower(), time.monotonic() + ARRIVAL_S
+    if not is_code(code) or len(digits) < MIN_CODE_DIGITS:
+        raise CommandError(f"an ID is at least {MIN_CODE_DIGITS} digits of a code: see `bflnode decision list`")
+    with reading(home) as reader:
+        while True:
+            chain = consortium(reader)
+            found = _matching(home, chain, digits)
+            is_current = any(one.ending or one.file.decision.number > len(chain["decisions"]) for one in found)
+            if is_current or not reader.is_running or time.monotonic() > deadline_s:
+                break
+            time.sleep(POLL_S)
+        if not found:
+            remedy = "see `bflnode decision list`; a join request is only at the inviting member until that approves"
+            raise CommandError(
+                f"no decision {code} has reached this node: {remedy if reader.is_running else home.how_to_start}"
+            )
+    if len(found) > 1:
+        codes = ", ".join(one.file.code.replace(" ", "") for one in found)
+        raise CommandError(f"{code} matches several decisions: confirm the whole code, and give one of {codes}")
+    return found[0]
+
+
+def _matching(home: "Home", chain: "Decisions", digits: str) -> list["SentDecision"]:
+    """Sent decisions, and uploaded files as they would be once this member sends them."""
+    from bflnode.consensus.codec.types import ChainId
+    from bflnode.node.stewardship.pending_decisions import stored_decisions
+    from bflnode.node.stewardship.sent_decisions import SentDecision, SentDecisions, sent_key
+
+    known = {one.key: one for one in SentDecisions(home).of_chain(ChainId(bytes.fromhex(chain["chain_id"])))}
+    for file in stored_decisions(home, chain).files:
+        unsent = SentDecision(file, file.decision.number, home.load_account())
+        known[sent_key(file)] = known.get(sent_key(file), unsent).merged(file)
+    return [one for one in known.values() if any(code.replace(" ", "").startswith(digits) for code in one.codes)]
+
+
+def require_sendable(home: "Home", file: "DecisionFile") -> None:
+    """Refuse, before anything is signed, a new decision that other nodes would not take."""
+    from bflnode.node.stewardship.decisions import consortium, has_vote
+    from bflnode.node.stewardship.sent_decisions import MAX_PER_SPONSOR, SentDecisions
+
+    store = SentDecisions(home)
+    if store.copy_of(file):
+        return
+    with reading(home) as reader:
+        if not has_vote(home, consortium(reader)):
+            raise CommandError("only a member with a vote can send a decision: give one the file from --output")
+    if not store.has_room(file.chain_id, home.load_account()):
+        raise CommandError(f"this member has {MAX_PER_SPONSOR} pending decisions: see `bflnode decision discard`")
+
+
+def send_approved(home: "Home", file: "DecisionFile") -> dict[str, Any]:
+    """Hand a signed decision to the node, and wait for the outcome if it has enough approvals."""
+    from bflnode.node.config.account_names import with_names
+    from bflnode.node.operations.waiting import WAIT_S
+    from bflnode.node.stewardship.decisions import described, member_names, next_steps
+    from bflnode.node.stewardship.sent_decisions import APPLIED, MIN_CODE_DIGITS, SentDecision, SentDecisions
+
+    store, deadline_s = SentDecisions(home), time.monotonic() + WAIT_S
+    sent = SentDecision(file, file.decision.number, home.load_account())
+    if not (store.add_approvals(file) or store.add(sent)):
+        raise CommandError("this member has too many pending decisions: see `bflnode decision discard`")
+    with reading(home) as reader:
+        while True:
+            sent = store.get(sent.key) or sent
+            obstacle = reader.check_decision(sent.file.decision.to_bytes().hex())["obstacle"]
+            if sent.ending or obstacle or not reader.is_running or time.monotonic() > deadline_s:
+                break
+            time.sleep(POLL_S)
+        chain, is_running = reader.decisions(), reader.is_running
+    approve = f"`bflnode decision approve {sent.file.code[:MIN_CODE_DIGITS]}`"
+    if sent.ending == APPLIED:
+        applied = chain["decisions"][sent.file.decision.number - 1]
+        outcome = {"id": applied["transaction"], "height": applied["height"], "trust": applied["trust"]}
+        return described(sent.file) | outcome | {"status": "included", "next_steps": [*next_steps(home, file)]}
+    if sent.ending:
+        raise CommandError(f"the decision is no longer pending: {sent.ending}")
+    if not sent.file.has_content_of(file):
+        raise CommandError(f"another decision applied first, so this one was drafted again: run {approve}")
+    steps = [] if is_running else [f"this node sends it once it runs: {home.how_to_start}"]
+    if obstacle:
+        obstacle = with_names(obstacle, member_names(home, chain))
+        steps.append(f"the other members run {approve}")
+    elif is_running:
+        steps.append("no block has it yet: see `bflnode health`")
+    return described(sent.file) | {"status": "pending", "obstacle": obstacle, "next_steps": steps}
+
+
+def show_sent(answer: dict[str, Any]) -> None:
+    """Print the result of `send_approved` for a decision that is still pending."""
+    click.echo(printable(f"signed; {answer['obstacle'] or 'the decision has enough approvals'}"))
+    for step in answer["next_steps"]:
+        click.echo(printable(f"next: {step}"))
+
+
+def show_ended(sent: "SentDecision", as_json: bool) -> None:
+    """Tell a late approver that a decision was applied; raises `CommandError` if it ended otherwise."""
+    from bflnode.node.stewardship.decisions import described
+    from bflnode.node.stewardship.sent_decisions import APPLIED
+
+    if sent.ending != APPLIED:
+        raise CommandError(f"decision {sent.file.code} is no longer pending: {sent.ending}")
+    text = f"decision {sent.file.decision.number} has been applied, and needs no further approval"
+    emit(described(sent.file) | {"status": "included"}, as_json, lambda _: click.echo(text))
+
+
+def pending_json(home: "Home", chain: "Decisions") -> list[dict[str, Any]]:
+    """The decisions that are pending at this member."""
+    from bflnode.node.config.account_names import with_names
+    from bflnode.node.stewardship.decisions import described, member_names, named_summary
+    from bflnode.node.stewardship.pending_decisions import awaits_signature, stored_decisions
+
+    names, pending = member_names(home, chain), []
+    for file in stored_decisions(home, chain).files:
+        entry = described(file) | {"summary": named_summary(home, chain, file)}
+        signed_by = [with_names(account, names) for account in entry["approvers"]]
+        pending.append(entry | {"signed_by": signed_by, "awaits_signature": awaits_signature(home, chain, file)})
+    return pending
+
+
+def show_pending(pending: list[dict[str, Any]]) -> None:
+    """Print the result of `pending_json`."""
+    for one in pending:
+        click.echo()
+        click.echo(printable(f"Pending, code {one['code']}, signed by {', '.join(one['signed_by']) or 'nobody'}:"))
+        for text in one["summary"]:
+            show_action(text)
+        if one["awaits_signature"]:
+            click.echo(with_home(f"  To review and sign it: `bflnode decision approve {one['code'].split()[0]}`"))
+
+
+def show_action(text: str) -> None:
+    """Print an action in a list: wrapped, and with short account ids. `decision approve` shows the whole ones."""
+    text = re.sub(r"\b[0-9a-f]{72}\b", lambda found: short(found[0]), printable(text))
+    click.echo(click.wrap_text(text, initial_indent="  ", subsequent_indent="    "))

@@ -1,0 +1,298 @@
+"""The command `invite`, and the invited site's part of `start --join`."""
+
+import errno
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.commands.console.advice import with_home
+from bflnode.node.commands.console.options import (
+    UNREACHABLE,
+    CommandError,
+    FiniteRange,
+    OwnPath,
+    examples,
+    local_options,
+    reading,
+    require_free,
+)
+from bflnode.node.commands.console.output import emit, notify, printable, table
+from bflnode.node.commands.console.sending import require_running
+from bflnode.node.formatting import moment, short
+
+from .new_home import JoinRequest, MemberRow, confirm_terms, make_joined_home, note_existing_home, show_terms
+
+if TYPE_CHECKING:
+    from bflnode.node.api.decision_types import Decisions
+    from bflnode.node.config.home import Home
+    from bflnode.node.invitations.invitation import Invitation, JoinTerms, Role
+
+HOUR_MS = 3_600_000
+DEFAULT_HOURS = 72
+
+
+@click.command(
+    epilog=examples(
+        "bflnode invite south --validator",
+        "bflnode invite west -o west.invitation",
+        "bflnode invite west --revoke",
+        "bflnode invite",
+    )
+)
+@click.argument("name", required=False)
+@click.option("--validator", is_flag=True, help="Give the site a validator's stake once its node has caught up.")
+@click.option(
+    "--valid-hours",
+    type=FiniteRange(0, 24 * 90, min_open=True),
+    metavar="HOURS",
+    help=f"Time within which the site must ask to join. Default: {DEFAULT_HOURS}.",
+)
+@click.option("--revoke", is_flag=True, help="End the invitation of NAME, and discard its join request.")
+@click.option("-o", "--output", "out", type=OwnPath(dir_okay=False), help="Write the invitation to a file.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
+@local_options
+def invite(name: str | None, revoke: bool, home: "Home", as_json: bool, **given: Any) -> None:
+    """Invite a site to this network.
+
+    Prints a secret, one-time invitation, which the site gives to `bflnode start --join`. Its join request then appears
+    in `bflnode decision list`, and the members admit it with `bflnode decision approve`. This node must be running, and
+    reachable from the site.
+
+    NAME is the new member's name. Inviting it again replaces its invitation. Without NAME, the invitations are listed.
+    """
+    if name is None and (revoke or any(given.values())):
+        raise click.UsageError("give the NAME of the site.")
+    if revoke and any(given.values()):
+        raise click.UsageError("--revoke creates no invitation: leave out the other options.")
+    home.require()
+    if name is None:
+        emit(_listed(home), as_json, _show_list)
+    elif revoke:
+        emit({"notes": _revoked(home, name)}, as_json, lambda answer: click.echo("\n".join(answer["notes"])))
+    else:
+        emit(_invited(home, name, given), as_json, _show_invitation)
+
+
+def _invited(home: "Home", name: str, given: dict[str, Any]) -> dict[str, Any]:
+    from bflnode.node.clock import now_ms
+    from bflnode.node.config.account_names import ACCOUNT
+    from bflnode.node.config.home import KEY_MODE
+    from bflnode.node.invitations.issuing import issue, offered_role, revoke
+    from bflnode.node.stewardship.decisions import name_fault
+    from bflnode.storage.durable import write_durably
+
+    if not name.isprintable() or ACCOUNT.search(name):
+        raise click.BadParameter("a name has no control characters, and does not look like an id", param_hint="NAME")
+    if fault := name_fault(name):
+        raise click.BadParameter(fault, param_hint="NAME")
+    if (out := given["out"]) is not None:
+        require_free(out, given["force"])
+    with reading(home) as reader:
+        require_running(reader, home)
+        role = offered_role(reader, home, name, is_validator=given["validator"])
+        addresses, chain = reader.net_info()["advertised"], reader.decisions()
+    expires_ms = now_ms() + round(HOUR_MS * (given["valid_hours"] or DEFAULT_HOURS))
+    replaced = revoke(home, name)
+    invitation = issue(home, role, addresses, expires_ms)
+    if out is not None:
+        try:
+            write_durably(out, f"{invitation.to_text()}\n".encode(), mode=KEY_MODE)
+        except OSError as error:
+            raise CommandError(f"cannot write {out}: {error.strerror}: choose another path") from error
+    return {
+        "name": name,
+        "invitation": None if out else invitation.to_text(),
+        "file": out and str(out),
+        "expires_ms": expires_ms,
+        "balance": role.balance,
+        "stake": role.stake,
+        "warnings": [*replaced, *_warnings(home, chain, invitation, role)],
+    }
+
+
+def _warnings(home: "Home", chain: "Decisions", invitation: "Invitation", role: "Role") -> list[str]:
+    from bflnode.node.p2p.transport.hosts import is_loopback
+
+    warnings = _few_validators(sum(one["stake"] > 0 for one in chain["members"]), role)
+    if all(is_loopback(address.split("/")[2]) for address in invitation.addresses):
+        warnings.append(
+            "only this machine can reach this node. For a site elsewhere, let a reachable member invite, or set "
+            f"p2p.host and p2p.external_host in {home.configuration_file}, restart the node and invite again"
+        )
+    if invitation.network_key is None:
+        warnings.append("this network has no pre-shared key: anybody can read its blocks and models uninvited")
+    return warnings
+
+
+def _few_validators(validators: int, role: "Role") -> list[str]:
+    from bflnode.node.state.decision_file import FAULT_TOLERANT
+
+    if not role.stake or validators + 1 >= FAULT_TOLERANT:
+        return []
+    halts = f"with {validators + 1} validators, the chain halts whenever one of them is offline"
+    return [f"{halts}; {FAULT_TOLERANT} tolerate one failure"]
+
+
+def _say(text: str) -> None:
+    click.echo(click.wrap_text(printable(text)), err=True)
+
+
+def _show_invitation(answer: dict[str, Any]) -> None:
+    """Only the invitation goes to standard output, so that it can be piped."""
+    name, file = answer["name"], answer["file"]
+    click.echo(f"wrote {file}" if file else answer["invitation"])
+    for warning in answer["warnings"]:
+        _say(f"warning: {warning}.")
+    _say(f"Send this secret invitation only to {name}. It works once, until {moment(answer['expires_ms'])}.")
+    notify(f"{name} runs: bflnode start --join {Path(file).name if file else 'INVITATION'} --data ITS-DATA")
+    notify(with_home("Its join request then appears in `bflnode decision list`."))
+
+
+def _revoked(home: "Home", name: str) -> list[str]:
+    from bflnode.node.invitations.issuing import revoke
+
+    if any((one["name"], one["state"]) == (name, "admitted") for one in _listed(home)):
+        raise CommandError(f"{name} is a member already: see --remove in `bflnode decision draft --help`")
+    if not (notes := revoke(home, name)):
+        raise CommandError(f"{printable(name)} has no invitation from this member: `bflnode invite` lists them")
+    return notes
+
+
+def _listed(home: "Home") -> list[dict[str, Any]]:
+    from bflnode.node.invitations.issuing import issued_invitations, state_of
+
+    with reading(home) as reader:
+        chain = reader.decisions()
+    return [
+        {
+            "name": issued.role.name,
+            "is_validator": issued.role.stake > 0,
+            "expires_ms": issued.expires_ms,
+            "state": state_of(home, chain, issued),
+        }
+        for issued in sorted(issued_invitations(home).all().values(), key=lambda issued: issued.expires_ms)
+    ]
+
+
+def _show_list(invitations: list[dict[str, Any]]) -> None:
+    rows = ((one["name"], one["is_validator"], moment(one["expires_ms"]), one["state"]) for one in invitations)
+    table(("name", "validator", "expires", "state"), rows, with_home("no invitations: run `bflnode invite NAME`"))
+
+
+def join_by_invitation(home: "Home", request: JoinRequest) -> None:
+    """Show the terms, make the home and send the join request. A repeated command continues where it stopped."""
+    invitation = _read_invitation(request.target)
+    if home.genesis_file.exists():
+        if home.load_genesis().chain_id != invitation.chain_id:
+            raise CommandError(f"{home.root} belongs to another network: add --home NEW-FOLDER to this command")
+        note_existing_home(home, request)
+        with reading(home) as reader:
+            if reader.is_running or reader.account()["exists"]:
+                return
+    _request_admission(home, request, invitation)
+
+
+def _request_admission(home: "Home", request: JoinRequest, invitation: "Invitation") -> None:
+    from bflnode.node.invitations.applicant import stored_invitation, waiting_text
+    from bflnode.node.invitations.join_client import InviterUnreachableError, JoinClient, ask_inviter
+
+    role = None
+    if not home.genesis_file.exists() or stored_invitation(home) != invitation:
+        try:
+            role = _accept_terms(home, request, invitation)
+        except InviterUnreachableError as error:
+            raise CommandError(printable(str(error)), UNREACHABLE) from error
+    try:
+        draft = ask_inviter(home, invitation, JoinClient.apply)
+    except InviterUnreachableError as error:
+        _say(f"warning: {error}. This node keeps trying.")
+        return
+    if draft is None:
+        return
+    if role is not None and draft.decision.actions != role.actions(home.load_account()):
+        raise CommandError("the inviting node drafted other terms than it showed: tell the members not to approve")
+    click.echo(click.wrap_text(f"Next: {waiting_text(draft)}."))
+    click.echo(with_home("This node waits until then: see `bflnode status`."))
+
+
+def _read_invitation(target: str) -> "Invitation":
+    from bflnode.fl.support.text_file import TextFileError, read_text
+    from bflnode.node.config.home import expanded
+    from bflnode.node.invitations.invitation import MAX_TEXT, PREFIX, Invitation
+
+    if target == "-" and sys.stdin.isatty():
+        return Invitation.from_text(click.prompt("Invitation", hide_input=True, err=True))
+    if target == "-":
+        return Invitation.from_text(sys.stdin.buffer.read(MAX_TEXT).decode(errors="replace"))
+    try:
+        return Invitation.from_text(read_text(expanded(target), MAX_TEXT))
+    except TextFileError as error:
+        raise CommandError(f"{target} is not an invitation: it {error}") from error
+    except OSError as error:
+        if PREFIX in target.lower() or error.errno == errno.ENAMETOOLONG:  # a secret must not be echoed as a path
+            return Invitation.from_text(target)
+        raise CommandError(
+            f"cannot read {target}: {error.strerror}: --join takes an invitation, its file, or the folder of a "
+            "testnet from `bflnode testnet up`"
+        ) from error
+
+
+def _accept_terms(home: "Home", request: JoinRequest, invitation: "Invitation") -> "Role":
+    """Fetch and confirm the terms, and set up the home. The keys come first, because the token binds to them."""
+    from bflnode.node.config.home import KEY_MODE, make_home, read_genesis
+    from bflnode.node.founding.founding_file import read_founding_file
+    from bflnode.node.founding.home_setup import HomeSetup, set_up_home
+    from bflnode.node.invitations.join_client import JoinClient, ask_inviter
+    from bflnode.node.state.privacy_ledger import Approval
+    from bflnode.storage.durable import write_durably
+    from bflnode.storage.errors import disk_errors
+
+    is_new, received = not home.genesis_file.exists(), home.genesis_file.with_name("invited-genesis.json")
+    if is_new:
+        make_home(home.root)
+    terms, content = ask_inviter(home, invitation, JoinClient.terms_and_genesis)
+    name = printable(terms.role.name)
+    with disk_errors(received, "storing the genesis file"):
+        write_durably(received, content)
+    if read_genesis(received).chain_id != invitation.chain_id:
+        raise CommandError("the inviting node sent the genesis of another chain: ask for a new invitation")
+    if request.name not in (None, name):
+        raise CommandError(f"the invitation is for the name {name}: leave out --name, or ask for a new invitation")
+    _show_offer(received, terms, request)
+    confirm_terms(request)
+
+    founding = read_founding_file(received)
+    founders = () if founding is None else founding.peers_of(home.load_account())
+    peers = tuple(dict.fromkeys((*invitation.addresses, *founders)))
+    setup = HomeSetup(peers=peers, network_key=invitation.network_key, approval=Approval.MANUAL, requires_sandbox=True)
+    with disk_errors(home.root, "setting up the home"):
+        write_durably(home.invitation_file, invitation.to_text().encode(), mode=KEY_MODE)
+        if is_new:
+            make_joined_home(home, request, received, setup, name=name)
+        else:
+            set_up_home(home, received, setup)
+        received.unlink()
+    return terms.role
+
+
+def _show_offer(genesis_file: Path, terms: "JoinTerms", request: JoinRequest) -> None:
+    from bflnode.node.state.decision_file import token_count
+
+    role = terms.role
+    rows = [MemberRow(one.name or "-", key, one.has_vote, one.stake, one.balance) for key, one in terms.members]
+    inviter = next((row.name for row in rows if row.account == terms.inviter), "-")
+    offer = [
+        ("decisions", f"need more than two thirds of the {'members' if terms.has_member_votes else 'stake'}"),
+        ("admission", "only by a decision"),
+        ("invited by", f"{inviter} ({short(terms.inviter.hex())})"),
+        ("your name", role.name),
+        ("you get", f"{token_count(role.balance)} and {'a' if role.has_vote else 'no'} vote"),
+        ("validator", f"once caught up, with a stake of {token_count(role.stake)}" if role.stake else "no"),
+    ]
+    show_terms(genesis_file, sorted(rows, key=lambda row: row.name), offer)
+    for warning in _few_validators(sum(row.stake > 0 for row in rows), role):
+        _say(f"warning: {warning}.")
+    if role.stake and not request.address:
+        _say("warning: without --address, other nodes cannot dial this validator, and must relay for it.")

@@ -1,0 +1,120 @@
+"""The invitation as text, and the records of the JOIN protocol."""
+
+import base64
+from dataclasses import dataclass, field
+from enum import IntEnum
+from typing import Annotated, Self
+
+from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME, Action, ActionKind
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId, Amount, AtMost, ChainId, Hash, Signature, Unsigned
+from bflnode.node.config.home import HomeError
+
+PREFIX = "bfl1"
+CHECKSUM_BYTES = 4
+TOKEN_BYTES = 16
+MAX_ADDRESSES = 4
+
+MAX_TEXT = 4096
+"""Characters; an invitation with four addresses of the greatest length has under 2,000."""
+
+MAX_REQUEST_BYTES = 256
+PAGE_BYTES = 256 * 1024
+"""The part of the genesis file in one response."""
+
+MAX_LISTED = 4096
+"""Accounts in the terms: the longest canonical array."""
+
+Name = Annotated[str, AtMost(MAX_MEMBER_NAME)]
+
+
+@dataclass(frozen=True, slots=True)
+class Invitation(Record):
+    """The secret that lets one site ask to join. `network_key` is the pre-shared key; an open network has none."""
+
+    addresses: Annotated[tuple[Annotated[str, AtMost(256)], ...], AtMost(MAX_ADDRESSES)]
+    chain_id: ChainId
+    network_key: Hash | None = field(repr=False)
+    token: Annotated[bytes, AtMost(TOKEN_BYTES)] = field(repr=False)
+
+    @property
+    def proof(self) -> Hash:
+        """The secret that the holder presents. It covers every field, so the inviter notices any change."""
+        return tagged_hash("invitation", self.to_bytes())
+
+    def to_text(self) -> str:
+        """One word of letters and digits, which needs no quoting."""
+        content = self.to_bytes() + self.proof[:CHECKSUM_BYTES]
+        return PREFIX + base64.b32encode(content).decode().rstrip("=").lower()
+
+    @classmethod
+    def from_text(cls, text: str) -> Self:
+        """Parse an invitation, ignoring the line breaks that mail adds. Raises `HomeError`."""
+        word = "".join(text.split()).lower()
+        if not word.startswith(PREFIX):
+            raise HomeError(f"this is not an invitation: give the text that starts with {PREFIX}, and nothing else")
+        digits = word.removeprefix(PREFIX).upper()
+        altered = HomeError("the invitation is incomplete or was altered: copy all of it, or ask for a new one")
+        try:
+            content = base64.b32decode(digits + "=" * (-len(digits) % 8))
+            invitation = cls.from_bytes(content[:-CHECKSUM_BYTES], max_bytes=MAX_TEXT)
+        except (ValueError, Rejection) as error:
+            raise altered from error
+        if invitation.to_text() != word or not invitation.addresses:
+            raise altered
+        return invitation
+
+
+class JoinStep(IntEnum):
+    """The subject of a request."""
+
+    TERMS = 1
+    """The response is a `JoinTerms`."""
+    GENESIS = 2
+    """The response is up to `PAGE_BYTES` of the genesis file, from the request's offset."""
+    APPLY = 3
+    """Ask to join. The response is the first draft of the decision; empty once the account is a member."""
+
+
+@dataclass(frozen=True, slots=True)
+class JoinMessage(Record):
+    """The request of JOIN. `signature` is that of a hello: it binds the account to the sender's peer id."""
+
+    step: JoinStep
+    proof: Hash = field(repr=False)
+    account: AccountId
+    signature: Signature
+    offset: Unsigned
+
+
+@dataclass(frozen=True, slots=True)
+class Role(Record):
+    """The name, tokens, stake and vote of a member, or those offered to a newcomer."""
+
+    name: Name
+    balance: Amount
+    stake: Amount
+    has_vote: bool
+
+    def actions(self, account: AccountId) -> tuple[Action, ...]:
+        """The actions that admit an account with this role."""
+        actions = [Action(ActionKind.ADD_MEMBER, account, 0, self.name)]
+        if self.balance:
+            actions.append(Action(ActionKind.GRANT, account, self.balance))
+        if self.stake:
+            actions.append(Action(ActionKind.OFFER_STAKE, account, self.stake))
+        elif self.has_vote:
+            actions.append(Action(ActionKind.GIVE_VOTE, account))
+        return tuple(actions)
+
+
+@dataclass(frozen=True, slots=True)
+class JoinTerms(Record):
+    """The offer and the current members, as the inviting node reports them."""
+
+    role: Role
+    inviter: AccountId
+    has_member_votes: bool
+    members: Annotated[tuple[tuple[AccountId, Role], ...], AtMost(MAX_LISTED)]

@@ -1,0 +1,115 @@
+"""Issuing, listing and revoking a member's invitations. Functions raise `HomeError` with the next step."""
+
+import secrets
+from dataclasses import dataclass, replace
+
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.types import AccountId, Hash, Milliseconds
+from bflnode.node.api.decision_types import Decisions
+from bflnode.node.api.methods import Questions
+from bflnode.node.clock import now_ms
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.settings import load_configuration
+from bflnode.node.p2p.transport.network_key import load_network_key
+from bflnode.node.state.decision_file import DecisionFile
+from bflnode.node.stewardship.decisions import consortium, equal_stake, has_vote, member_names
+from bflnode.node.stewardship.record_folder import RecordFolder
+from bflnode.node.stewardship.sent_decisions import MIN_CODE_DIGITS, SentDecisions, sent_key
+
+from .invitation import MAX_ADDRESSES, TOKEN_BYTES, Invitation, Role
+
+
+@dataclass(frozen=True, slots=True)
+class Issued(Record):
+    """The inviter's record of an invitation. It holds no secret.
+
+    Attributes:
+        account: the first key that used the invitation.
+        request: the first draft of the decision, once that key has asked to join.
+    """
+
+    role: Role
+    expires_ms: Milliseconds
+    account: AccountId | None = None
+    request: DecisionFile | None = None
+    is_revoked: bool = False
+
+
+def issued_invitations(home: Home) -> RecordFolder[Issued]:
+    """The invitations of a home, by `invitation_key`."""
+    return RecordFolder(home.invitations, Issued)
+
+
+def invitation_key(proof: Hash) -> str:
+    """The name of an invitation's record. It is a hash, so that a backup of the folder invites nobody."""
+    return tagged_hash("invitation-key", proof).hex()
+
+
+def offered_role(reader: Questions, home: Home, name: str, *, is_validator: bool) -> Role:
+    """The role of a newcomer, if this member can invite it to this network."""
+    chain = consortium(reader)
+    if not chain["is_supported"]:
+        raise HomeError("invitations need decisions, which came with edition 4: run `bflnode chain upgrade`")
+    if not has_vote(home, chain):
+        raise HomeError("only a member with a vote can invite: ask one of those in `bflnode decision list`")
+    if not chain["is_retired"]:
+        raise HomeError(
+            "this network still serves anybody who can connect, even with an expired invitation: first run "
+            "`bflnode decision draft --retire-admission --send`. A testnet needs no invitation: give its folder to "
+            "`start --join`"
+        )
+    if name in member_names(home, chain):
+        raise HomeError(f"a member is named {name} already: choose another name")
+    if is_validator and not rules_of(reader.edition()["edition"]).has_stake_offers:
+        raise HomeError("--validator needs edition 6: run `bflnode chain upgrade`, or leave the option out")
+    stake = equal_stake(chain) if is_validator else 0
+    balance = home.load_genesis().parameters.admission_amount  # `found --name` gives the founder the same
+    return Role(name, balance, stake, chain["has_member_votes"] or is_validator)
+
+
+def issue(home: Home, role: Role, addresses: list[str], expires_ms: int) -> Invitation:
+    """Create and record an invitation."""
+    key = load_network_key(home, load_configuration(home))
+    invitation = Invitation(
+        addresses=tuple(addresses[:MAX_ADDRESSES]),
+        chain_id=home.load_genesis().chain_id,
+        network_key=None if key is None else Hash(bytes.fromhex(key)),
+        token=secrets.token_bytes(TOKEN_BYTES),
+    )
+    store = issued_invitations(home)
+    with store.locked():
+        store.put(invitation_key(invitation.proof), Issued(role, expires_ms))
+    return invitation
+
+
+def revoke(home: Home, name: str) -> list[str]:
+    """End the invitations of a name, and discard their join requests. Returns a note for each effect."""
+    store, decisions, notes = issued_invitations(home), SentDecisions(home), []
+    with store.locked():
+        for key, issued in store.all().items():
+            if issued.role.name != name or issued.is_revoked:
+                continue
+            store.put(key, replace(issued, is_revoked=True))
+            notes.append(f"the earlier invitation of {name} no longer works")
+            sent = decisions.get(sent_key(issued.request)) if issued.request else None
+            if sent is not None and not sent.ending:
+                decisions.discard(sent.file)
+                notes.append(f"its join request {sent.file.code} is discarded here; signatures of it stay valid")
+    return notes
+
+
+def state_of(home: Home, chain: Decisions, issued: Issued) -> str:
+    """The progress of an invitation, in words."""
+    if issued.account is not None and any(one["account"] == account_text(issued.account) for one in chain["members"]):
+        return "admitted"
+    if issued.is_revoked:
+        return "revoked"
+    if issued.request is not None:
+        sent = SentDecisions(home).get(sent_key(issued.request))
+        return f"decision {sent.file.code[:MIN_CODE_DIGITS]} is pending" if sent and sent.is_listed else "ended"
+    if now_ms() > issued.expires_ms:
+        return "expired"
+    return "unused" if issued.account is None else "terms were read"

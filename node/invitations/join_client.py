@@ -1,0 +1,141 @@
+"""The holder's side of JOIN, over a node's network or over a temporary one."""
+
+import secrets
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+import trio
+
+from bflnode.consensus.chain.genesis import MAX_GENESIS_TEXT, MAX_PAST_BYTES
+from bflnode.consensus.chain.transaction import Decide
+from bflnode.consensus.codec.keys import AccountKey
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.settings import load_configuration
+from bflnode.node.keys.async_signing import asked
+from bflnode.node.p2p.messages import HELLO, JOIN, hello_payload
+from bflnode.node.p2p.network import (
+    MAX_ANSWER_BYTES,
+    Network,
+    NetworkConfig,
+    PeerId,
+    RemoteRefusal,
+    TransportError,
+    open_network,
+)
+from bflnode.node.p2p.transport.tunnel import usable_proxy
+from bflnode.node.state.decision_file import DecisionFile
+
+from .invitation import PAGE_BYTES, Invitation, JoinMessage, JoinStep, JoinTerms
+
+Result = TypeVar("Result")
+
+REQUEST_TIMEOUT_S = 20.0
+
+ATTEMPTS = 2
+"""Per address and request: a node closes a connection without a hello after some seconds."""
+
+MAX_GENESIS_BYTES = MAX_GENESIS_TEXT + 2 * MAX_PAST_BYTES
+"""The largest genesis file of a continued network."""
+
+
+class InviterUnreachableError(HomeError):
+    """The inviting node did not answer. The invitation may still be valid."""
+
+
+class JoinClient:
+    """Asks the inviting node. Methods raise `HomeError` if it refuses, and `InviterUnreachableError`."""
+
+    def __init__(self, network: Network, invitation: Invitation, key: AccountKey) -> None:
+        self._network = network
+        self._invitation = invitation
+        self._key = key
+
+    async def terms_and_genesis(self) -> tuple[JoinTerms, bytes]:
+        """The terms, and the genesis file, which the caller must check against the invitation's chain id."""
+        try:
+            terms = JoinTerms.from_bytes(await self._ask(JoinStep.TERMS), max_bytes=MAX_ANSWER_BYTES)
+        except Rejection as rejection:
+            raise HomeError(f"the inviting node sent malformed terms ({rejection}): tell its operator") from rejection
+        content = bytearray()
+        while len(content) <= MAX_GENESIS_BYTES:
+            page = await self._ask(JoinStep.GENESIS, len(content))
+            content += page
+            if len(page) < PAGE_BYTES:
+                return terms, bytes(content)
+        raise HomeError("the inviting node sent an oversized genesis file: tell its operator")
+
+    async def apply(self) -> DecisionFile | None:
+        """Ask to join, or repeat the request. Returns the decision's first draft; None for a member."""
+        if not (response := await self._ask(JoinStep.APPLY)):
+            return None
+        try:
+            body = Decide.from_bytes(response, max_bytes=MAX_ANSWER_BYTES)
+        except Rejection as rejection:
+            raise HomeError(f"the inviting node sent a malformed draft ({rejection}): tell its operator") from rejection
+        if {action.account for action in body.actions} != {self._key.account}:
+            raise HomeError("the inviting node drafted a decision for another key: tell the members not to approve it")
+        return DecisionFile(self._invitation.chain_id, body)
+
+    async def _ask(self, step: JoinStep, offset: int = 0) -> bytes:
+        invitation, key, network = self._invitation, self._key, self._network
+        payload = hello_payload(network.peer_id, key.account)
+        signature = await asked(lambda: key.sign("hello", invitation.chain_id, payload))
+        request = JoinMessage(step, invitation.proof, key.account, signature, offset).to_bytes()
+        failure = ""
+        for address in invitation.addresses * ATTEMPTS:
+            try:
+                peer = await network.dial(address)
+                return await network.request(
+                    peer, JOIN, request, timeout_s=REQUEST_TIMEOUT_S, max_response_bytes=MAX_ANSWER_BYTES
+                )
+            except RemoteRefusal as refusal:
+                fault = refusal.reason.split("fault=", 1)[-1]
+                remedy = "tell its operator" if refusal.reason.startswith(Reason.LIMIT) else "ask for a new invitation"
+                raise HomeError(f"the inviting node refuses the invitation, because {fault}: {remedy}") from refusal
+            except TransportError as error:
+                failure = failure or str(error)
+        raise InviterUnreachableError(
+            f"the inviting node does not answer ({failure}): ask its operator whether it runs, its port is open and "
+            "the invitation is current. Behind an HTTP proxy, set BFLNODE_P2P__PROXY"
+        )
+
+
+class _SilentHandlers:
+    """The handlers of a network that only sends requests."""
+
+    def on_gossip(self, _topic: str, _sender: PeerId, _data: bytes, /) -> bool:
+        return False
+
+    def on_push(self, protocol: str, sender: PeerId, data: bytes) -> None:
+        """No push protocol is registered."""
+
+    async def on_request(self, _protocol: str, _sender: PeerId, _data: bytes, /) -> bytes:
+        """Leave a hello unanswered: a refusal would end the connection at once."""
+        await trio.sleep_forever()
+
+    async def on_connected(self, peer: PeerId) -> None:
+        """Send no hello."""
+
+    async def on_disconnected(self, peer: PeerId) -> None:
+        """The next request dials again."""
+
+
+def ask_inviter(home: Home, invitation: Invitation, request: Callable[[JoinClient], Awaitable[Result]]) -> Result:
+    """Make requests for a home that has keys and no running node. Blocks, and listens on no port."""
+    key = home.load_account_key()
+    config = NetworkConfig(
+        identity_seed=secrets.token_bytes(32),
+        listen=(),
+        topics=(),
+        pushes=(),
+        requests=(JOIN, HELLO),
+        network_key=None if invitation.network_key is None else invitation.network_key.hex(),
+        proxy=usable_proxy(load_configuration(home).p2p),
+    )
+
+    async def connect_and_ask() -> Result:
+        async with open_network(config, _SilentHandlers()) as network:
+            return await request(JoinClient(network, invitation, key))
+
+    return trio.run(connect_and_ask)

@@ -1,0 +1,230 @@
+"""Invitations and sent decisions between whole nodes in this process."""
+
+import json
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from bflnode.consensus.chain.transaction import Action, ActionKind, Decide
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.store.membership import governance
+from bflnode.consensus.store.tables import ACCOUNTS, current_validators
+from bflnode.node.commands.operations.invitation import join_by_invitation
+from bflnode.node.commands.operations.new_home import JoinRequest
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.invitations.invitation import Invitation
+from bflnode.node.p2p import discovery
+from bflnode.node.p2p.messages import BLOCKS, CHUNKS, DECISIONS, FOLLOW, MANIFESTS, PENDING, SNAPSHOTS
+from bflnode.node.p2p.network import RemoteRefusal
+from bflnode.node.runtime.node import Node
+from bflnode.node.state.decision_file import DecisionFile
+from bflnode.node.stewardship import sent_decisions
+from bflnode.node.stewardship.decision_relay import DecisionOffer
+from bflnode.node.stewardship.sent_decisions import SentDecisions
+from bflnode.node.stewardship.waiting import waiting
+from bflnode.node.testnets.folder import free_ports
+from tests.consensus.setups import make_keys
+from tests.node.command_line import complaint, run
+from tests.node.networks import eventually
+from tests.node.nodes import by_command, running, small_network, until
+
+IDLE = {"training": {"enabled": False}}
+
+
+@pytest.fixture
+def founder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
+    monkeypatch.chdir(tmp_path)
+    ports = ("--port", free_ports(0, 1)[0], "--rpc-port", 0)
+    founded = run("found", "--name", "north", "--address", "127.0.0.1", *ports, "--yes", "--home", "north")
+    assert founded.exit_code == 0, founded.output
+    return Home(tmp_path / "north")
+
+
+async def command(node: Node, *arguments: object) -> Any:
+    result = await by_command(node, *arguments, "--json")
+    assert result.exit_code == 0, result.output
+    return json.loads(result.stdout)
+
+
+async def invite(node: Node, *arguments: object) -> str:
+    return (await command(node, "invite", *arguments))["invitation"]
+
+
+async def join(folder: str, invitation: str) -> Home:
+    """The part of `start --join` before the node runs."""
+    home = Home(Path(folder).absolute())
+    await trio.to_thread.run_sync(
+        join_by_invitation, home, JoinRequest(target=invitation, port=0, rpc_port=0, yes=True)
+    )
+    return home
+
+
+async def approve(node: Node, code: str) -> str:
+    return (await command(node, "decision", "approve", code, "--yes"))["status"]
+
+
+def codes(home: Home) -> dict[str, str]:
+    """The codes of the pending join requests, by name."""
+    pending = (sent for sent in SentDecisions(home).all().values() if sent.is_listed)
+    return {sent.file.decision.actions[0].name: sent.file.code for sent in pending}
+
+
+async def until_decided(node: Node, number: int) -> None:
+    await until(node, lambda: governance(node.chain.tree).decisions == number)
+
+
+def test_text_survives_line_breaks_and_any_changed_or_missing_character_is_noticed() -> None:
+    invitation = Invitation(("/ip4/127.0.0.1/tcp/1",), b"c" * 32, b"k" * 32, b"t" * 16)
+    text = invitation.to_text()
+
+    assert Invitation.from_text(f" {text[:70]}\r\n{text[70:]}\n") == invitation
+    for position in range(4, len(text)):
+        other = "b" if text[position] == "a" else "a"
+        for damaged in (text[:position], *(text[:position] + new + text[position + 1 :] for new in (other, "é"))):
+            with pytest.raises(HomeError, match="incomplete or was altered"):
+                Invitation.from_text(damaged)
+
+
+@pytest.mark.slow
+async def test_unusable_invitations_are_refused_and_their_holder_gets_nothing(founder: Home) -> None:
+    async with running([founder], **IDLE) as (north,):
+        await command(north, "decision", "draft", "--grant", "north", 1, "--send")
+        expired = await invite(north, "east", "--valid-hours", 1e-9)
+        replaced, valid = await invite(north, "south"), await invite(north, "south")
+        parsed = Invitation.from_text(valid)
+        home = await join("south", valid)
+        for text, words in (
+            (expired, "it expired at"),
+            (replaced, "it was revoked"),
+            (valid, "already used, with another key"),
+            (replace(parsed, token=bytes(16)).to_text(), "it was altered"),
+            (replace(parsed, chain_id=bytes(32)).to_text(), "it was altered"),
+        ):
+            with pytest.raises(HomeError, match=words):
+                await join("other", text)
+        assert (list(Path("other").rglob("*genesis*")), list(codes(founder))) == ([], ["south"])
+
+        async with running([home], **IDLE) as (south,):
+            await eventually(lambda: codes(founder)["south"] in str(south.watch.look()) and south.peers.ids())
+            await command(north, "decision", "discard", codes(founder)["south"])
+            unfinished = ("--add-member", "absent", account_text(make_keys(1)[0].account), "equal")
+            await command(north, "decision", "draft", *unfinished, "--send")
+            await eventually(lambda: "was declined" in south.applicant.obstacle)
+            await trio.sleep(1)
+            assert (south.chain.height, DECISIONS in south.network.statistics()["messages_in"]) == (0, False)
+            for protocol in (BLOCKS, MANIFESTS, CHUNKS, SNAPSHOTS, PENDING, FOLLOW, DECISIONS):
+                with pytest.raises(RemoteRefusal, match="barred"):
+                    await south.network.request(
+                        north.network.peer_id, protocol, b"", timeout_s=60, max_response_bytes=9
+                    )
+
+        await join("south", await invite(north, "south"))
+        assert await approve(north, codes(founder)["south"]) == "included"
+        assert (await command(north, "invite"))[-1]["state"] == "admitted"
+
+
+@pytest.mark.slow
+async def test_simultaneous_requests_survive_a_restart_and_the_lapsed_one_is_drafted_again(founder: Home) -> None:
+    async with running([founder], **IDLE) as (north,):
+        homes = [await join(name, await invite(north, name, "--validator")) for name in ("south", "east")]
+    first = codes(founder)
+
+    async with running([founder], **IDLE) as (north,):
+        assert await approve(north, first["south"]) == "included"
+        assert await approve(north, first["east"]) == "pending"
+        await command(north, "decision", "draft", "--grant", "south", 1, "--send")
+        assert len(current_validators(north.chain.tree)) == 1
+
+    async with running([founder, *homes], **IDLE) as (north, south, east):
+        await eventually(lambda: len(codes(south.home)) == 2)
+        inbox = waiting(south.home, await command(south, "status"), await command(south, "decision", "list"))
+        assert [one.name for one in inbox] == ["Decision 2"] * 2
+        grant = codes(founder)[""]
+        assert await approve(south, first["east"]) == "included"
+        await until(east, lambda: len(current_validators(east.chain.tree)) == 3)
+
+        assert [await approve(node, grant) for node in (south, east)] == ["pending", "pending"]
+        await approve(north, grant)
+        await until_decided(east, 3)
+        balances = [ACCOUNTS.get(east.chain.tree, node.key.account).balance for node in (north, south, east)]
+        assert [balance - balances[0] for balance in balances] == [0, 10**6, 0]
+        assert len({one.stake for one in current_validators(east.chain.tree).validators}) == 1
+        assert await approve(east, grant) == "included"
+        assert not east.home.invitation_file.exists()
+
+
+@pytest.mark.slow
+async def test_offers_need_a_voters_valid_signature_and_are_limited(
+    founder: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running([founder], **IDLE) as (north,):
+        home = await join("south", await invite(north, "south"))
+        await approve(north, codes(founder)["south"])
+        monkeypatch.setattr(sent_decisions, "MAX_PER_SPONSOR", 1)
+        async with running([home], **IDLE) as (south,):
+            await until_decided(south, 1)
+
+            def grant(amount: int, number: int = 2) -> DecisionFile:
+                action = Action(ActionKind.GRANT, south.key.account, amount)
+                return DecisionFile(south.chain.genesis.chain_id, Decide(number, 1000, (action,)))
+
+            async def offer(file: DecisionFile) -> None:
+                data = DecisionOffer(file.decision, file.decision.number, False).to_bytes()
+                await south.network.request(north.network.peer_id, DECISIONS, data, timeout_s=60, max_response_bytes=0)
+
+            signed = grant(1).approved_by(south.key)
+            await offer(signed)
+            for file, words in (
+                (grant(2), "no member with a vote"),
+                (signed.approved_by(make_keys(1)[0]), "has no vote"),
+                (grant(1).with_approvals(grant(2).approved_by(north.key).decision.approvals), "signature"),
+                (grant(2, number=3).approved_by(south.key), "next decision is 2"),
+                (grant(2).approved_by(south.key), "too many pending"),
+            ):
+                with pytest.raises(RemoteRefusal, match=words):
+                    await offer(file)
+            assert [one.file for one in SentDecisions(founder).all().values() if one.is_listed] == [signed]
+
+
+@pytest.mark.slow
+async def test_other_networks_must_retire_admission_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    async with running(small_network(tmp_path, validators=1).homes[:1], **IDLE) as (node,):
+        assert "draft --retire-admission --send" in complaint(await by_command(node, "invite", "south"), 1)
+        await command(node, "decision", "draft", "--retire-admission", "--send")
+        home = await join("south", await invite(node, "south"))
+        await approve(node, codes(node.home)["south"])
+        async with running([home], **IDLE) as (south,):
+            await until_decided(south, 2)
+
+
+@pytest.mark.slow
+async def test_follower_that_missed_the_retirement_of_its_only_validator_finds_the_new_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(discovery, "DISCOVERY_DELAY_S", 0.1)
+    task = 'architecture = "linear/1x8x8/10"\nrounds = 1\n'
+    names = ["hub", "north", "south", "away"]
+    Path("network.toml").write_text(f'name = "n"\nfounders = {names}\nvalidators = ["hub"]\n{task}')
+    lines = [
+        f"init --network network.toml --name {name} --address 127.0.0.1 --port {port} --rpc-port 0 --home {name}"
+        for name, port in zip(names, free_ports(0, 4), strict=True)
+    ]
+    lines.append("found -o genesis.json network.toml " + " ".join(f"{name}/{name}.member" for name in names))
+    for line in (*lines, *(f"join genesis.json --yes --home {name}" for name in names)):
+        result = await trio.to_thread.run_sync(run, *line.split())
+        assert result.exit_code == 0, result.output
+    *homes, absent = (Home(tmp_path / name) for name in names)
+    async with running(homes, **IDLE) as (hub, north, south):
+        sent = await command(hub, "decision", "draft", "--add-validator=north", "--remove-validator=hub", "--send")
+        for node in (north, south):
+            await eventually(lambda node=node: codes(node.home))
+            await approve(node, sent["code"])
+        await until_decided(north, 1)
+
+    async with running([north.home, absent], **IDLE) as (_, away):
+        await until_decided(away, 1)

@@ -1,0 +1,30 @@
+"""Runs the scenario in `consortium` in a network namespace."""
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.partitions.namespaces import NotPermitted, require_permission, unshare_command
+from tests.ready_python import ready_python
+
+
+def test_four_parties_found_by_invitation_run_a_task_and_decide_while_the_follower_is_offline(tmp_path: Path) -> None:
+    try:
+        require_permission()
+    except NotPermitted as error:
+        pytest.skip(str(error))
+    environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("proxy")}
+
+    finished = subprocess.run(
+        unshare_command([str(ready_python()), "-m", "tests.partitions.consortium", str(tmp_path)]),
+        capture_output=True,
+        text=True,
+        check=False,
+        env={**environment, "PYTHONPATH": str(Path(__file__).parents[2])},
+    )
+
+    outputs = {str(path): path.read_text() for path in tmp_path.rglob("node.log")}
+    assert finished.returncode == 0, "\n".join([*(text[-1500:] for text in outputs.values()), finished.stderr])
+    assert [name for name, text in outputs.items() if "Traceback" in text] == []

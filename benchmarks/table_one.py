@@ -8,6 +8,9 @@ from tests.fl.sums.analyses.clinical import PlannedStudy
 
 SIZES = (30, 100, 300, 1000, 10_000)
 
+QUARTILES = 45
+"""Of one trial: three for each of five columns and three arms."""
+
 
 def errors(rows: int, seed: int) -> list[tuple[float, float]]:
     """For each quartile of a generated trial of three arms: its error in standard deviations, and in ranks."""
@@ -42,7 +45,8 @@ def main() -> None:
     print("rows per group | error in SD: median, 95th percentile, largest | most rows between estimate and quartile")
     for rows in SIZES:
         deviations, ranks = np.array([one for seed in seeds for one in errors(rows, seed)]).T
-        print(rows, "|", *np.quantile(deviations, [0.5, 0.95, 1]).round(3), "|", int(ranks.max()))
+        print(rows, "|", *np.quantile(deviations, [0.5, 0.95, 1]).round(3), "|", int(ranks.max()), end=" | ")
+        print(f"{1 - len(ranks) / (QUARTILES * len(seeds)):.0%} shown as ranges")
 
 
 if __name__ == "__main__":

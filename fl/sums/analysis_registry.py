@@ -81,6 +81,12 @@ class AnalysisKind:
 ITERATIVE_ROUNDS = 25
 """The default round limit of a fit by Newton's method, which usually takes 5 to 8."""
 
+CHECKED_IMPUTATION = "imputation.checked:CheckedImputation"
+"""Replaces `IMPUTED_IMPLEMENTATION` from version 3 on."""
+
+QUARTILE_ROUNDS = 9
+"""The most rounds of a Table 1. Six of them narrow its quartiles, each by a factor of about ten."""
+
 IMPUTATION_SWEEPS = 15
 """The rounds that `imputations` adds. With 5, estimates on the pbc data were 0.23 standard errors from their limit."""
 

@@ -48,13 +48,21 @@ def _summary_record(section: Section) -> Record:
     figures = {key: values[key] for key in keys if key in values} | found["metrics"]
     if "intervals" in found:  # a private analysis does not count these
         figures = {key: value for key, value in figures.items() if key not in ("rows_dropped", "rows_excluded")}
+    if "persons" in figures and _lacks_person_column(section):
+        figures["persons"] = None
     options = {key: value for key, value in (found.get("options") or {}).items() if key in ("formula", "subset")}
+    options |= {"subset": found["subset"]} if found.get("subset") else {}
     record = _named(found) | {"title": title(found)} | options | flat_record(figures)
     if "too_noisy" in found:
         record["too_noisy"] = " ".join(found["too_noisy"])
     if cautions := cautions_for(section.notes, "summary"):
         record["warning"] = " ".join(cautions)
     return record
+
+
+def _lacks_person_column(section: Section) -> bool:
+    """Whether a site has counted its rows as persons."""
+    return any(one["code"] in ("not-clustered", "partly-clustered", "unknown-persons") for one in section.notes)
 
 
 def _note_records(sections: Sequence[Section]) -> Iterator[Record]:

@@ -120,17 +120,14 @@ def without_terms(found: Findings, terms: Sequence[str]) -> list[str]:
 
 
 def _result_notes(found: Findings, sketch: _Sketch) -> Iterator[str]:
-    """A figure's cautions, the gaps in its curves, and the specification of an analysis with a subset or weights."""
+    """A figure's cautions, the gaps in its curves, and the specification of its analysis."""
     notes = notes_of(found)
     own = [one for one in notes if not one["subjects"] or sketch.subject in one["subjects"]]
     # Only a histogram is independent of the other columns.
     yield from cautions_for(own if sketch.kind == "histogram" else notes, *_TABLES_OF_FIGURE[sketch.kind])
     if sketch.kind == "survival":
         yield from (one["text"] for one in notes if one["code"] == "curve-gaps" and sketch.subject in one["subjects"])
-    options = found.get("options")
-    is_weighted = bool(options and (options["weights"] or options["propensity"]))
-    if is_weighted or found.get("rows_excluded", 0) != 0:
-        yield from (one["text"] for one in notes if one["code"] == "specification")
+    yield from _specifications([found])
 
 
 def _groups(found: Findings) -> list[TermGroup]:
@@ -267,16 +264,14 @@ def _subgroup_forests(found: Findings, terms: Sequence[str]) -> Iterator[_Sketch
         notes.append(f"{title(model)}, fitted separately in each subgroup.")
         notes += dict.fromkeys(f"{_model_text(own)} {_method_text(own)}".strip() for _, _, own, _ in blocks)
         for comparison, levels, _, _ in blocks:
-            notes.append(_subsets_text(levels))
+            notes += _specifications([one for one in levels if one["status"] == "finished"])
             notes += cautions_for(subgroup_cautions(found, comparison["analysis"]), "subgroups")
         drawing = _draw_effects(model, rows, "Subgroup", "p, heterogeneity")
         yield _Sketch("subgroups", term["term"], f"{_effect_label(term)}, by subgroup", drawing, notes)
 
 
-def _subsets_text(levels: Sequence[Findings]) -> str:
-    """The rows of each subgroup, if a condition besides its level selects them."""
-    subsets = [options["subset"] or "" for one in levels if (options := one["options"])]
-    return f"Rows: {'; '.join(subsets)}." if any(" and " in subset for subset in subsets) else ""
+def _specifications(analyses: Sequence[Findings]) -> list[str]:
+    return [one["text"] for found in analyses for one in notes_of(found) if one["code"] == "specification"]
 
 
 def _estimate_row(estimate: Mapping[str, Any], role: str, *, has_p: bool = True) -> ForestRow:
@@ -303,7 +298,7 @@ def _splines(found: Findings) -> Iterator[_Sketch]:
         reference = knots[(len(knots) - 1) // 2]
         grid = (knots[0] + (knots[-1] - knots[0]) * step / SPLINE_POINTS for step in range(1, SPLINE_POINTS))
         values = sorted({*knots, *grid})
-        effects = dict(zip(values, spline_curve(_restricted(found, group), column, values, reference), strict=True))
+        effects = dict(zip(values, spline_curve(found, column, values, reference), strict=True))
         titles = (_with_unit(found, column), _effect_title(found))
         interacts = any(group["term"] in other["term"] and other != group for other in _groups(found))
         notes = [
@@ -314,15 +309,6 @@ def _splines(found: Findings) -> Iterator[_Sketch]:
         ]
         drawing = draw_spline(effects, knots, titles, is_ratio=found["analysis"] in RATIOS)
         yield _Sketch("spline", column, f"Effect of {column}, relative to {reference:.10g}", drawing, notes)
-
-
-def _restricted(found: Findings, group: TermGroup) -> Findings:
-    """With one term's coefficients only, so that each point of a curve does not convert the whole covariance matrix."""
-    kept = [at for at, one in enumerate(found["coefficients"]) if one["term"] in group["coefficients"]]
-    own = found.copy()
-    own["coefficients"] = [found["coefficients"][at] for at in kept]
-    own["covariance"] = [[found["covariance"][row][column] for column in kept] for row in kept]
-    return own
 
 
 def _survival(found: Findings) -> Iterator[_Sketch]:
@@ -340,7 +326,7 @@ def _survival(found: Findings) -> Iterator[_Sketch]:
         )
         notes = [
             f"Event: {found['target'] or 'class'} = {found['event']}. Unadjusted estimates from binned times, with "
-            "95 % confidence bands; lines join the reported points."
+            "95 % confidence intervals. Between two points, the curve lies somewhere in the shaded box."
             + " The log-rank test is stratified by site."
             * bool(remark),
             "A number at risk counts those without an event who were followed until at least its time."

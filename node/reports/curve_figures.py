@@ -4,7 +4,7 @@ import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import accumulate
+from itertools import accumulate, pairwise
 from typing import Any
 
 from bflnode.fl.sums.analyses.results import Bin, Curve, RiskGroup
@@ -31,6 +31,9 @@ from .forest_figure import effect_axis
 
 PLOT_WIDTH, PLOT_HEIGHT, RIGHT_MARGIN = 440, 260, 32
 SAMPLE_WIDTH, MAX_ARM_WIDTH = 40, 110
+
+AXIS_STARTS = (0.0, 0.6, 0.75, 0.8, 0.9, 0.95, 0.98)
+"""A survival axis starts above 0 only if all intervals lie in its upper part."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,18 +79,13 @@ def draw_survival(curves: Sequence[Curve], time_title: str, remark: str) -> Draw
         times, is_regular = [time for time in spaced(across, widest, 12) if time <= end], True
     if is_regular:
         across = replace(across, ticks={time: f"{time:.10g}" for time in times})
-    down = Axis(0, 1, top + PLOT_HEIGHT, top, linear_ticks(0, 1, 5))
-
-    def line(curve: Curve, key: str) -> list[Position]:
-        """Straight lines: a step would keep survival too high throughout an interval, in which events are spread."""
-        points: Sequence[Mapping[str, Any]] = curve["points"]
-        return [(left, top), *((across(point["time"]), down(point[key])) for point in points)]
-
-    for curve, style in zip(curves, styles, strict=True):
-        drawing.band(line(curve, "high"), line(curve, "low"), style.colour, 0.14 if len(curves) <= 3 else 0.07)
-    for curve, style in zip(curves, styles, strict=True):
-        _draw_curve(drawing, line(curve, "survival"), line(curve, "survival")[1:], style)
-    drawing.y_axis(down, left, "Survival probability")
+    lowest = min(point["low"] for curve in curves for point in curve["points"])
+    floor = max(start for start in AXIS_STARTS if start <= lowest)
+    down = Axis(floor, 1, top + PLOT_HEIGHT, top, linear_ticks(floor, 1, 5))
+    for draw in (_draw_intervals, _draw_points):
+        for curve, style in zip(curves, styles, strict=True):
+            draw(drawing, curve, style, across, down)
+    drawing.y_axis(down, left, "Survival probability" + f" (axis from {floor:g})" * (floor > 0))
     y = drawing.x_axis(across, down.start, time_title) + 22
     drawing.text(MARGIN, y, "Number at risk", font_weight="bold")
     for label, style, counts in zip(labels, styles, at_risk, strict=True):
@@ -100,6 +98,26 @@ def draw_survival(curves: Sequence[Curve], time_title: str, remark: str) -> Draw
         for time, text in spaced(across, numbers, 12).items():
             drawing.text(across(time), y, text, "middle")
     return drawing
+
+
+def _draw_intervals(drawing: Drawing, curve: Curve, style: _Style, across: Axis, down: Axis) -> None:
+    """A box between successive points. A line or a step would claim to know when the interval's events occurred."""
+    points = [(across(point["time"]), down(point["survival"])) for point in curve["points"]]
+    upper, lower = list[Position](), list[Position]()
+    for (left, top), (right, bottom) in pairwise([(across.start, down.end), *points]):
+        upper += [(left, top), (right, top), (right, bottom)]
+        lower += [(left, top), (left, bottom), (right, bottom)]
+    drawing.band(upper, lower, style.colour, 0.14)
+    for outline in (upper, lower):
+        drawing.line(outline, style.colour, stroke_width=0.7, stroke_dasharray=style.dashes)
+
+
+def _draw_points(drawing: Drawing, curve: Curve, style: _Style, across: Axis, down: Axis) -> None:
+    for point in curve["points"]:
+        x, low, high = across(point["time"]), down(point["low"]), down(point["high"])
+        for stroke in ([(x, low), (x, high)], *([(x - 3, end), (x + 3, end)] for end in (low, high))):
+            drawing.line(stroke, style.colour, stroke_opacity=0.7)
+        _draw_marker(drawing, (x, down(point["survival"])), style)
 
 
 def numbers_at_risk(curve: Curve) -> dict[float, int]:

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, IMPUTATION_SWEEPS, ITERATIVE_ROUNDS
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, IMPUTATION_SWEEPS, ITERATIVE_ROUNDS, QUARTILE_ROUNDS
 
 
 def read_site_effects(value: object) -> object:
@@ -52,11 +52,11 @@ def implied_settings(values: Mapping[str, Any]) -> dict[str, Any]:
         phases = 1 + any(isinstance(one.get("weights"), Mapping) for one in (values, *tables))
         is_iterative = any(map(_needs_iteration, (values, *tables)))
         rounds = phases * max(ITERATIVE_ROUNDS * is_iterative, *(ANALYSIS_KINDS[name].rounds for name in kinds))
-        # The quartiles of a description with `by` take a further round.
+        # The quartiles of a description with `by` take further rounds.
         if "describe" in kinds and any(one.get("by") for one in (values, *tables)):
-            rounds = max(rounds, ANALYSIS_KINDS["describe"].rounds + 1)
+            rounds = max(rounds, QUARTILE_ROUNDS)
         if any(str(one.get("imputations") or 0).strip() != "0" for one in (values, *tables)):
-            rounds += IMPUTATION_SWEEPS
+            rounds = max(rounds, ITERATIVE_ROUNDS) + IMPUTATION_SWEEPS
         private_rounds = ANALYSIS_KINDS[kinds[0]].private_rounds if values.get("epsilon") else 0
         implied |= {"secure_aggregation": True, "epsilon": 0, "rounds": private_rounds or rounds}
         implied |= {"analysis": kinds[0]} if tables else {}

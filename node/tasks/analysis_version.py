@@ -1,13 +1,15 @@
 """Gives a new analysis the latest version of its statistics that the chain accepts."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from bflnode.consensus.chain.edition import Rules
-from bflnode.consensus.chain.sum_terms import analysis_version
+from bflnode.consensus.chain.sum_terms import STAGED_VERSION, analysis_version
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.formulas.plan import Analysis, Plan
+from bflnode.fl.sums.analyses.limits import MIN_RANDOM_SITES
 from bflnode.fl.sums.methods import stages_of
 from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.sum_jobs import sum_task
@@ -25,7 +27,7 @@ def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
     """The draft for a chain with these rules. Tasks other than analyses are unchanged.
 
     Raises:
-        OrderError: the analysis has a setting that the chain's version lacks.
+        OrderError: the analysis has a setting that the chain's version lacks, or that needs more sites.
     """
     if profile_of(draft.body).has_model:
         return draft
@@ -35,10 +37,36 @@ def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
         raise OrderError(missing.obstacle)
     if not rules.has_analysis_versions:
         return draft
+    analyses = Plan.from_bytes(draft.plan).analyses if draft.plan else ()
+    _check_sites(analyses, draft.body.specification.clients_start)
+    if analysis_version(rules) == STAGED_VERSION and not terms.epsilon_milli:
+        draft = replace(draft, warnings=(*draft.warnings, *_version_2_warnings(analyses)))
     files = {manifest_of([content]).id: content for content in draft.files}
     sums = replace(sums, version=analysis_version(rules))
     terms = with_sized_sums(draft.body.specification, terms, sums, files.__getitem__)
     return replace(draft, body=_with_stages(replace(draft.body, terms=terms), files.__getitem__))
+
+
+def _check_sites(analyses: tuple[Analysis, ...], participants: int) -> None:
+    names = ", ".join(one.name for one in analyses if one.site_effects == "random")
+    if names and participants < MIN_RANDOM_SITES:
+        raise OrderError(
+            f"{names}: random intercepts need {MIN_RANDOM_SITES} sites, but the task starts with {participants}: set "
+            'site_effects = "fixed", or raise `participants` if there are more sites'
+        )
+
+
+def _version_2_warnings(analyses: tuple[Analysis, ...]) -> Iterator[str]:
+    faults = {
+        "does not test imputations for convergence": any(one.imputations for one in analyses),
+        "does not check the balance of propensity weights": any(one.propensity for one in analyses),
+        "misplaces the quartiles of tied or skewed values": any(one.by and one.kind == "describe" for one in analyses),
+    }
+    if found := " and ".join(text for text, applies in faults.items() if applies):
+        yield (
+            f"Warning: before edition 6, a chain computes version 2 of an analysis, which {found}. Such results are "
+            "marked. See `bflnode chain upgrade status`."
+        )
 
 
 def _with_stages(body: TaskPublish, read: Callable[[BlobId], bytes]) -> TaskPublish:

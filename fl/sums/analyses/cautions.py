@@ -120,6 +120,7 @@ def _gap_reasons(has_report_times: bool) -> dict[Gap, str]:
         Gap.FEW_POINTS: few_new
         if has_report_times
         else f"The events fall into too few intervals for {MIN_POINTS} points: choose the times with report_times.",
+        Gap.MAIN_STUDY: "The follow-up of most rows ends there.",
         Gap.FEW_NEW_EVENTS: few_new,
         Gap.MANY_TIMES: f"A curve has at most one report time per {ROWS_PER_BIN} events.",
     }

@@ -10,7 +10,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.data.splitting import held_out
-from bflnode.fl.sums.analysis_registry import IMPUTED_IMPLEMENTATION, load
+from bflnode.fl.sums.analysis_registry import CHECKED_IMPUTATION, IMPUTED_IMPLEMENTATION, load
 from bflnode.fl.sums.engine import RoundResult, RoundStart, Statistic, UnsupportedTaskError
 from bflnode.fl.sums.ring import SpoiltSumError, Total
 from bflnode.fl.sums.task import ANALYSES, SumTask
@@ -72,7 +72,8 @@ class SingleAnalysis:
         check_report_times(task)
         self.task = task
         grouped = task.planned is not None and task.planned.by and task.analysis.grouped_implementation
-        imputed = task.planned is not None and task.planned.imputations and IMPUTED_IMPLEMENTATION
+        imputation = CHECKED_IMPUTATION if task.version >= 3 else IMPUTED_IMPLEMENTATION
+        imputed = task.planned is not None and task.planned.imputations and imputation
         self.analysis: AnalysisSteps = load(grouped or imputed or task.analysis.implementation)(task)
         self.changes = None if task.version == 1 or not task.schema else ChangeCounts(task)
         self.length = max(packed_length(self.layout(rounds)) for rounds in range(LAYOUTS))

@@ -10,6 +10,7 @@ from bflnode.fl.sums.task import SumTask
 from .cells import SUPPRESSED
 from .design import Term
 from .fitting import BASELINE, END_OF_GROUP, OUTCOME, SITE_VARIANCE
+from .imputation.checked import FIT_ROUNDS, MAX_SWEEPS
 from .limits import MIN_CELL
 from .regressions.disclosure import MIN_RANDOM_SITES, ROLES
 from .results import INTERCEPT
@@ -17,7 +18,13 @@ from .state import State, Status
 
 _LEAVE_OUT = "leave those rows out with a condition on the column in `subset`, which a missing value never meets"
 
-_COLUMN_FAILURES = (Status.NOT_IMPUTABLE, Status.FEW_MISSING, Status.FEW_OBSERVED, Status.EXACT_IMPUTATION)
+_COLUMN_FAILURES = (
+    Status.NOT_IMPUTABLE,
+    Status.FEW_MISSING,
+    Status.FEW_OBSERVED,
+    Status.EXACT_IMPUTATION,
+    Status.SLOW_IMPUTATION,
+)
 """Their indices are positions among the columns of the terms."""
 
 _MESSAGES = {
@@ -60,6 +67,11 @@ _MESSAGES = {
     "column in `subset`",
     Status.EXACT_IMPUTATION: "{names} follows exactly from the other columns and the outcome, so it cannot be imputed: "
     "remove the column",
+    Status.SLOW_IMPUTATION: "the imputations of {names} have not converged, so the estimates would be biased. Usually "
+    "most rows of some group lack the value: {more_sweeps}leave that group out with `subset`, or remove the column",
+    Status.ONE_ARM_SITE: "all rows of a site have one treatment, and only one of the two models has site effects, so "
+    "the weights do not balance the treatments: give the propensity model and this analysis the same site_effects "
+    "(false to compare that site with the others)",
     Status.OVERFLOW: "the sums are too large or too small to compute: check the columns for extreme values, and that "
     "an offset is a logarithm, such as log(years)",
     Status.COLLINEAR: "collinear columns: {dependencies}: remove the redundant columns",
@@ -106,6 +118,7 @@ def failure_message(task: SumTask, state: State, terms: Sequence[Term], withheld
         sites=task.min_sites,
         rounds=task.rounds,
         cell=MIN_CELL,
+        more_sweeps=f"set rounds = {MAX_SWEEPS + FIT_ROUNDS}, " if task.rounds < MAX_SWEEPS + FIT_ROUNDS else "",
     )
     columns = ", ".join(dict.fromkeys(term.column for term in terms if term.column != INTERCEPT))
     return f"{message} (its columns: {columns})" if task.version > 1 and columns and not groups else message

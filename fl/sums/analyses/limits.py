@@ -14,3 +14,6 @@ MAX_TERMS = 500
 
 MAX_LEVERAGE = 0.9
 """At leverage 1 the sums determine a row's values. The largest leverage in an ordinary table that we tried is 0.69."""
+
+MIN_RANDOM_SITES = 10
+"""Sites of a model with random intercepts. With fewer, its nonlinear sums could be solved for single sites."""

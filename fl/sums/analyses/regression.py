@@ -21,21 +21,20 @@ from .design import Design
 from .fitting import Fit, in_original_units
 from .layout import Layout, Parts, Sums
 from .limits import MAX_TERMS, ROWS_PER_TERM
+from .regressions.balance import MAX_WEIGHT_SHARE as MAX_WEIGHT_SHARE
+from .regressions.balance import Balance
 from .regressions.diagnostics import cox_diagnostics, term_groups
 from .regressions.disclosure import Disclosure
 from .regressions.families import Family as Family
 from .regressions.generalised import linear_predictor
 from .regressions.mixed import RandomIntercepts, RestrictedLikelihood
-from .regressions.persons import person_totals
+from .regressions.persons import person_totals, weight_unit
 from .regressions.sample import Sample
 from .regressions.solvers import MIN_RESIDUAL as MIN_RESIDUAL
 from .regressions.solvers import LeastSquares, Newton, Solution, Solver, within_range
-from .rows import Rows, Selection
+from .rows import Rows, Selection, propensity_task
 from .state import AnalysisError, ObjectionError, State, Status
 from .survival import KaplanMeier, curves_in
-
-MAX_WEIGHT_SHARE = 1 / 5
-"""Each arm's inverse probability weights sum to about the number of rows. One person may not hold more of that."""
 
 
 class Regression:
@@ -43,6 +42,7 @@ class Regression:
 
     Attributes:
         depends_on: the name of the analysis that gives its propensity weights, if any.
+        balance: the check of those weights; None before version 3.
     """
 
     ROWS_NEEDED: ClassVar[str] = (
@@ -61,6 +61,9 @@ class Regression:
         self.disclosure, self._solver = Disclosure(self.design, self.family), _solver(self.family, size)
         propensity = task.planned.propensity if task.planned else ""
         self.depends_on: tuple[str, ...] = (propensity,) if propensity else ()
+        self.balance: Balance | None = None
+        if propensity and task.version >= 3:
+            self.balance = Balance(Regression(propensity_task(task)), self.family)
         self.survival = self._curves()
         family = self.family
         is_longer = family.is_random or family.needs_totals or (family.is_least_squares and family.is_robust)
@@ -75,6 +78,7 @@ class Regression:
         own = self._solver.layout if rounds else self.disclosure.layout
         if rounds == 1 and self.family.needs_totals:
             own = {"underflows": 1, **dict.fromkeys(("observed", "exposure"), max(1, self.family.intervals))}
+        own = {**own, **self.balance.layout(rounds)} if self.balance else own
         return {**own, **(self.survival.layout(rounds) if self.survival else {})}
 
     def counts(self, shard: Shard) -> Parts:
@@ -92,6 +96,7 @@ class Regression:
         """The site's sums at the state's coefficients."""
         rows = self.selection.rows(shard, by_time=self.task.analysis.has_curves)
         parts = self.survival.statistic(state, rows, [True] * len(rows.values)) if self.survival else {}
+        parts |= self.balance.statistic(state, shard) if self.balance else {}
         if not self.is_informative(rows):
             return parts
         sample = self._sample(state, rows, self._propensity_weights(state, shard, rows) if self.depends_on else None)
@@ -105,6 +110,7 @@ class Regression:
         if state.rounds == 0:
             return state.updated(self._solver.start(fitted))
         state = self.survival.advance(state, sums) if self.survival else state
+        state = self.balance.advance(state, sums) if self.balance else state
         if state.rounds == 1 and self.family.needs_totals:
             if sums["underflows"][0] or not ((sums["observed"] > 0) & (sums["exposure"] > 0)).all():
                 raise AnalysisError(Status.OVERFLOW)
@@ -151,13 +157,27 @@ class Regression:
         return Sample(
             design=self.design.matrix(self.design.fitted(state["counts"]), rows),
             outcome=outcome,
-            weights=np.ones(len(rows)) if weights is None else weights,
+            weights=np.ones(len(rows)) if weights is None else weights / self._weight_unit(state),
             offset=offset,
             time=rows.time,
             entry=rows.entry,
             strata=rows.strata,
             persons=rows.persons,
         )
+
+    def _weight_unit(self, state: State) -> float:
+        """The divisor that keeps the sums of very large or small weights within the ring's range and resolution."""
+        is_scaled = self.task.version >= 3 and "weight_histogram" in state.arrays
+        return weight_unit(state["weight_histogram"]) if is_scaled else 1.0
+
+    def _with_original_weights(self, result: Parts, unit: float) -> Parts:
+        """Undo `_weight_unit`. A partial likelihood is not proportional to the weights, and is left out."""
+        factors = dict.fromkeys(("likelihood", "null_likelihood", "hazards_tests"), unit)
+        factors["residual_sd"] = np.sqrt(unit)
+        if not (self.family.is_robust or self.family.is_least_squares):
+            factors |= {"covariance": 1 / unit, "errors": 1 / np.sqrt(unit)}
+        omitted = ("likelihood", "null_likelihood") if self.task.analysis.has_curves and not self.family.cuts else ()
+        return {name: np.multiply(one, factors.get(name, 1)) for name, one in result.items() if name not in omitted}
 
     def _propensity_weights(self, state: State, shard: Shard, rows: Rows) -> Vector:
         """Inverse probability of treatment weights, for the average effect in all rows."""
@@ -188,7 +208,11 @@ class Regression:
         if "pairs" in sums and solution.inverse_information is not None:
             groups = term_groups([self.terms[index] for index in fitted]).values()
             result |= cox_diagnostics(sums, solution.inverse_information, conversion, groups)
-        return result
+        if self.family.omits_hazards_test:
+            result.pop("hazards_tests", None)
+        result |= self.balance.published(state) if self.balance else {}
+        unit = self._weight_unit(state)
+        return result if unit == 1 else self._with_original_weights(result, unit)
 
     def _first_version_estimates(self, fitted: list[int], fit: Fit) -> Parts:
         terms = [self.terms[index] for index in fitted]

@@ -18,8 +18,10 @@ from .description import Description
 from .engine import SingleAnalysis
 from .evaluation import ModelEvaluation
 from .failures import failure_message
+from .known_faults import version_2_notes
 from .limits import MIN_CELL
 from .regression import Regression
+from .regressions.balance_report import add_balance
 from .regressions.inference import MAX_EXPONENT as MAX_EXPONENT
 from .regressions.inference import NORMAL_QUANTILE as NORMAL_QUANTILE
 from .regressions.inference import UPPER_QUANTILE as UPPER_QUANTILE
@@ -100,12 +102,15 @@ def analysis_findings(engine: SingleAnalysis, state: State, withheld: str = "") 
     if engine.changes is not None:
         add_changes(found, engine.changes, state)
     load(task.analysis.reporter)(found, analysis, state)
+    add_notes(found, version_2_notes(found))
     return found
 
 
 def add_regression(found: Findings, regression: Regression, state: State) -> None:
     """Add the coefficients, curves and notes of a finished regression."""
     add_estimates(found, regression.design, regression.family, state)
+    if regression.balance is not None:
+        add_balance(found, regression.balance, state)
     _add_curves_and_cautions(found, regression, state)
 
 

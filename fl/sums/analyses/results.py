@@ -53,6 +53,23 @@ class Imputation(TypedDict):
     between: list[list[float]]
 
 
+class TermBalance(TypedDict):
+    """The treated rows' mean minus the others', in unweighted pooled standard deviations; None if withheld."""
+
+    term: str
+    smd_unweighted: float | None
+    smd_weighted: float | None
+
+
+class BalanceTable(TypedDict):
+    """Covariate balance in a propensity model. `rows` and Kish's `effective_rows` are untreated, then treated."""
+
+    treatment: str
+    rows: list[int]
+    effective_rows: list[float]
+    terms: list[TermBalance]
+
+
 class TermGroup(TypedDict):
     """A term of the formula, such as "arm:sex", and the names of its coefficients. Only a spline has `knots`."""
 
@@ -119,6 +136,7 @@ class Variable(TypedDict):
     """A column's summary. `centre` and `scale` are its rounded mean and deviation, to be copied into a schema.
 
     A withheld column has no `rows` and `missing` either, unless all of its values are present, or none.
+    From version 3 on, each quartile lies within its `quartile_bounds`. If those are wide, `quartiles` is absent.
     """
 
     name: str
@@ -134,6 +152,7 @@ class Variable(TypedDict):
     histogram: list[Bin]
     clipped_to: NotRequired[list[float]]
     quartiles: NotRequired[list[float]]
+    quartile_bounds: NotRequired[list[list[float]]]
     has_exact_quartiles: NotRequired[bool]
     intervals: NotRequired[dict[str, list[float]]]
 
@@ -215,6 +234,7 @@ class Curve(TypedDict):
 
     `at_risk` pairs time 0, the time of each point and the `ticks` with the number of rows that are still at risk after
     it. The `ticks` are the same for all curves of an analysis; one is skipped if its number would expose a few rows.
+    The median of the exact times lies within `median_bounds`, whose upper end is None if it is beyond the curve.
     """
 
     column: str | None
@@ -223,6 +243,7 @@ class Curve(TypedDict):
     at_risk: NotRequired[list[list[float]]]
     ticks: NotRequired[list[float]]
     median: NotRequired[MedianSurvival]
+    median_bounds: NotRequired[list[float | None]]
 
 
 class RiskGroup(TypedDict):
@@ -299,8 +320,10 @@ class Findings(TypedDict):
     rows_excluded: int | None
     analyses: list["Findings"]
     typed_notes: NotRequired[list[Note]]
+    subset: NotRequired[str | None]
     units: NotRequired[dict[str, str]]
     imputation: NotRequired[Imputation]
+    balance: NotRequired[BalanceTable]
     table_one: NotRequired[GroupTable]
     log_rank: NotRequired[JointTest]
     per_site: NotRequired[list[Comparison]]

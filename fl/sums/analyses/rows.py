@@ -18,6 +18,8 @@ from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import NumberColumn, SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
 
+from .regressions.ties import tied_times
+
 BLOCK_ROWS = 512
 """Rows that are processed at once; with 100 columns they fit into the CPU cache."""
 
@@ -110,9 +112,15 @@ class Selection:
     def rows(self, shard: Shard, *, by_time: bool = False) -> Rows:
         """Select a site's rows; `by_time` sorts them by descending time, with events last among ties.
 
+        From version 3 on, `by_time` also ties the times that differ only by rounding error.
+
         Raises:
             DatasetError: the dataset has another schema, no exact values, or several rows per person.
         """
+        rows = self._selected_rows(shard, by_time=by_time)
+        return _with_tied_times(rows) if by_time and self._task.version >= 3 else rows
+
+    def _selected_rows(self, shard: Shard, *, by_time: bool) -> Rows:
         if self.planned is not None:
             return self._planned_rows(self.planned, shard, by_time=by_time)
         train, test = self._exact(shard)
@@ -174,9 +182,7 @@ class Selection:
         for name in (name for name in analysis.columns if name not in optional or name == analysis.by):
             is_used &= np.isfinite(self._stored(shard, name))
         if analysis.propensity:  # a row without a propensity score has no weight
-            plan = checked_plan(self._task.plan, self._task.schema)
-            model = next(one for one in plan.analyses if one.name == analysis.propensity)
-            is_used &= Selection(self._task.for_analysis(model)).rows(shard).is_used
+            is_used &= Selection(propensity_task(self._task)).rows(shard).is_used
         indices = np.flatnonzero(is_used)
         if by_time:
             indices = indices[np.lexsort((target[indices], -time[indices]))]
@@ -227,6 +233,26 @@ class Selection:
         is_usable = np.asarray(np.isfinite(required).all(axis=0))
         needs_time = self.schema.time is not None and self._task.analysis.has_curves
         return is_usable & (block[-1] >= 0) if needs_time else is_usable
+
+
+def propensity_task(task: SumTask) -> SumTask:
+    """The analysis of the plan that gives this one its propensity weights."""
+    assert task.planned is not None, "only a plan has propensity weights"
+    analyses = checked_plan(task.plan, task.schema).analyses
+    return task.for_analysis(next(one for one in analyses if one.name == task.planned.propensity))
+
+
+def _with_tied_times(rows: Rows) -> Rows:
+    """Rows that are sorted by time, after `tied_times`."""
+    time, *entries = tied_times(rows.time, *([] if rows.entry is None else [rows.entry]))
+    if entries:  # a row stays at risk at its own time
+        rows = replace(rows, entry=np.minimum(entries[0], np.nextafter(time, -np.inf)))
+    if np.array_equal(time, rows.time):
+        return rows
+    order = np.lexsort((rows.target, -time))
+    names = ("values", "target", "indices", "entry", "offset", "weights", "strata", "persons")
+    arrays = {name: getattr(rows, name) for name in names}
+    return replace(rows, time=time[order], **{name: one[..., order] for name, one in arrays.items() if one is not None})
 
 
 def standardised(values: Vector, column: NumberColumn) -> Vector:

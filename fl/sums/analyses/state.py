@@ -16,6 +16,8 @@ from numpy.typing import ArrayLike
 from bflnode.fl.sums.ring import SpoiltSumError, Vector
 from bflnode.fl.sums.task import SumTask
 
+from .limits import MAX_LEVERAGE, MIN_CELL
+
 
 class Status(StrEnum):
     """Whether an analysis needs another round, has a result, or why it has none."""
@@ -43,6 +45,8 @@ class Status(StrEnum):
     FEW_OBSERVED = "few_observed"
     SPARSE_MISSING = "sparse_missing"
     EXACT_IMPUTATION = "exact_imputation"
+    SLOW_IMPUTATION = "slow_imputation"
+    ONE_ARM_SITE = "one_arm_site"
     OVERFLOW = "overflow"
     COLLINEAR = "collinear"
     PERFECT_FIT = "perfect_fit"
@@ -84,6 +88,7 @@ class State:
         sites: the size of the cohort.
         inputs: the analyses that this one `depends_on`, by name. The engine sets them; they are not stored.
         secret: seeds a site's random draws. Only that site sets it, and it is not stored.
+        min_cell: with `max_leverage`, the thresholds of that site's owner, which are not stored either.
     """
 
     status: Status = Status.RUNNING
@@ -92,6 +97,8 @@ class State:
     arrays: Mapping[str, Vector] = field(default_factory=dict)
     inputs: Mapping[str, Finished] = field(default_factory=dict, compare=False, repr=False)
     secret: bytes = field(default=b"", compare=False, repr=False)
+    min_cell: int = field(default=MIN_CELL, compare=False, repr=False)
+    max_leverage: float = field(default=MAX_LEVERAGE, compare=False, repr=False)
 
     def __getitem__(self, name: str) -> Vector:
         return self.arrays[name]

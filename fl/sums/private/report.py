@@ -1,5 +1,6 @@
 """Derives the reported result of private analyses from their noisy sums. Not part of consensus."""
 
+from bflnode.fl.formulas.text import analysis_text, subset_text
 from bflnode.fl.sums.analyses.results import Findings, add_note, no_findings
 from bflnode.fl.sums.task import SumTask
 
@@ -33,5 +34,8 @@ def private_findings(task: SumTask, state_bytes: bytes) -> list[Findings]:
             found["status"] = "finished"
             add_note(found, "noise", NOISE_NOTE)
             analysis.report(found, known)
+        if member.task.planned is not None:
+            found["subset"] = subset_text(member.task.planned) or None
+            add_note(found, "specification", f"Analysed as: {analysis_text(member.task.planned)}.")
         results.append(found)
     return results

@@ -10,9 +10,13 @@ from bflnode.fl.sums.engine import RoundResult, RoundStart
 from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.task import CLASS_MEANS, SumTask
+from tests.fl.sums.analyses import untidy_study as untidy
 from tests.fl.sums.analyses.clinical import PlannedStudy, read
+from tests.fl.sums.analyses.imputed import ImputedStudy
 from tests.fl.sums.analyses.sites import Study, patients
 from tests.fl.sums.heads.test_class_means import CLASSES, DIMENSION, embeddings, site
+from tests.fl.sums.private import test_private_analyses as private
+from tests.fl.sums.untidy import untidy_table
 
 MODELS = {
     "describe": {"columns": ["x", "stage"], "outcome": "status", "event": 1, "time": "time"},
@@ -53,6 +57,19 @@ def play_options() -> None:
             earlier = [PROPENSITY] if option == "propensity" else []
             if (name, option) != ("cox", "site_effects=none"):  # which needs hazard_cuts
                 study.fit(*earlier, {"analysis": name, **MODELS[name], **settings})
+
+
+def play_untidy_tables() -> None:
+    """Run the corrections of version 3, and the private analyses."""
+    for seed in (0, 2, 4):
+        study = ImputedStudy(table := untidy_table(seed, 600))
+        study.fit(untidy.TABLE_ONE | {"columns": ["load", "assay", "visits"]})
+        study.fit(untidy.TREATED, untidy.weighted_survival(table))
+        study.fit(*(one for one in untidy.FITS.values() if "weights" in one))
+        study.fit(untidy.IMPUTED["two_columns"] | {"imputations": 2})
+    private.run(private.clinic(), "describe")
+    scored, model = private.sample("binary")
+    private.run(scored, "evaluate", model)
 
 
 def play_class_means() -> None:

@@ -54,12 +54,13 @@ def main() -> None:
 def captured_runs() -> list[Run]:
     """Play the tests and the options. Only their sums are used, so the tests' verdicts do not matter."""
     capture = Capture()
-    from .options import play_class_means, play_evaluations, play_options  # must import the wrapped factories
+    from . import options  # must import the wrapped factories
 
     pytest.main(["-q", "--tb=line", "--noconftest", "--import-mode=importlib", "tests/fl/sums"])
-    play_options()
-    play_class_means()
-    play_evaluations()
+    options.play_options()
+    options.play_untidy_tables()
+    options.play_class_means()
+    options.play_evaluations()
     capture.is_active = False
     engine_for.cache_clear()
     return capture.runs

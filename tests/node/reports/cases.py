@@ -1,4 +1,4 @@
-"""Small analyses that together give every caution. They also run with the code of 0.4.0.
+"""Small analyses that together give every caution. Those of version 2 also run with the code of 0.4.0.
 
 `released_notes.json` is the output of this script, run with a checkout of that release installed and on PYTHONPATH.
 """
@@ -32,7 +32,8 @@ def trial(**changed):
     return PlannedStudy(table, has_unit="id" in table)
 
 
-def fitted(study, *analyses):
+def fitted(study, *analyses, version=2):
+    study.version = version
     return study.run_task(study.planned_task(*analyses))
 
 
@@ -67,6 +68,16 @@ def subgroups():
 def equal_sites():
     table = {"site": ROW // 30, "score": np.sin(ROW % 30), "age": ROW % 30 * 1.0}
     return fitted(PlannedStudy(table), LINEAR | {"formula": "score ~ age", "site_effects": "random"})
+
+
+def unbalanced():
+    """The fourth site has only controls, and the chance of treatment is far from log-linear in the dose."""
+    dose = np.exp(np.random.default_rng(2).uniform(0, 4, len(ROW)))
+    is_treated = (ROW % 4 < 3) & ((dose < 6) | (ROW % 9 == 0))
+    study = trial(site=ROW % 4, dose=dose, arm=np.where(is_treated, "drug", "control"))
+    model = {"name": "treated", "analysis": "logistic", "formula": "arm == drug ~ dose", "site_effects": False}
+    weighted = LINEAR | {"weights": {"propensity": "treated"}, "site_effects": False, "subset": "age > 55"}
+    return fitted(study, model, weighted, version=3)
 
 
 def evaluation(kind):
@@ -112,6 +123,7 @@ CASES = {
         {"name": "treated", "analysis": "logistic", "formula": "age", "outcome": "arm", "event": "drug"},
         COX | {"name": "weighted", "weights": {"propensity": "treated"}},
     ),
+    "balance": unbalanced,
     "imputation": lambda: fitted(trial(age=np.where(ROW < 70, np.sin(ROW), np.nan)), LINEAR | {"imputations": 5}),
     "table 1": lambda: fitted(
         trial(group=np.repeat(list("ABCD"), [130, 124, 40, 6])),
@@ -139,4 +151,8 @@ def parts(found):
 
 
 if __name__ == "__main__":
-    print(json.dumps({case: [one["notes"] for one in parts(result(case))] for case in CASES}, indent=1))
+    print(
+        json.dumps(
+            {case: [one["notes"] for one in parts(result(case))] for case in CASES if case != "balance"}, indent=1
+        )
+    )

@@ -4,6 +4,7 @@ import html
 import json
 import re
 from functools import cache
+from operator import itemgetter
 from pathlib import Path
 
 import pytest
@@ -32,9 +33,10 @@ CAUTIONS = {
     "equal sites": "no-site-variance",
     "per site": "omitted-sites",
     "subgroups": "not-clustered omitted-subgroup failed-subgroup",
-    "propensity": "estimated-weights model-based-hazards-test",
-    "imputation": "imputation-assumptions few-imputations imputation-convergence",
-    "table 1": "withheld-groups approximate-quartiles",
+    "propensity": "estimated-weights model-based-hazards-test version-2-weights version-2-hazards-test",
+    "balance": "estimated-weights one-arm-sites imbalance unknown-balance",
+    "imputation": "imputation-assumptions few-imputations imputation-convergence version-2-imputation",
+    "table 1": "withheld-groups approximate-quartiles version-2-quartiles",
     "two classes": "metrics-per-row",
     "three classes": "metrics-per-row averaged-auc",
     "private classes": "noise clipped-log-loss",
@@ -98,7 +100,7 @@ def test_every_caution_is_in_all_five_outputs(case, capsys):
     assert all([note["text"] for note in one["typed_notes"]] == one["notes"] for one in parts(result(case)))
 
 
-@pytest.mark.parametrize("case", ["table 1", "per site", "subgroups", "curves of version 1"])
+@pytest.mark.parametrize("case", ["table 1", "balance", "per site", "subgroups", "curves of version 1"])
 def test_all_front_ends_have_the_same_facts_tables_and_remarks(case, capsys):
     found = result(case) | {"round": 9, "model": "feed" * 16, "cohort": ["first-account"]}
     expected = {"table 1": ["Kaplan-Meier estimate, group = B"], "per site": ["first-account"]}.get(case, [])
@@ -136,7 +138,7 @@ def test_a_caution_is_in_exactly_the_files_that_it_concerns(case, words, names):
 def test_figures_name_the_standard_errors_that_were_computed(case, errors):
     for figure in Results(result(case), "study").figures().values():
         before, named, after = Picture(figure.svg).words.partition(f"Standard errors: {errors}.")
-        assert (bool(named), "clustered" in before + after) == (True, False)
+        assert (bool(named), "clustered" in before + after) == (True, case == "few persons")  # "Analysed as"
 
 
 def test_figures_name_imputation_and_the_subset():
@@ -172,7 +174,8 @@ def test_the_notes_of_the_release_are_classified_like_the_typed_ones():
     for case, released in RELEASED_NOTES.items():
         for found, texts in zip(parts(result(case)), released, strict=True):
             old = {key: value for key, value in found.items() if key != "typed_notes"} | {"notes": texts}
-            assert kinds(old) == kinds(found), case
+            added = [("specification", [])] * (case == "private without rows")
+            assert sorted(kinds(old) + added, key=itemgetter(0)) == sorted(kinds(found), key=itemgetter(0)), case
             assert ("clustered by" in str(notes_of(old))) == ("clustered by" in str(found["notes"])), case
             codes |= {code for code, _ in kinds(old)}
-    assert codes == set(RELEASED_WORDING)
+    assert codes == {*RELEASED_WORDING, *(code for code in NOTE_KINDS if code.startswith("version-2"))}

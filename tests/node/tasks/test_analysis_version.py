@@ -58,3 +58,19 @@ def test_stages_come_on_top_of_the_rounds_of_the_task_file(tmp_path, edition):
 
     assert (task.rounds, specification.rounds) == (3, 3 + stages_of(task))
     assert (terms.sums.stages >= 3) == (edition == 5)
+
+
+@pytest.mark.parametrize(("edition", "version"), [(5, 2), (6, 3)])
+def test_edition_5_gets_version_2_with_a_warning_and_refuses_version_3(tmp_path, edition, version):
+    order = drafted(tmp_path, edition, formula="age + arm", imputations=5)
+
+    assert (order.body.terms.sums.version, "for convergence" in str(order.warnings)) == (version, edition == 5)
+    assert unsupported_term(order.body.terms, rules_of(5)) == ("sums.version" if version == 3 else "")
+
+
+def test_random_intercepts_on_few_sites_are_refused_at_publication(tmp_path):
+    model = {"analysis": "logistic", "formula": "age", "site_effects": "random"}
+
+    assert drafted(tmp_path, 6, participants=10, **model).plan
+    with pytest.raises(OrderError, match="need 10 sites, but the task starts with 4"):
+        drafted(tmp_path, 6, participants=4, **model)

@@ -16,6 +16,12 @@ from bflnode.fl.sums.analyses.state import State
 from .quartiles import MIN_VALUES
 from .table_one import TableOne
 
+QUARTILE_TOLERANCE = 1 / 3
+"""The largest possible error of a shown quartile, relative to its value; with both signs, also to the range Q3 - Q1."""
+
+NEAR_ZERO = 0.05
+"""If Q1 is 0, a median below this part of Q3 has the tolerance of that value."""
+
 
 def add_groups(found: Findings, table: TableOne, state: State) -> None:
     """Add `table_one` and `log_rank`. `variables` holds the overall summaries, and loses the column `by`."""
@@ -25,7 +31,7 @@ def add_groups(found: Findings, table: TableOne, state: State) -> None:
         variables = [_in_group(one, index, number, state) for index, one in enumerate(overall, 1)]
         groups.append(Group(level=level, rows=None if size == SUPPRESSED else int(size), variables=variables))
     for index, variable in enumerate(overall, 1):
-        _add_details(variable, state, f"shown quartiles {index} 0")
+        _add_details(variable, state, f"{index} 0")
     differences = {
         one["name"]: standardised_difference([group["variables"][at] for group in groups if group["rows"]])
         for at, one in enumerate(overall)
@@ -38,13 +44,13 @@ def add_groups(found: Findings, table: TableOne, state: State) -> None:
 
 
 def standardised_difference(groups: Sequence[Variable]) -> float | None:
-    """The mean over all pairs of groups, as in R's tableone; None if a figure is withheld or a pair has no variance.
+    """The mean over all pairs of groups, as in R's tableone; None if it is infinite, or a figure is withheld.
 
     For a categorical column it is the Mahalanobis distance of the levels' shares (Yang and Dalton, 2012).
     """
     moments = []
     for one in groups:
-        if one["is_withheld"] or any(level["rows"] is None for level in one["levels"]):
+        if not _is_complete(one):
             return None
         if one["levels"]:
             shares = np.array([level["share"] for level in one["levels"]])[1:]
@@ -54,10 +60,15 @@ def standardised_difference(groups: Sequence[Variable]) -> float | None:
     distances = []
     for (first, first_covariance), (second, second_covariance) in combinations(moments, 2):
         covariance, difference = (first_covariance + second_covariance) / 2, first - second
-        if difference.any() and not covariance.any():
-            return None
-        distances.append(math.sqrt(max(0.0, difference @ np.linalg.pinv(covariance, 1e-8) @ difference)))
+        solved = np.linalg.pinv(covariance, 1e-10) @ difference
+        if np.linalg.norm(covariance @ solved - difference) > 1e-4 * np.linalg.norm(difference):
+            return None  # the groups differ in a direction in which neither varies
+        distances.append(math.sqrt(max(0.0, difference @ solved)))
     return math.fsum(distances) / len(distances) if distances else None
+
+
+def _is_complete(variable: Variable) -> bool:
+    return not variable["is_withheld"] and all(level["rows"] is not None for level in variable["levels"])
 
 
 def _in_group(overall: Variable, index: int, group: int, state: State) -> Variable:
@@ -75,16 +86,24 @@ def _in_group(overall: Variable, index: int, group: int, state: State) -> Variab
             variable["levels"].append(LevelCount(level=level["level"], rows=None if count < 0 else int(count)))
     else:
         variable["mean"], variable["sd"] = state[f"shown moments {key}"].tolist()
-    _add_details(variable, state, f"shown quartiles {index} {group + 1}")
+    _add_details(variable, state, f"{index} {group + 1}")
     return variable
 
 
-def _add_details(variable: Variable, state: State, quartiles: str) -> None:
+def _add_details(variable: Variable, state: State, series: str) -> None:
     for level in variable["levels"]:
         level["share"] = None if level["rows"] is None else level["rows"] / (variable["rows"] or 1)
-    if quartiles in state.arrays:
+    if (quartiles := f"shown quartiles {series}") in state.arrays:
         *variable["quartiles"], is_exact = state[quartiles].tolist()
         variable["has_exact_quartiles"] = bool(is_exact)
+    if (brackets := state.arrays.get(f"shown brackets {series}")) is not None:
+        values, lows, highs = brackets.reshape(3, 3).T
+        variable["quartile_bounds"] = np.column_stack([lows, highs]).tolist()
+        variable["has_exact_quartiles"] = bool((lows == highs).all())
+        share_of_range = 1 if lows[0] < 0 < highs[2] else NEAR_ZERO if highs[0] == 0 else 0
+        sizes = np.maximum(np.abs(values), share_of_range * (values[2] - values[0]))
+        if (np.maximum(highs - values, values - lows) <= QUARTILE_TOLERANCE * sizes).all():
+            variable["quartiles"] = values.tolist()
 
 
 def _notes(found: Findings, shown: GroupTable, table: TableOne) -> Iterator[Note]:
@@ -124,7 +143,20 @@ def _notes(found: Findings, shown: GroupTable, table: TableOne) -> Iterator[Note
             f"Medians and quartiles are interpolated from histograms, and so approximate, for {', '.join(names)}.",
             names,
         )
-    if any(one["mean"] is not None and "quartiles" not in one for one in cells):
+    if names := list(
+        dict.fromkeys(one["name"] for one in cells if "quartile_bounds" in one and "quartiles" not in one)
+    ):
+        yield note(
+            "no-quartiles",
+            f"Some quartiles of {', '.join(names)} are given as ranges: too few rows lie near them, or the task had "
+            "too few rounds.",
+            names,
+        )
+    complete = (cells[at]["name"] for at in released if all(_is_complete(one["variables"][at]) for one in groups))
+    if len(groups) > 1 and (names := [name for name in complete if shown["differences"][name] is None]):
+        text = f"Two groups share no level of {', '.join(names)}, so the standardised difference is infinite."
+        yield note("no-difference", text, names)
+    if any(one["mean"] is not None and "has_exact_quartiles" not in one for one in cells):
         yield note("no-quartiles", f"Medians and quartiles need {MIN_VALUES} values.")
     if table.survival and "log_rank" not in found:
         yield note(

@@ -1,9 +1,10 @@
-"""Descriptive statistics overall and for each level of `by`, in four rounds.
+"""Descriptive statistics overall and for each level of `by`.
 
     counting round   one-way counts, and the size of each group
     second round     overall moments and level counts; each group's number of values
     third round      each group's moments and level counts, a first histogram, the curves and the log-rank test
     fourth round     a second histogram, which gives the quartiles
+    later rounds     from version 3 on, further histograms while they can narrow a quartile
 
 A group's sums leave the sites only after its counts have passed. Rare levels are pooled before they are split by group.
 """
@@ -20,8 +21,10 @@ from bflnode.fl.sums.analyses.curves.kaplan_meier import SurvivalCurves
 from bflnode.fl.sums.analyses.description import Description, bin_edges
 from bflnode.fl.sums.analyses.layout import Layout, Parts, Sums, as_counts
 from bflnode.fl.sums.analyses.limits import MIN_CELL, ROWS_PER_BIN
+from bflnode.fl.sums.analyses.regressions.ties import tied_times
 from bflnode.fl.sums.analyses.rows import Rows, standardised, varying_rows
 from bflnode.fl.sums.analyses.state import State
+from bflnode.fl.sums.analysis_registry import QUARTILE_ROUNDS
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.linalg import upper_length
 from bflnode.fl.sums.ring import Vector
@@ -30,7 +33,8 @@ from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from bflnode.fl.tensors.weights import Tensors
 
 from . import log_rank
-from .quartiles import MAX_CELLS, MIN_VALUES, Distribution, histogram
+from .brackets import Bracket, QuartileSearch, read_brackets
+from .quartiles import MAX_CELLS, MIN_VALUES, histogram
 from .suppression import Mask, hidden_cells, shown_groups
 
 MAX_GROUPS = 12
@@ -64,7 +68,7 @@ class TableOne(Description):
                 f"with `by`, the analysis {task.name} needs at least {ROUNDS} rounds: remove `rounds`, since it ends "
                 "as soon as it has a result"
             )
-        self.survival = SurvivalCurves([column], task.report_times) if self.survival else None
+        self.survival = SurvivalCurves([column], task.report_times, task.version) if self.survival else None
 
     def layout(self, rounds: int) -> Layout:
         """The layout of a site's sums after this many rounds."""
@@ -105,7 +109,8 @@ class TableOne(Description):
                     counts = np.bincount(series[group + 1].astype(np.intp), minlength=len(column.levels))
                     parts[f"sums {index} {group}"] = np.where(state[f"levels {index}"] == SUPPRESSED, 0, counts)
         if state.rounds == 2 and self._has_log_rank(state):
-            parts["scores"] = log_rank.site_sums(rows.time, rows.target, rows.values[0], len(self.levels))
+            times = tied_times(rows.time)[0] if self.task.version >= 3 else rows.time
+            parts["scores"] = log_rank.site_sums(times, rows.target, rows.values[0], len(self.levels))
         return parts
 
     def advance(self, state: State, sums: Sums, *, is_last: bool) -> State:
@@ -116,6 +121,7 @@ class TableOne(Description):
             names = ("cell_rows", "cell_varying", "cell_sites", "fractions", "negatives", "sites_with_events")
             return super().advance(state, sums, is_last=is_last).updated({one: as_counts(sums[one]) for one in names})
         found: Parts = {}
+        is_open = False
         if state.rounds == 2:
             state = state.updated(super().advance(state, sums, is_last=is_last).arrays)
             if self._has_log_rank(state):
@@ -126,10 +132,16 @@ class TableOne(Description):
                 counts = as_counts(sums[f"bins {index} {number}"])[: len(edges) + 1]
                 if state.rounds == 2:
                     found[f"first_bins {index} {number}"] = counts
+                elif self.task.version >= 3:
+                    brackets = distribution.narrowed(edges, counts, self._brackets(state, index, number))
+                    is_open |= any(one.is_open for one in brackets)
+                    found[f"brackets {index} {number}"] = brackets
+                    found[f"shown brackets {index} {number}"] = distribution.estimates(brackets)
                 else:
                     found[f"shown quartiles {index} {number}"] = distribution.quartiles(edges, counts)
         state = state.updated(found)
-        return state if state.rounds == 2 else state.ended(self._published(state))
+        continues = is_open and not is_last and state.rounds + 1 < QUARTILE_ROUNDS
+        return state if state.rounds == 2 or continues else state.ended(self._published(state))
 
     def shown_cells(self, state: State, index: int) -> Mask:
         """The groups in which a variable is summarised."""
@@ -192,7 +204,7 @@ class TableOne(Description):
             return False
         return state.number("sites_with_events") >= self.task.min_sites
 
-    def _histograms(self, state: State, index: int) -> Iterator[tuple[int, Distribution, list[float]]]:
+    def _histograms(self, state: State, index: int) -> Iterator[tuple[int, QuartileSearch, list[float]]]:
         """The series that get quartiles, each with the edges of this round.
 
         The first edges depend only on the overall moments, since those of the groups arrive in the same round.
@@ -200,19 +212,28 @@ class TableOne(Description):
         if not isinstance(self.variables[index], NumberColumn):
             return
         sizes = [state["present"][index], *self._cells(state, "cell_rows", index)[:-1] * self.shown_cells(state, index)]
-        (mean, deviation), common = state[f"moments {index}"].tolist(), bin_edges(state, index)
-        for number, rows in enumerate(sizes):
-            if rows < MIN_VALUES:
-                continue
-            distribution = Distribution(
-                int(rows), mean, deviation, not state["fractions"][index], bool(state["negatives"][index])
-            )
-            edges = distribution.first_edges(common)
-            if state.rounds > 2:
-                own = state[f"shown moments {index} {number - 1}" if number else f"moments {index}"].tolist()
-                distribution = replace(distribution, mean=own[0], deviation=own[1])
+        for number in (number for number, rows in enumerate(sizes) if rows >= MIN_VALUES):
+            distribution, edges = self._first_histogram(state, index, number)
+            if state.rounds > 2 and self.task.version >= 3:
+                edges = distribution.next_edges(self._brackets(state, index, number))
+            elif state.rounds > 2:
                 edges = distribution.second_edges(edges, state[f"first_bins {index} {number}"])
             yield number, distribution, edges
+
+    def _first_histogram(self, state: State, index: int, number: int) -> tuple[QuartileSearch, list[float]]:
+        """A series' summary, with its own moments once they are known, and its first edges."""
+        rows = self._cells(state, "cell_rows", index)[number - 1] if number else state["present"][index]
+        moments = f"shown moments {index} {number - 1}" if number and state.rounds > 2 else f"moments {index}"
+        mean, deviation = state[moments].tolist()
+        is_whole, has_negatives = not state["fractions"][index], bool(state["negatives"][index])
+        search = QuartileSearch(int(rows), mean, deviation, is_whole, has_negatives)
+        return search, search.first_edges(bin_edges(state, index))
+
+    def _brackets(self, state: State, index: int, number: int) -> list[Bracket]:
+        if (stored := state.arrays.get(f"brackets {index} {number}")) is not None:
+            return read_brackets(stored)
+        search, edges = self._first_histogram(state, index, number)
+        return search.narrowed(edges, state[f"first_bins {index} {number}"])
 
     def _group_summaries(self, state: State, sums: Sums, index: int) -> Parts:
         column, rows = self.variables[index], self._cells(state, "cell_rows", index)

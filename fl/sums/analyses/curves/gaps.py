@@ -14,3 +14,4 @@ class Gap(IntEnum):
     FEW_POINTS = 5
     FEW_NEW_EVENTS = 6
     MANY_TIMES = 7
+    MAIN_STUDY = 8

@@ -27,6 +27,7 @@ from bflnode.fl.sums.ring import SpoiltSumError, Vector
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
 
+from .closing import closing_sums, closing_time
 from .gaps import Gap
 from .median import half_time
 from .time_grid import EventSpread, even_edges, follow_up_end, refined_edges, thinned
@@ -75,8 +76,8 @@ class SurvivalCurves:
         groupings: the indices of each column's curves, by the column's position.
     """
 
-    def __init__(self, columns: Sequence[SchemaColumn], report_times: Sequence[float] = ()) -> None:
-        self.report_times = report_times
+    def __init__(self, columns: Sequence[SchemaColumn], report_times: Sequence[float] = (), version: int = 2) -> None:
+        self.report_times, self._adapts_grid = report_times, version >= 3 and not report_times
         self.groups: list[tuple[int, int] | None] = [None]
         self.groupings: dict[int, range] = {}
         for position, column in enumerate(columns):
@@ -90,7 +91,8 @@ class SurvivalCurves:
         if rounds == 0:
             return {"group_rows": len(self.groups)}
         if rounds == 1:
-            return {"follow_up": 1, "sites_with_fractions": 1, "event_exponents": 1, "group_events": len(self.groups)}
+            singles = dict.fromkeys(("follow_up", "sites_with_fractions", "event_exponents"), 1)
+            return singles | {"group_events": len(self.groups)} | ({"closing": 3} if self._adapts_grid else {})
         return {f"intervals {index}": 4 * MAX_INTERVALS for index in range(len(self.groups)) if rounds == 2}
 
     def counts(self, rows: Rows) -> Parts:
@@ -110,6 +112,7 @@ class SurvivalCurves:
             event_times = np.maximum(rows.time[rows.target == 1], MIN_TIME_DISTANCE * longest.mean())
             return {
                 "event_exponents": np.frexp(event_times)[1].sum(),  # dates an event only within a factor of two
+                **({"closing": closing_sums(rows)} if self._adapts_grid else {}),
                 "follow_up": len(rows) * longest.mean(),
                 "sites_with_fractions": (rows.time % 1).any(),
                 "group_events": [
@@ -128,7 +131,7 @@ class SurvivalCurves:
         """The state with the numbers that set the intervals, or with the curves."""
         if state.rounds == 1:
             counts = {name: as_counts(sums[name]) for name in ("sites_with_fractions", "group_events")}
-            return state.updated({name: sums[name] for name in ("follow_up", "event_exponents")} | counts)
+            return state.updated({name: sums[name] for name in self.layout(1)} | counts)
         if state.rounds != 2:
             return state
         gaps = [self._absence(state, index) for index in range(len(self.groups))]
@@ -137,6 +140,8 @@ class SurvivalCurves:
             table = as_counts(sums[f"intervals {index}"])[: 4 * len(edges)].reshape(4, -1)
             ticks = self._ticks(state)
             parts, gaps[index] = self._curve(edges, table, ticks)
+            if parts and not gaps[index] and self._closing(state) is not None:
+                gaps[index] = Gap.MAIN_STUDY
             arrays |= {f"curve {index}{name}": values for name, values in parts.items()}
             arrays |= {"curve ticks": ticks} if parts else {}
         return state.updated({**arrays, "curve gaps": [int(gap) for gap in gaps]})
@@ -146,7 +151,7 @@ class SurvivalCurves:
         estimates, stop = _estimates(edges, table)
         rows = float(table[0, 0])
         ends = _report_ends(estimates, ticks) if self.report_times else _point_ends(estimates, ticks, rows)
-        if len(ends) < self._fewest:
+        if len(ends) < (1 if self._adapts_grid and stop is Gap.BINNING else self._fewest):
             return {}, stop or Gap.FEW_POINTS
         points, at_risk = [], rows
         for previous, end in pairwise([-1, *ends]):
@@ -194,7 +199,15 @@ class SurvivalCurves:
         if self.report_times:
             # Some sites follow their patients beyond the mean end. Times far beyond it would only use up intervals.
             return [time for time in self.report_times if time <= 2 * end]
+        if (closing := self._closing(state)) is not None:
+            return even_edges(closing, min(MAX_TICKS, intervals), is_whole=is_whole)
         return even_edges(end, min(MAX_TICKS, intervals), is_whole=is_whole)
+
+    def _closing(self, state: State) -> float | None:
+        """The end of a main study, if the grid ends there although some rows are followed for longer."""
+        if not self._adapts_grid:
+            return None
+        return closing_time(state["closing"], state.sites, state.number("follow_up") / state.number("rows"))
 
     def _grids(self, state: State) -> Iterator[tuple[int, list[float]]]:
         """Each curve's index and upper edges. Groups use edges of the overall curve, so subtraction gives no finer."""
@@ -202,7 +215,9 @@ class SurvivalCurves:
             return
         events, is_whole = state["group_events"], _is_whole(state)
         intervals = [_intervals(count) for count in events]
-        spread = EventSpread.fitted(ticks[-1], state.number("event_exponents") / float(events[0]))
+        spread = EventSpread.fitted(
+            ticks[-1], state.number("event_exponents") / float(events[0]), may_grow=self._adapts_grid
+        )
         if self.report_times:
             edges = refined_edges(ticks, intervals[0], is_whole=is_whole)
         else:
@@ -222,7 +237,7 @@ class SurvivalCurves:
 
 def survival_curves(task: SumTask, time: NumberColumn, columns: Sequence[SchemaColumn]) -> KaplanMeier | SurvivalCurves:
     """The curves of the task's version."""
-    return KaplanMeier(time, columns) if task.version == 1 else SurvivalCurves(columns, task.report_times)
+    return KaplanMeier(time, columns) if task.version == 1 else SurvivalCurves(columns, task.report_times, task.version)
 
 
 def check_report_times(task: SumTask) -> None:

@@ -15,25 +15,33 @@ EVEN_PART = 0.15
 MAX_DECAY = 64
 """At this decay, half of the events are expected in the first hundredth of the follow-up."""
 
+LATE_MEAN, LATE_GROWTH = 0.55, 4
+"""Evenly spread events have a geometric mean of 0.37 of the end. Above this, a grid expects beta(4, 1)."""
+
 
 @dataclass(frozen=True, slots=True)
 class EventSpread:
-    """The expected distribution of event times up to `end`: beta(1, `decay`), which is uniform for a decay of 1."""
+    """The expected distribution of event times up to `end`: beta(`growth`, `decay`), of which at least one is 1."""
 
     end: float
     decay: int
+    growth: int = 1
 
     @classmethod
-    def fitted(cls, end: float, mean_exponent: float) -> "EventSpread":
+    def fitted(cls, end: float, mean_exponent: float, *, may_grow: bool = False) -> "EventSpread":
         """From the mean binary exponent of the event times. The geometric mean is about 0.56 end / (decay + 0.5)."""
         logarithm = min(64.0, max(-64.0, mean_exponent - 0.5))
         whole = math.floor(logarithm)
         geometric_mean = math.ldexp(1 + logarithm - whole, whole)
+        if may_grow and geometric_mean > LATE_MEAN * end:
+            return cls(end, 1, LATE_GROWTH)
         return cls(end, max(1, math.floor(min(MAX_DECAY, 0.56 * end / geometric_mean - 0.25))))
 
     def share(self, time: float) -> float:
         """The expected part of the events up to this time."""
         part = time / self.end
+        if self.growth > 1:
+            return EVEN_PART * part + (1 - EVEN_PART) * math.prod([part] * self.growth)
         return EVEN_PART * part + (1 - EVEN_PART) * (1 - math.prod([1 - part] * self.decay))
 
     def edges(self, ticks: Sequence[float], candidates: Sequence[float], intervals: int, most: int) -> list[float]:

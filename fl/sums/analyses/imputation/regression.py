@@ -1,4 +1,4 @@
-"""A regression with multiple imputation. All chains share one vector.
+"""A regression with multiple imputation. All chains share one vector. Version 3 extends it in `checked`.
 
     round 0        one-way counts, then the design stages, in which a missing value is the site's mean
     round 1        the cross-products of the terms and the outcome, likewise
@@ -120,11 +120,11 @@ class ImputedRegression(Regression):
         variables, terms = self._variables(sample, rows), len(sample.design)
         totals = self.family.totals(sample) if state.rounds == 1 and self.family.needs_totals else {}
         if state.rounds == 1:
+            parts |= self._site_checks(state, variables)
             products = self._products(self.mean_filled(variables))
             sums[0, : len(products)] = products
         elif self._is_sweep(state):
-            for chain, completed in self._completed(state, variables, list(range(self.imputations))):
-                products = self._products(completed[state[PREDICTORS].astype(np.intp)])
+            for chain, products in enumerate(self._sweep_products(state, variables)):
                 sums[chain, : len(products)] = products
         else:
             fits = self._fits(state)
@@ -164,7 +164,23 @@ class ImputedRegression(Regression):
         return replace(state, arrays=shared | own)
 
     def _is_sweep(self, state: State) -> bool:
-        return state.rounds <= IMPUTATION_SWEEPS and bool(state["missing"].any())
+        return state.rounds <= self._sweeps(state) and bool(state["missing"].any())
+
+    def _sweeps(self, state: State) -> int:
+        del state
+        return IMPUTATION_SWEEPS
+
+    def _site_checks(self, state: State, variables: Vector) -> Parts:
+        del state, variables
+        return {}
+
+    def _sweep_products(self, state: State, variables: Vector) -> list[Vector]:
+        chains = self._completed(state, variables, list(range(self.imputations)))
+        return [self._products(completed[state[PREDICTORS].astype(np.intp)]) for _, completed in chains]
+
+    def _model_rows(self, state: State) -> float:
+        """The rows behind the imputation model, less one for each site intercept."""
+        return state.number("informative_rows") - self.family.has_own_baseline * state.number("informative_sites")
 
     def _variables(self, sample: Sample, rows: Rows) -> Vector:
         """The terms, the outcome, and with survival times the cumulative hazard (White and Royston, 2009)."""
@@ -186,7 +202,7 @@ class ImputedRegression(Regression):
         order = state[PREDICTORS].astype(np.intp)
         complete, incomplete, has_intercepts = order[:-count], order[-count:], self.family.has_own_baseline
         table = IncompleteTable(variables[complete], variables[incomplete], has_own_intercepts=has_intercepts)
-        freedom = state.number("informative_rows") - has_intercepts * state.number("informative_sites") - len(complete)
+        freedom = self._model_rows(state) - len(complete)
         products, digest = state[PRODUCTS].reshape(-1, upper_length(len(order))), sweep_digest(state)
         for chain in chains:
             key, completed = digest + chain.to_bytes(4, "big"), variables.copy()

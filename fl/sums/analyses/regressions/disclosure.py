@@ -10,6 +10,7 @@ from bflnode.fl.data.splitting import held_out
 from bflnode.fl.sums.analyses.design import Design, Term
 from bflnode.fl.sums.analyses.layout import Layout, Parts
 from bflnode.fl.sums.analyses.limits import MIN_CELL, ROWS_PER_TERM
+from bflnode.fl.sums.analyses.limits import MIN_RANDOM_SITES as MIN_RANDOM_SITES
 from bflnode.fl.sums.analyses.rows import Rows
 from bflnode.fl.sums.analyses.state import AnalysisError, State, Status
 from bflnode.fl.sums.ring import Vector
@@ -18,9 +19,6 @@ from bflnode.fl.tables.checks.changes import REPEATED
 from .families import Family
 from .hazards import interval_of
 from .persons import WEIGHT_BINS, effective_persons, varying_persons, weight_histogram
-
-MIN_RANDOM_SITES = 10
-"""Sites of a model with random intercepts. With fewer, its nonlinear sums could be solved for single sites."""
 
 ROLES = ("weights", "offset", "entry")
 """If few persons differ in one of these, the same model without it would show those persons by subtraction."""

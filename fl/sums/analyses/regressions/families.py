@@ -85,6 +85,11 @@ class Family(ABC):
         """Whether the first evaluation is that of the best model without covariates."""
         return True
 
+    @property
+    def omits_hazards_test(self) -> bool:
+        """The score test of proportional hazards is valid only for weights that count rows."""
+        return self.task.version >= 3 and self.is_weighted and self.is_robust
+
     def diagnostics_layout(self, terms: int) -> Layout:
         """The sums that `evaluate` adds on request."""
         del terms

@@ -20,9 +20,10 @@ def imputation(family: Family, state: State, between: list[list[float]]) -> Impu
     assert planned is not None, "only a plan has imputations"
     size = state.number("events" if planned.time else "rows")
     counts = zip(planned.term_columns, state["missing"].tolist(), strict=True)
+    sweeps = int(state.number("sweeps")) if "sweeps" in state.arrays else IMPUTATION_SWEEPS
     return Imputation(
         imputations=planned.imputations,
-        sweeps=IMPUTATION_SWEEPS if state["missing"].any() else 0,
+        sweeps=sweeps if state["missing"].any() else 0,
         missing={name: int(count) for name, count in counts if count},
         complete_df=max(1.0, size - len(between) - family.site_parameters(state)),
         between=between,
@@ -51,7 +52,8 @@ def pooling_notes(found: Findings) -> Iterator[Note]:
             f"Up to {100 * largest:.0f} % of the information is missing, so another run may give noticeably different "
             f"standard errors: use {advised} imputations.",
         )
-    if slow := [name for name, count in used["missing"].items() if count > SLOW_SHARE * found["rows_used"]]:
+    slow = [name for name, count in used["missing"].items() if count > SLOW_SHARE * found["rows_used"]]
+    if slow and found["version"] < 3:
         yield note(
             "imputation-convergence",
             f"Warning: over {100 * SLOW_SHARE:.0f} % of the rows lack {', '.join(slow)}. The {used['sweeps']} sweeps "

@@ -203,7 +203,12 @@ def _between(found: Findings, names: Sequence[str]) -> Vector:
     if "imputation" not in found:
         return np.zeros((len(names), len(names)))
     indices = np.array([[term["term"] for term in found["coefficients"]].index(name) for name in names], np.intp)
-    return np.array(found["imputation"]["between"])[np.ix_(indices, indices)]
+    return _block(found["imputation"]["between"], indices.tolist())
+
+
+def _block(matrix: Sequence[Sequence[float]], indices: Sequence[int]) -> Vector:
+    """Some rows and columns. Converting a large matrix as a whole would dominate the time of a spline's curve."""
+    return np.array([matrix[row][column] for row in indices for column in indices]).reshape(len(indices), len(indices))
 
 
 def chi_squared_test(term: str, statistic: float, freedom: int, residual_freedom: float | None = None) -> JointTest:
@@ -240,4 +245,4 @@ def _moments(found: Findings, names: Sequence[str], also: Sequence[str] = ()) ->
             raise InferenceError(f"the model has no coefficient {name!r}: choose from {choices}")
     indices = np.array([known.index(name) for name in names], np.intp)
     values = np.array([term["coef"] for term in found["coefficients"]])
-    return values[indices], np.array(found["covariance"])[np.ix_(indices, indices)]
+    return values[indices], _block(found["covariance"], indices.tolist())

@@ -1,5 +1,7 @@
 """Counts for the disclosure checks of a regression whose persons may have several rows, or unequal weights."""
 
+import math
+
 import numpy as np
 from numpy.typing import NDArray
 
@@ -11,6 +13,9 @@ Persons = NDArray[np.uint64] | None
 
 WEIGHT_BINS = 100
 """Powers of two around 1. The sums cannot represent weights beyond them."""
+
+ORDINARY_EXPONENT = 10
+"""Weights within this many powers of two from 1 need no scaling."""
 
 
 def varying_persons(values: Vector, persons: Persons) -> int:
@@ -42,3 +47,10 @@ def effective_persons(histogram: Vector) -> float:
     weights = np.ldexp(1.0, np.arange(WEIGHT_BINS))
     total = dot(histogram, weights)
     return total * total / dot(histogram, weights * weights) if total else 0.0
+
+
+def weight_unit(histogram: Vector) -> float:
+    """A power of two near the mean weight of a pooled `weight_histogram`; 1 for weights of an ordinary size."""
+    mean = dot(histogram, np.ldexp(1.0, np.arange(WEIGHT_BINS))) / math.fsum(histogram)
+    exponent = math.frexp(mean)[1] - WEIGHT_BINS // 2 - 1
+    return math.ldexp(1.0, exponent) if abs(exponent) > ORDINARY_EXPONENT else 1.0

@@ -146,6 +146,8 @@ def _method_notes(found: Findings, family: Family, state: State) -> Iterator[Not
             f"At {sites} of {state.sites} sites the dataset names no person column, so each row counts as one person. "
             "If persons have several rows there, add the dataset again with `--unit COLUMN`.",
         )
+    elif "persons" in state.arrays and state.number("sites_without_unit"):
+        yield note("unknown-persons", "Where a dataset names no person column, each row counts as one person.")
     if persons < found["rows_used"] and not family.is_robust:
         yield note(
             "repeated-events", 'Persons have several rows. If they can have several events, set errors = "clustered".'
@@ -165,10 +167,10 @@ def _method_notes(found: Findings, family: Family, state: State) -> Iterator[Not
             "The sites differ no more than chance explains, so the estimates equal those with a common intercept.",
         )
     if "events" in state.arrays and family.diagnostics_layout(1) and not found["hazards_tests"]:
-        yield note(
-            "no-hazards-test",
-            "There is no test of proportional hazards: an event has time 0, or the event times hardly differ.",
-        )
+        reason = "an event has time 0, or the event times hardly differ"
+        if family.omits_hazards_test:
+            reason = "it is invalid with sampling or propensity weights"
+        yield note("no-hazards-test", f"There is no test of proportional hazards: {reason}.")
     elif found["hazards_tests"] and (family.is_weighted or persons < found["rows_used"]):
         yield note(
             "model-based-hazards-test",

@@ -121,7 +121,8 @@ class Member:
         if stage is Stage.TASK_CHECK:
             return {}
         if stage is Stage.OUTCOME:
-            return self.steps.statistic(replace(state, secret=rules.secret), model, shard)
+            own = replace(state, secret=rules.secret, min_cell=rules.min_cell, max_leverage=rules.max_leverage)
+            return self.steps.statistic(own, model, shard)
         assert self._products is not None, "only regressions have design stages"
         return {PRODUCTS: self._products.site_products(state, shard, with_numeric=stage is Stage.NUMERIC)}
 

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from bflnode.fl.formulas.text import analysis_text
+from bflnode.fl.formulas.text import analysis_text, subset_text
 from bflnode.fl.sums.analyses.cells import SUPPRESSED
 from bflnode.fl.sums.analyses.comparisons.heterogeneity import add_sites, subgroup_notes, subgroups
 from bflnode.fl.sums.analyses.comparisons.site_estimates import ROWS
@@ -52,6 +52,7 @@ def _member_findings(member: Member, own: State, state: TaskState) -> Findings:
         planned = replace(planned, terms=planned.terms[1:]) if planned.by else planned
         if any(one["code"] in ("not-clustered", "partly-clustered") for one in found["typed_notes"]):
             planned = replace(planned, errors="robust")
+        found["subset"] = subset_text(planned) or None
         add_note(found, "specification", f"Analysed as: {analysis_text(planned)}.")
     if "excluded" in own.arrays:
         excluded = int(own.number("excluded"))

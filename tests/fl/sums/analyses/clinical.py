@@ -102,10 +102,12 @@ class PlannedStudy(Study):
 
 
 @cache
-def study_result(name):
+def study_result(name, version=Study.version):
     """The findings of the last analysis of one of `STUDIES`, and the rounds of the whole plan without the stages."""
     table, _, *analyses = STUDIES[name]
-    results = PlannedStudy(read(table), has_unit="id" in read(table)).fit(*analyses)
+    study = PlannedStudy(read(table), has_unit="id" in read(table))
+    study.version = version
+    results = study.fit(*analyses)
     return results[-1], sum(one["rounds"] for one in results) - len(results) + 1
 
 

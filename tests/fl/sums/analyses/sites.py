@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from bflnode.consensus.chain.sum_terms import LATEST_VERSION
 from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.sums.analyses import analysis_engine
 from bflnode.fl.sums.analyses.layout import unpack
@@ -23,6 +24,7 @@ class Study:
     """Columns of text become categories. Numbers keep centre 0 and scale 1, the hardest case, unless `is_scaled`."""
 
     rules = ()
+    version = LATEST_VERSION
 
     def __init__(self, columns, target, site, time=None, *, is_scaled=False):
         def number(name, values):
@@ -62,7 +64,7 @@ class Study:
     def task(self, method, **settings):
         architecture = f"linear/1x1x{self.schema.features}/{len(self.schema.class_names)}"
         rounds = ANALYSIS_KINDS[method].rounds
-        settings = {"rounds": rounds, "version": 2, "architecture_id": architecture, **settings}
+        settings = {"rounds": rounds, "version": self.version, "architecture_id": architecture, **settings}
         return SumTask(method=method, schema=self.schema.to_bytes(), **settings)
 
     def run(self, method, model=None, **settings):

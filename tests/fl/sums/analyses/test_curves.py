@@ -44,14 +44,15 @@ def test_every_point_of_an_ordinary_trial_is_near_the_pooled_estimate(seed):
     case = trial(seed)
     times = () if seed % 3 else (case.end / 4, case.end / 2, case.end)
 
-    curves = case.study().run("describe", report_times=times)["curves"]
+    found = case.study().run("describe", report_times=times)
+    curves, fewest = found["curves"], 1 if "binning could move" in str(found["notes"]) else 3
 
     assert curves[0]["level"] is None
     for curve in curves:
         assert column(curve, "survival") == pytest.approx(pooled(case, curve).evaluate(column(curve, "time")), abs=0.02)
         assert max(column(curve, "time")) <= case.time[case.members(curve)].max()
         assert not set(column(curve, "events")) & {1, 2, 3, 4}
-        assert set(column(curve, "time")) <= set(times) if times else len(curve["points"]) >= 3
+        assert set(column(curve, "time")) <= set(times) if times else len(curve["points"]) >= fewest
 
 
 @pytest.mark.filterwarnings("ignore:The confidence interval is undefined")

@@ -3,7 +3,6 @@
 import json
 from dataclasses import replace
 from functools import cache
-from unittest.mock import patch
 
 import numpy as np
 import pytest
@@ -11,25 +10,23 @@ import pytest
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.formulas.terms import PlanError
 from bflnode.fl.sums.analyses import analysis_engine
-from bflnode.fl.sums.analyses.imputation import regression
 from bflnode.fl.sums.analyses.imputation.draws import IncompleteTable, Parameters, RandomStream, drawn_parameters
 from bflnode.fl.sums.analyses.regressions.inference import barnard_rubin, contrast, wald_test
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
-from bflnode.fl.sums.analysis_registry import IMPUTATION_SWEEPS
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.node.reports.analysis_tables import result_tables, summary
 from tests.fl.sums.analyses.clinical import read
 from tests.fl.sums.analyses.imputed import MICE, MODELS, ImputedStudy
 from tests.fl.sums.analyses.sites import values_of
+from tests.fl.sums.analyses.untidy_study import repeatable_draws
 
 LINEAR = {"analysis": "linear", "outcome": "y", "formula": "x + z + arm", "imputations": 2}
 
 
 @cache
 def result(name):
-    """Draws normally follow from the sums' last bits, which differ between CPUs. Here they follow from the round."""
     table, analysis = MODELS[name]
-    with patch.object(regression, "sweep_digest", lambda state: b"%d" % min(state.rounds, IMPUTATION_SWEEPS + 1)):
+    with repeatable_draws():
         return ImputedStudy(read(table)).fit({**analysis, "imputations": 40})[0]
 
 
@@ -125,7 +122,7 @@ def test_without_missing_values_the_result_is_that_of_complete_cases():
 
 
 def test_draws_depend_on_the_secret_and_repeat_with_the_round():
-    study = ImputedStudy(trial())
+    study = ImputedStudy(changed(trial(), "z", slice(40, 80), np.nan))
     study.run_task(task := study.planned_task(LINEAR))
     engine, shard = analysis_engine(task), study.shards[0]
     for start in (study.starts[-5], study.starts[-1]):

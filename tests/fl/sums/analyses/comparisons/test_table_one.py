@@ -73,7 +73,7 @@ def test_the_table_and_the_log_rank_test_equal_those_of_r(name):
     differences = {column: found["table_one"]["differences"][column] for column in expected["differences"]}
     assert differences == pytest.approx(expected["differences"], rel=1e-8)
     assert found["log_rank"]["chi_squared"] == pytest.approx(expected["log_rank"], rel=1e-8)
-    assert (found["log_rank"]["df"], found["rounds"]) == (len(expected["medians"]) - 1, 4)
+    assert (found["log_rank"]["df"], found["rounds"]) == (len(expected["medians"]) - 1, 6 if name == "colon" else 7)
 
 
 def test_few_whole_numbers_and_zeros_give_exact_quartiles():

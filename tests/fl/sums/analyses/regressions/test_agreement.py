@@ -30,6 +30,8 @@ def generated(cases):
 
 
 def assert_cox_diagnostics(found, name):
+    if found["options"]["propensity"]:  # only version 2 has the weighted test
+        found = found | {"hazards_tests": study_result(name, 2)[0]["hazards_tests"]}
     expected, tests = REFERENCES[name], found["hazards_tests"]
     assert [one["chi_squared"] for one in tests] == pytest.approx(list(expected["hazards"].values()), rel=1e-5)
     assert [one["p"] for one in tests] == pytest.approx(list(expected["hazards_p"].values()), rel=1e-5)

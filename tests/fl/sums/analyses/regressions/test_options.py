@@ -174,7 +174,11 @@ def test_event_times_that_allow_no_test_of_proportional_hazards_give_a_note(time
 
 @pytest.mark.parametrize(
     ("options", "has_unit", "is_guide"),
-    [({}, False, False), ({"weights": "weight"}, False, True), ({"errors": "clustered"}, True, True)],
+    [
+        ({}, False, False),
+        ({"weights": "weight", "errors": "model"}, False, True),
+        ({"errors": "clustered"}, True, True),
+    ],
 )
 def test_the_hazards_test_is_only_a_guide_with_weights_or_repeated_events(options, has_unit, is_guide):
     (found,) = PlannedStudy(THREE_SITES, has_unit=has_unit).fit(COX | options)

@@ -18,7 +18,7 @@ OUTCOMES = {
 OFFSET, WEIGHTS = {"offset": "log(years)"}, {"weights": "weight"}
 
 
-def generated(cases):
+def generated(cases, version=PlannedStudy.version):
     """The findings of one plan. `cases` has each analysis' settings, by a name that starts with its kind."""
     kinds = [name.split()[0] for name in cases]
     plan = [
@@ -26,6 +26,7 @@ def generated(cases):
         for kind, settings in zip(kinds, cases.values(), strict=True)
     ]
     study = PlannedStudy(read("generated"), has_unit=plan[0].get("errors") == "clustered")
+    study.version = version
     return dict(zip(cases, study.fit(*plan), strict=True))
 
 
@@ -75,8 +76,11 @@ def test_cox_regression_combines_entry_strata_offset_and_weights(errors):
     added = [{"errors": errors}, {"entry": "entry"}, {"strata": "stage"}, OFFSET, WEIGHTS]
     names = (f"cox {extra} {errors}" for extra in ("plain", "entry", "strata", "offset", "weights"))
 
-    for name, found in generated(dict(zip(names, accumulate(added, or_), strict=True))).items():
+    cases = dict(zip(names, accumulate(added, or_), strict=True))
+    for name, found in generated(cases).items():
         assert difference(found, name) < 1e-6, name
+        if "weights" in name and errors != "model":  # only version 2 has the weighted test
+            found["hazards_tests"] = generated({name: cases[name]}, 2)[name]["hazards_tests"]
         assert_cox_diagnostics(found, name)
 
 

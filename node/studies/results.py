@@ -203,8 +203,8 @@ class Results:
         tests: list[JointTest] = self._model.get("hazards_tests", [])
         if not tests:
             raise InferenceError(
-                f"{self.name} has no test of proportional hazards: it needs a Cox model without `hazard_cuts`, and "
-                "no event at time 0; see the notes in summary()"
+                f"{self.name} has no test of proportional hazards: it needs a Cox model without `hazard_cuts`, "
+                "imputations or sampling weights, and no event at time 0; see the notes in summary()"
             )
         rows = [[one["chi_squared"], one["p"], one["df"]] for one in tests]
         return Frame(rows, [one["term"] for one in tests], ("statistic", "pvalue", "df_constraint"))

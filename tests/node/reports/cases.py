@@ -73,10 +73,10 @@ def equal_sites():
 def unbalanced():
     """The fourth site has only controls, and the chance of treatment is far from log-linear in the dose."""
     dose = np.exp(np.random.default_rng(2).uniform(0, 4, len(ROW)))
-    is_treated = (ROW % 4 < 3) & ((dose < 6) | (ROW % 9 == 0))
+    is_treated = (ROW % 4 < 3) & ((dose < 6) | (ROW % 5 == 0))
     study = trial(site=ROW % 4, dose=dose, arm=np.where(is_treated, "drug", "control"))
     model = {"name": "treated", "analysis": "logistic", "formula": "arm == drug ~ dose", "site_effects": False}
-    weighted = LINEAR | {"weights": {"propensity": "treated"}, "site_effects": False, "subset": "age > 55"}
+    weighted = LINEAR | {"weights": {"propensity": "treated"}, "site_effects": False, "subset": "age > 48"}
     return fitted(study, model, weighted, version=3)
 
 

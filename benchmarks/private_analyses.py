@@ -20,6 +20,7 @@ from sklearn.linear_model import LinearRegression, LogisticRegression
 from sklearn.metrics import log_loss, r2_score, roc_auc_score
 
 from benchmarks.tabular_data import SOURCES, load
+from bflnode.consensus.chain.sum_terms import LATEST_VERSION
 from bflnode.fl.data.samples import EXACT_TARGET, LabelledData, Shard, concatenated
 from bflnode.fl.dp.accounting import DELTA, cost_at
 from bflnode.fl.sums.analyses.results import Findings
@@ -65,7 +66,7 @@ def private_task(method: str, schema: Schema, columns: tuple[int, ...] = ()) -> 
         rounds=ANALYSIS_KINDS[method].private_rounds,
         is_private=True,
         columns=columns,
-        version=2,
+        version=LATEST_VERSION,
     )
 
 

@@ -127,6 +127,6 @@ def test_chains_that_drift_give_no_estimate_until_they_have_the_advised_rounds()
     with untidy.repeatable_draws():
         failed, found = (study.run_task(replace(task, rounds=rounds)) for rounds in (18, 130))
 
-    assert "of marker have not converged" in failed["message"]
+    assert failed["message"].startswith("the imputations of marker")
     assert "set rounds = 130" in failed["message"]
     assert abs(found["coefficients"][0]["coef"]) < 2.5 * found["coefficients"][0]["se"]

@@ -177,6 +177,6 @@ def _votes(work: Workspace, body: Decide) -> Iterator[str]:
     if not work.rules.renews_committees and any(account in before for account in retired):
         yield "Before edition 6, open rounds still need a retired validator: keep its node running until they settle."
     elif retired and not after.weight_of(before.accounts):
-        yield "Only the retired validators may have some models: keep one running until the open rounds have settled."
+        yield "The new validators need files from the retired ones: keep one running until the open rounds settle."
     if not after.is_quorum(after.weight_of(before.accounts)):
         yield "The new key must approve too, and the chain halts after the decision until its node runs."

@@ -8,9 +8,12 @@ from math import inf
 import trio
 
 from bflnode.consensus.chain.task import Task
+from bflnode.consensus.chain.terms import NO_BLOB, has_solver_state
+from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.economy.scheduling import ENDED, open_tasks
+from bflnode.consensus.rounds.sums import previous_round, state_after
 from bflnode.consensus.store.membership import lineage
 from bflnode.consensus.store.tables import current_validators
 from bflnode.consensus.store.task_tables import OPEN_TASKS
@@ -112,4 +115,6 @@ class ResultFetcher:
                 yield _Download(blob, max_bytes, spare_bytes=0 if result.is_own else model_bytes)
         elif task.status not in ENDED and self._account in current_validators(reader):
             # A new validator has computed neither the best nor the last round, and its predecessor may soon be gone.
+            if has_solver_state(task.terms) and (state := state_after(previous_round(reader, task))) != NO_BLOB:
+                yield _Download(state, MAX_BLOB_BYTES)  # no site has an optimiser's moments; the id binds the size
             yield from (_Download(blob, model_bytes) for blob in result_models(reader, task))

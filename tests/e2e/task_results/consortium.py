@@ -17,6 +17,7 @@ from bflnode.node.config.settings import change_settings
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.queries.reader import connect
 from bflnode.node.testnets.folder import free_ports
+from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.home_lock import running_pid
 from tests.e2e.task_results.kinds import DICTIONARY, TABLE, save_data
 from tests.e2e.test_first_year import account, ask, catch_up, decide, do, home
@@ -136,13 +137,18 @@ class Consortium:
             do(REQUESTER, f"task cancel {last['id']}")
             self.wait_for_end(last["id"])
 
-    def replace_validator(self) -> None:
-        """The retired validator is switched off as soon as the others have the decision."""
+    def replace_validator(self, task: str) -> None:
+        """The retired validator is switched off as soon as the new one has the outputs of the task's first round."""
         self.start(self.spare)
         actions = f"--add-validator {self.spare} --remove-validator {self.validator}"
         decide(actions, WITNESS, self.spare, self.validator, REQUESTER, "east")
         for name in self.nodes:
             catch_up(name, WITNESS)
+        with connect(self.spare) as node:
+            files = node.models(task=task, number="1")
+        outputs = [bytes.fromhex(one["id"]) for one in files if one["kind"] in ("cluster", "solver-state")]
+        blobs = BlobStore(home(self.spare).blobs, is_shared=True)
+        wait("the new validator has the outputs", lambda: all(map(blobs.has, outputs)))
         self.stop(self.validator)
         self.validator, self.spare = self.spare, self.validator
 

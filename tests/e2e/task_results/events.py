@@ -84,7 +84,7 @@ def cancelled(case: Case) -> None:
 
 def new_validator(case: Case) -> None:
     case.run_until_killed("north")
-    case.network.replace_validator()
+    case.network.replace_validator(case.task)
     case.network.start("north")
 
 

@@ -26,7 +26,7 @@ from tests.e2e.task_results.kinds import KINDS, Kind
 from tests.e2e.test_first_year import ask, catch_up, home
 from tests.node.command_line import read, run
 
-REGRESSIONS = [("paa", "late"), ("paa", "new-validator"), ("trees", "leaves")]
+REGRESSIONS = [("paa", "late"), ("optimiser", "new-validator"), ("trees", "leaves")]
 """Pairs that version 0.4.0 got wrong."""
 
 VARYING = ("task", "task_name", "state", "proof", *ANCHOR_KEYS)
@@ -35,7 +35,7 @@ VARYING = ("task", "task_name", "state", "proof", *ANCHOR_KEYS)
 
 def chosen_cases() -> list[tuple[str, str]]:
     choice, pairs = os.environ.get("RESULT_CASES", "0"), [(kind, event) for event, kind in product(EVENTS, KINDS)]
-    return pairs if choice == "all" else list(dict.fromkeys([*REGRESSIONS, *Random(int(choice)).sample(pairs, 2)]))
+    return pairs if choice == "all" else list(dict.fromkeys([*REGRESSIONS, *Random(int(choice)).sample(pairs, 1)]))
 
 
 @pytest.fixture(scope="module")

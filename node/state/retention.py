@@ -124,7 +124,8 @@ class Retention:
                     self._models.setdefault(key[len(prefix) :], []).append(task)
         tasks = self._models.get(blob.id, ())
         seen = [(task, MODELS.get(self._reader, model_key(task.id, blob.id))) for task in tasks]
-        return tuple((task, model.number) for task, model in seen if model is not None)
+        # The bases of an evaluation round are recorded under a number after the ended task's last round.
+        return tuple((task, min(model.number, task.round)) for task, model in seen if model is not None)
 
     def _begun_with(self, blob: StoredBlob) -> tuple[Use, ...]:
         """The forgotten contracts that a file was for, unless it is new: who published one may do so again."""

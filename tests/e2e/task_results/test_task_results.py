@@ -165,7 +165,7 @@ def test_a_task_that_cannot_produce_its_metric_says_so_after_one_round(network) 
 
 def test_results_outlast_a_long_history_and_lost_disks(network, delivered) -> None:
     """Afterwards only the two other followers have the models."""
-    if not delivered:
+    if not any(isinstance(one, str) for one in delivered.values()):
         task = play(network, "paa", "undisturbed")["id"]
         delivered[REQUESTER, task] = fetch(REQUESTER, task)[0]
     network.recover()

@@ -12,10 +12,13 @@ from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.economy.scheduling import leave_task
 from bflnode.consensus.store.tables import (
     ATTENDANCE,
+    MODELS,
     PARTICIPANTS,
     SETTLED,
     TASKS,
     Attendance,
+    SeenModel,
+    model_key,
     participant_key,
     settled_key,
 )
@@ -200,3 +203,11 @@ def test_unfinished_downloads_go_with_their_round_unless_they_are_in_progress(si
     assert ([one.id for one in site.blobs.abandoned_downloads()], site.blobs.list()) == ([result], before)
     running.write_chunk(0, b"foreign other update".ljust(SIZE))
     running.finish()
+
+
+def test_an_evaluation_round_does_not_keep_a_foreign_model_for_ever(site):
+    task, model = site.tasks["foreign"], site.files["foreign"]["global"]
+    MODELS.put(site.work.view, model_key(task.id, model), SeenModel(None, task.round + 1))
+    site.forget()
+    site.pruner.prune()
+    assert site.left("foreign") == [set()]

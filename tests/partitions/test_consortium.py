@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE
+from tests.fork_server import fork_server
 from tests.partitions.namespaces import NotPermitted, require_permission, unshare_command
 from tests.ready_python import ready_python
 
@@ -16,6 +18,7 @@ def test_four_parties_found_by_invitation_run_a_task_and_decide_while_the_follow
     except NotPermitted as error:
         pytest.skip(str(error))
     environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("proxy")}
+    environment[LAUNCHER_VARIABLE] = str(fork_server().client.socket_path)  # for the trainers, which use no network
 
     finished = subprocess.run(
         unshare_command([str(ready_python()), "-m", "tests.partitions.consortium", str(tmp_path)]),

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from bflnode.node.api.learning_types import ENDED
+from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import labels_of
 from bflnode.node.commands.console.node_config import node_config_option
 from bflnode.node.commands.console.options import (
@@ -290,7 +291,8 @@ def _render_published(answer: dict[str, Any]) -> None:
         )
     else:
         click.echo("validators have accepted the task and have its files: this node may go offline")
-        click.echo(f"get the result with `bflnode task result {short(found['id'])}`")
+        click.echo(with_home("sites with manual approval, also your own, must approve it: see `bflnode task pending`"))
+        click.echo(with_home(f"get the result with `bflnode task result {short(found['id'])}`"))
 
 
 @task.command("cancel", epilog=examples("bflnode task cancel digits", "bflnode task cancel 3 --json"))

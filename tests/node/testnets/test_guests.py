@@ -14,8 +14,7 @@ from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.testnets import homes
-from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE
-from tests.fork_server import fork_server
+from tests.fork_server import forking
 from tests.node.command_line import complaint, read, run
 from tests.ready_python import starting_at_once
 from tests.waiting import eventually
@@ -30,9 +29,8 @@ def _in_empty_folder(tmp_path_factory, monkeypatch):
 
 
 @pytest.fixture
-def _forking(monkeypatch) -> Iterator[None]:
-    monkeypatch.setenv(LAUNCHER_VARIABLE, str(fork_server().client.socket_path))
-    with starting_at_once():
+def _forking() -> Iterator[None]:
+    with starting_at_once(), forking():
         yield
         run("stop", "--home", "second")
         run("testnet", "down")

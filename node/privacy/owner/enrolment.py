@@ -26,7 +26,7 @@ from bflnode.node.privacy.disclosure.cohort_rules import analyses_without_site
 from bflnode.node.privacy.disclosure.exact import noiseless_tasks, with_footprint
 from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.guarantee import has_fixed_delta, is_of_table
+from bflnode.node.privacy.guarantee import has_fixed_delta
 from bflnode.node.privacy.policy import PolicyError, load_policies
 from bflnode.node.privacy.preparation import missing_dataset_text
 from bflnode.node.state.actors import current_actor
@@ -167,9 +167,9 @@ def register(
     elif not profile.publishes_class_counts:
         histogram = uniform_histogram(gate.task_data(Event.COUNT, task, name).entry.rows, classes)
     else:
-        histogram = summary(gate.task_data(Event.COUNT, task, name).path).histogram
-        histogram += (0,) * (classes - len(histogram))
-        histogram = _levelled(histogram) if is_of_table(task.terms) else histogram
+        found = summary(gate.task_data(Event.COUNT, task, name).path)
+        histogram = found.histogram + (0,) * (classes - len(found.histogram))
+        histogram = histogram if found.schema == NO_BLOB else _levelled(histogram)
     entry = _registration_entry(gate, task, name, sum(histogram), approval)
     entry = replace(entry, actor=current_actor()) if is_by_owner else entry
     commitment = gate.store.commitment(task.id, entry)

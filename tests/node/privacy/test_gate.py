@@ -88,7 +88,8 @@ def test_a_private_task_gets_no_raw_samples(site):
 def test_an_owner_without_a_limit_trains_without_noise_until_the_policy_says_otherwise(site):
     site.context = replace(site.context, limit=0)
     number = site.publish(**PLAIN)
-    assert site.register(number).histogram == load_shard(site.home.shard).train.histogram()
+    rows = len(load_shard(site.home.shard).train)
+    assert site.register(number).histogram == (rows // 2, (rows + 1) // 2)
     assert site.train(number, 1).noise is None
     assert site.budget()["tasks_without_noise"] == [site.task(number).key]
 

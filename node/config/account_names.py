@@ -96,7 +96,7 @@ class ChainNames(BaseModel):
         """Each name's current account. The owner's names come last, so they win when the table is inverted."""
         lineages = {key: keys for keys in self.lineages for key in keys}
         shared = {name: account for name, account in self.accounts.items() if name not in own}
-        names = {}
+        names: dict[str, str] = {}
         for name, account in {**shared, **own}.items():
             current, *earlier = lineages.get(account, [account])
             names |= {f"{name} (old key {number})": key for number, key in enumerate(reversed(earlier), 1)}

@@ -461,6 +461,7 @@ def _peer_checks(patient: Patient, targets: Sequence[str]) -> list[Check]:
         checks.append(failed("peers", THIS_NODE, "no peer is connected", advice))
     else:
         advice = "give it one: `bflnode start --peer MULTIADDR`, p2p.bootstrap, or p2p.mdns on a local network"
+        advice += "; a network's founder adds members with `bflnode invite NAME`"
         checks.append(warning("peers", THIS_NODE, "no peer is connected, and none is configured", advice))
     return checks
 

@@ -98,6 +98,7 @@ for _group in (chain, decision, encoder, evidence, experiment, model, recipe, sn
     bflnode.set_default(_group, "list")
 for _group in (reputation, reward):
     bflnode.set_default(_group, "show")
+bflnode.set_default(testnet, "status")
 keep_summaries_whole(bflnode)
 
 

@@ -96,7 +96,7 @@ def body_facts(body: Mapping[str, Any], labels: Mapping[str, str]) -> Facts:
             found += [("name", value["name"]), *setting_facts(value, trains_locally=method == "mean")]
         elif field == "terms":
             found += [(f"split.{part}", f"{_number(value[part], 100)} %") for part in _SPLIT if value[part]]
-            found += body_facts({key: term for key, term in value.items() if term and key not in _SPLIT}, labels)
+            found += body_facts(_effective_terms(value), labels)
         elif field == "approvals":
             found.append(("approved by", ", ".join(_text(one["account"], labels) for one in value)))
         elif field == "actions":
@@ -106,6 +106,16 @@ def body_facts(body: Mapping[str, Any], labels: Mapping[str, str]) -> Facts:
         else:
             found += _field_facts(field, value, labels)
     return found
+
+
+def _effective_terms(terms: Mapping[str, Any]) -> dict[str, Any]:
+    """The terms that are set and apply, except the split. A single class is only a placeholder."""
+    omitted = list(_SPLIT)
+    if terms["pay"] != "shapley":
+        omitted += ["unseal_ms", "value_ms", "judge_ms"]
+    if len(terms.get("class_names", ())) == 1:
+        omitted.append("class_names")
+    return {key: term for key, term in terms.items() if term and key not in omitted}
 
 
 def _action_text(action: Mapping[str, Any], labels: Mapping[str, str]) -> str:

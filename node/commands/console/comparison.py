@@ -7,7 +7,6 @@ import click
 
 from bflnode.node.api import comparison_text as text
 from bflnode.node.api.learning_types import CalibrationBin, Comparison, JournalEntry
-from bflnode.node.formatting import short
 
 from .output import paragraph, printable, table
 
@@ -56,7 +55,7 @@ def print_sites(mean: Comparison, sites: Mapping[str, Comparison]) -> None:
 def print_rounds(entries: Sequence[JournalEntry]) -> None:
     """Print a row for each journal entry that has a comparison."""
     rows = [
-        {"task": short(entry["task"]), "round": str(entry["number"]), **text.side_by_side(entry["comparison"])}
+        {"round": str(entry["number"]), **text.side_by_side(entry["comparison"])}
         for entry in entries
         if entry["comparison"] is not None
     ]

@@ -7,7 +7,7 @@ import click
 from bflnode.node.operations.waiting import WAIT_S
 
 from .options import Function, command_errors, home_option, json_option
-from .output import emit, notify
+from .output import emit, notify, paragraph
 
 if TYPE_CHECKING:
     from bflnode.consensus.chain.transaction import Body, Transaction
@@ -68,6 +68,6 @@ def emit_sent(answer: "chain_types.Sent", as_json: bool) -> None:
 
 def _render_sent(answer: "chain_types.Sent") -> None:
     if answer["status"] == "included":
-        click.echo(f"transaction {answer['id']} is in block {answer['height']}")
+        paragraph(f"transaction {answer['id']} is in block {answer['height']}")
     else:
-        click.echo(f"transaction {answer['id']} is waiting for a block: check the outcome with `bflnode tx ID`")
+        paragraph(f"transaction {answer['id']} is waiting for a block: check the outcome with `bflnode tx ID`")

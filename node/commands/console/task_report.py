@@ -162,7 +162,7 @@ def _contract_facts(answer: learning_types.Task, label: Labels) -> list[tuple[st
         *([("contribution evaluation", _valuation_deadlines(terms))] if is_valued else []),
         *_prospect_facts(answer),
         ("election", ELECTIONS[terms["election"]] + _ELECTION_LIMITS.get(terms["election"], "")),
-        *([] if answer.get("analysis") and len(classes) == 1 else [("class names", class_list(classes) or "-")]),
+        *([] if not answer["has_model"] and len(classes) == 1 else [("class names", class_list(classes) or "-")]),
         *([("privacy", answer["privacy"])] if answer["privacy"] else []),
         *(("caution", text) for text in CAUTIONS[: 2 + is_valued] if answer["status"] in learning_types.OPEN),
     ]

@@ -559,7 +559,9 @@ def _render_journal(entries: "list[learning_types.JournalEntry]", titles: dict[s
     for task in recipes:
         paragraph(f"task {titles[task]}")
         _render_metrics([entry for entry in entries if entry["task"] == task])
-    print_rounds([entry for entry in entries if entry["task"] in newton])
+    for task in (task for task in compared if task in newton):
+        paragraph(f"task {titles[task]}")
+        print_rounds([entry for entry in entries if entry["task"] == task])
     for task, last in compared.items():
         assert last["comparison"] is not None, "the entry was chosen for it"
         print_comparison(last["comparison"], f"task {titles[task]}, round {last['number']}")

@@ -1,11 +1,15 @@
 """Task settings and transaction bodies as names and values, in the terms and units of a task file."""
 
+import json
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from typing import Any
 
 from bflnode.consensus.chain.screen_records import COSINE_SCALE, NORM_SCALE
+from bflnode.consensus.chain.transaction import TaskPublish
+from bflnode.consensus.codec.record_json import parse_record
 from bflnode.node.formatting import class_list, duration, moment, printable, short, size_text
+from bflnode.node.task_profile import profile_of
 
 Facts = list[tuple[str, object]]
 
@@ -92,8 +96,8 @@ def body_facts(body: Mapping[str, Any], labels: Mapping[str, str]) -> Facts:
             found += _field_facts("task", value["task"], labels)
             found.append(("learning round", f"{value['number']}, attempt {value['attempt'] + 1}"))
         elif field == "specification":
-            method = (body["terms"].get("sums") or {}).get("method", "mean")
-            found += [("name", value["name"]), *setting_facts(value, trains_locally=method == "mean")]
+            profile = profile_of(parse_record(TaskPublish, json.dumps(body), "task"))
+            found += [("name", value["name"]), *setting_facts(value, trains_locally=profile.trains_locally)]
         elif field == "terms":
             found += [(f"split.{part}", f"{_number(value[part], 100)} %") for part in _SPLIT if value[part]]
             found += body_facts(_effective_terms(value), labels)

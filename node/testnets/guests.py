@@ -20,6 +20,7 @@ from bflnode.node.data.datasets import FOLDER, TABLE
 from bflnode.node.founding.first_member import check_member_name
 from bflnode.node.founding.home_setup import HomeSetup
 from bflnode.node.founding.initialisation import Initialised, NewHome, initialise
+from bflnode.node.task_profile import task_profile
 from bflnode.storage.errors import disk_errors
 
 from .folder import Testnet, load_testnet
@@ -85,7 +86,12 @@ def _with_own_data(testnet: Testnet, wanted: NewHome, progress: Progress) -> Ini
     advice = "Leave out --data to train on a spare shard"
     if kind != FOLDER:
         advice += f", or create a testnet for your data with `bflnode testnet init -o NEW-FOLDER {own}`"
-    if kind == TABLE and testnet.options.dataset != "npz" and not testnet.options.recipe:
+    task = testnet.homes[0].load_genesis().tasks[0]
+    if (
+        kind == TABLE
+        and testnet.options.dataset != "npz"
+        and task_profile(task.specification, task.terms).defines_inputs
+    ):
         raise HomeError(f"{path} is a table, but the testnet's task learns from images. {advice}")
     try:
         return initialise(wanted, progress)

@@ -3,6 +3,9 @@
 A draft records two coarse facts about its table, `codes` and `rises_with`, and other sites are compared with them.
 Class frequencies are no evidence of a swap, because label skew is normal; reversed associations are. A hint can only
 stop a table, and never changes how a row is encoded.
+
+With a target, `rises_with` names a class. In a data dictionary any column with two codes may become the outcome, so
+each names one end of another column, its anchor: "high age", "low albumin" or "ward = icu".
 """
 
 import math
@@ -12,7 +15,7 @@ from dataclasses import replace
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.data.samples import Labels
+from bflnode.fl.data.samples import MAX_CLASS_NAME, Labels
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, text_of
 from bflnode.fl.tables.schemas.findings import SHOWN_VALUES, Finding, mapping_line
 from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
@@ -34,6 +37,9 @@ MIN_CORRELATION = 0.15
 DRAFT_Z, SITE_Z = 5.0, 3.0
 """Standard errors from zero at which a draft records a correlation, and at which a site's correlation counts."""
 
+MAX_ANCHORS, SEARCH_ROWS = 200, 5000
+"""The columns and rows among which a draft looks for an anchor. All rows then confirm it."""
+
 _CONFIRM = "Check your codebook and map every code, even one that keeps its meaning."
 
 
@@ -49,7 +55,98 @@ def with_hints(schema: Schema, table: Table) -> Schema:
         sign = _direction(numbers, labels, DRAFT_Z) if is_useful else 0
         rises_with = schema.class_names[sign > 0] if sign else ""
         columns.append(replace(column, codes=_code_range(column, numbers), rises_with=rises_with))
+    hinted = replace(schema, columns=tuple(columns))
+    return _with_anchors(hinted, table, rows) if schema.is_dictionary else hinted
+
+
+def with_target_hints(schema: Schema, outcome: SchemaColumn) -> Schema:
+    """Restate a dictionary's hints about the column `outcome` for the schema in which it is the target."""
+    if not isinstance(outcome, CategoryColumn) or len(outcome.levels) != 2:
+        return schema
+    class_of = {value: one.name for one in schema.classes for value in one.values}
+    low, high = (class_of[level] for level in _ascending(outcome))
+    classes, columns = dict(zip(_ends(outcome), (low, high), strict=True)), []
+    for column in schema.columns:
+        rises_with = classes.get(column.rises_with, column.rises_with)
+        if outcome.rises_with in _ends(column):
+            rises_with = high if outcome.rises_with == _ends(column)[1] else low
+        columns.append(replace(column, rises_with=rises_with))
     return replace(schema, columns=tuple(columns))
+
+
+def _with_anchors(dictionary: Schema, table: Table, rows: NDArray[np.intp]) -> Schema:
+    """Give each column with two codes its strongest correlate, preferably one that has no codes to swap itself."""
+    anchors = [one for one in dictionary.columns if max(map(len, _ends(one))) <= MAX_CLASS_NAME][:MAX_ANCHORS]
+    if not anchors or not len(rows):
+        return dictionary
+    step = math.ceil(len(rows) / SEARCH_ROWS)
+    ranks = np.array([_unit_ranks(_ordered(table, one, NOTHING_ANSWERED)[rows[::step]]) for one in anchors])
+    is_coded = np.array([len(_codes(_numbers(table, one, NOTHING_ANSWERED))) == 2 for one in anchors])
+
+    def hint(column: SchemaColumn) -> str:
+        numbers = _numbers(table, column, NOTHING_ANSWERED)[rows]
+        if len(_codes(numbers)) != 2:
+            return ""
+        strengths = np.abs(ranks @ _unit_ranks(numbers[::step])) * [one is not column for one in anchors]
+        for candidates in (strengths * ~is_coded, strengths * is_coded):
+            anchor = anchors[candidates.argmax()]
+            values = _ordered(table, anchor, NOTHING_ANSWERED)[rows]
+            if candidates.any() and (sign := _direction(values, _binary_labels(numbers), DRAFT_Z)):
+                return _ends(anchor)[sign > 0]
+        return ""
+
+    return replace(dictionary, columns=tuple(replace(one, rises_with=hint(one)) for one in dictionary.columns))
+
+
+def _check_anchors(table: Table, schema: Schema, answers: Answers, rows: NDArray[np.intp]) -> Iterator[Finding]:
+    ends = {end: (one, sign) for one in schema.columns for end, sign in zip(_ends(one), (-1, 1), strict=True)}
+    for column in schema.columns:
+        if column.rises_with not in ends or column.rises_with in schema.class_names:
+            continue
+        anchor, sign = ends[column.rises_with]
+        numbers, values = _numbers(table, column, answers)[rows], _ordered(table, anchor, answers)[rows]
+        if len(codes := _codes(numbers)) == 2 and _direction(values, _binary_labels(numbers), SITE_Z) == -sign:
+            is_ambiguous = len(_codes(_numbers(table, anchor, answers))) == 2
+            text = _swap_text(anchor.name, also=anchor.name if is_ambiguous else "")
+            yield from _question(table, column.name, text, dict(zip(codes, reversed(codes), strict=True)), answers)
+
+
+def _swap_text(others: str, also: str) -> str:
+    text = f"correlates with {others} in the opposite direction to the schema's `rises_with`. {_CONFIRM}"
+    return f"{text}{f' Check {also} too.' if also else ''} Are its codes swapped?"
+
+
+def _ascending(column: CategoryColumn) -> tuple[str, ...]:
+    """Two levels by their numbers; words keep their order."""
+    first, second = column.levels
+    return (second, first) if number_in(first) > number_in(second) else column.levels
+
+
+def _ends(column: SchemaColumn) -> tuple[str, ...]:
+    """The hints that name an anchor's low and high values."""
+    if isinstance(column, CategoryColumn) and len(column.levels) == 2:
+        return tuple(f"{column.name} = {level}" for level in _ascending(column))
+    return f"low {column.name}", f"high {column.name}"
+
+
+def _ordered(table: Table, column: SchemaColumn, answers: Answers) -> NDArray[np.float64]:
+    """Like `_numbers`, but any two levels have the order of `_ends`."""
+    if isinstance(column, CategoryColumn) and len(column.levels) == 2:
+        places = translated(table, column, answers).values
+        return places if _ascending(column) == column.levels else 1 - places
+    return _numbers(table, column, answers)
+
+
+def _binary_labels(numbers: NDArray[np.float64]) -> Labels:
+    return np.where(np.isnan(numbers), NOTHING, numbers == np.nanmax(numbers)).astype(np.int64)
+
+
+def _unit_ranks(numbers: NDArray[np.float64]) -> NDArray[np.float64]:
+    """Centred ranks with the L2 norm 1, and 0 for missing values, so that inner products are rank correlations."""
+    is_known, ranks = ~np.isnan(numbers), np.zeros(len(numbers))
+    _, places, counts = np.unique(numbers[is_known], return_inverse=True, return_counts=True)
+    ranks[is_known] = (counts.cumsum() - counts / 2)[places] - len(places) / 2
+    return ranks / (float(np.linalg.norm(ranks)) or 1.0)
 
 
 def check_hints(table: Table, schema: Schema, answers: Answers) -> Iterator[Finding]:
@@ -59,6 +156,8 @@ def check_hints(table: Table, schema: Schema, answers: Answers) -> Iterator[Find
         return
     rows, is_training = _first_rows(table), answers.column.get(schema.target) != ""
     labels = translated_labels(table, schema, answers)[0][rows] if is_training and len(schema.classes) == 2 else None
+    if is_training:
+        yield from _check_anchors(table, schema, answers, rows)
     opposed, agreeing = dict[str, list[int]](), 0
     for column in hinted:
         numbers = _numbers(table, column, answers)[rows]
@@ -70,7 +169,7 @@ def check_hints(table: Table, schema: Schema, answers: Answers) -> Iterator[Find
             for finding in _question(table, column.name, f"{text} {_CONFIRM} Are they shifted?", meant, answers):
                 yield replace(finding, is_serious=is_training)
         elif labels is not None and column.rises_with in schema.class_names:
-            sign = _direction(numbers, labels, SITE_Z)
+            sign = _direction(_ordered(table, column, answers)[rows], labels, SITE_Z)
             if sign and schema.class_names[sign > 0] != column.rises_with:
                 opposed[column.name] = _codes(numbers)
             elif sign:
@@ -85,10 +184,9 @@ def check_hints(table: Table, schema: Schema, answers: Answers) -> Iterator[Find
         suspects = {schema.target: (codes, ", ".join(list(opposed)[:SHOWN_VALUES]))}
     for name, (codes, others) in suspects.items():
         if len(codes) == 2:
-            text = f"correlates with {others} in the opposite direction to the schema's `rises_with`. {_CONFIRM}"
-            text += f" Check {schema.target} too." * (is_one_binary and not agreeing)
+            text = _swap_text(others, also=schema.target if is_one_binary and not agreeing else "")
             meant = dict(zip(codes, reversed(codes), strict=True))
-            yield from _question(table, name, f"{text} Are its codes swapped?", meant, answers)
+            yield from _question(table, name, text, meant, answers)
 
 
 def _question(table: Table, name: str, text: str, meant: Mapping[int, int], answers: Answers) -> Iterator[Finding]:

@@ -101,7 +101,7 @@ _TITLE = f"""\
 """
 
 
-_DICTIONARY_TITLE = re.sub(r"(?m)^# - (Each class|`codes` and).*\n", "", _TITLE).replace(
+_DICTIONARY_TITLE = re.sub(r"(?m)^# - Each class.*\n| \(the class that goes with higher values\)", "", _TITLE).replace(
     "The schema shared by all sites.", "The data dictionary shared by all sites; each task names its target."
 )
 

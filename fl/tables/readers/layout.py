@@ -158,6 +158,7 @@ def _has_names(top: Sequence[Cell], body: list[Row]) -> bool:
     places = [place for place, cell in enumerate(top) if cell != ""]
     words = {place for place in places if is_word(top[place])}
     below = [row for _, row in body if list(row) != list(top)]
+    words |= _sodium_places(top, words, below[:4])
     if len(words) == len(places):
         again = [place for place in places if any(place < len(row) and row[place] == top[place] for row in below)]
         return len(again) <= len(places) / 2
@@ -167,6 +168,15 @@ def _has_names(top: Sequence[Cell], body: list[Row]) -> bool:
     # Years or pixels may be names, if a word beside them is one: it stands above numbers.
     are_years = all(len(number) == 4 and number[:2] in ("18", "19", "20") for number in numbers)
     return bool(words) and (are_years or any(_is_above_numbers(place, below[:4]) for place in words))
+
+
+def _sodium_places(top: Sequence[Cell], words: set[int], rows: Sequence[Sequence[Cell]]) -> set[int]:
+    """The cells in which NA names sodium and marks no missing value: by their spelling, or beside an evident name."""
+    if any(map(is_number, top)):
+        return set()
+    has_name = any(_is_above_numbers(place, rows) and not is_missing_word(as_text(top[place])) for place in words)
+    spellings = ("Na", "NA", "na") if has_name else ("Na",)
+    return {place for place, cell in enumerate(top) if as_text(cell) in spellings}
 
 
 def _is_above_numbers(place: int, rows: Sequence[Sequence[Cell]]) -> bool:

@@ -54,7 +54,7 @@ class NumberColumn:
         source: an expression (see `derived`) that computes the column if a table has none of this name.
         suspect: numbers that may be missing value codes. They count as real values, and checks ask about them.
         codes: the lowest and highest value, if the values may be integer codes; see `code_hints`.
-        rises_with: the class that goes with higher values; see `code_hints`.
+        rises_with: the class or anchor that goes with higher values; see `code_hints`.
     """
 
     name: str
@@ -136,7 +136,7 @@ class CategoryColumn:
         missing: values that stand for a gap.
         has_indicator: whether "is missing" is an input of its own.
         codes: the lowest and highest numeric level, if every large site should have the lowest; see `code_hints`.
-        rises_with: the class that goes with higher numeric levels; see `code_hints`.
+        rises_with: the class or anchor that goes with higher numeric levels; see `code_hints`.
     """
 
     name: str

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, DatasetError, LabelledData, Shard, printable
+from bflnode.fl.tables.checks.code_hints import with_target_hints
 from bflnode.fl.tables.draft.events import NO_EVENT, spellings, with_evident_event
 from bflnode.fl.tables.schemas.columns import (
     CategoryColumn,
@@ -74,7 +75,7 @@ def with_roles(dictionary: Schema, roles: Roles) -> Schema:
         raise SchemaError(f"the time {time.name} is categorical in the data dictionary: name a numeric column")
     if isinstance(outcome, NumberColumn) and (roles.event or time is not None):
         raise SchemaError(f"{outcome.name} is numeric in the data dictionary, but an event needs a categorical outcome")
-    return replace(
+    schema = replace(
         dictionary,
         target=outcome.name,
         classes=_classes(outcome, roles) if isinstance(outcome, CategoryColumn) else (),
@@ -82,6 +83,13 @@ def with_roles(dictionary: Schema, roles: Roles) -> Schema:
         time=time and _as_outcome(time),
         columns=tuple(inputs),
     )
+    return with_target_hints(schema, outcome)
+
+
+def with_indicators(schema: Schema) -> Schema:
+    """The schema with a missing-value indicator for each numeric column."""
+    columns = (replace(one, has_indicator=True) if isinstance(one, NumberColumn) else one for one in schema.columns)
+    return replace(schema, columns=tuple(columns))
 
 
 def _as_outcome(column: NumberColumn) -> NumberColumn:

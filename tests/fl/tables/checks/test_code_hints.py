@@ -10,6 +10,7 @@ from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.loading import TableOptions, load_rows, read_site
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.sites import common_schema
+from bflnode.fl.tables.views.roles import Roles, with_roles
 from tests.fl.tables.tables import csv_of, table_of
 
 
@@ -63,3 +64,25 @@ def test_hints_need_new_nodes_even_in_a_version_1_schema():
 def test_label_skew_and_small_sites_are_not_stopped():
     for seed, (rate, rows) in enumerate([(0.05, 200), (0.95, 200), (1, 50), (0.5, 8)] * 5):
         assert checked(table_of(**patients(seed, rate, rows)), SCHEMA).fits
+
+
+@pytest.mark.parametrize("name", ["smoker", "y"])
+@pytest.mark.parametrize("roles", [Roles(), Roles("y"), Roles("y", event=("0",))])
+@pytest.mark.parametrize("anchor", [np.positive, lambda age: 130 - age, lambda age: np.where(age > 60, "old", "young")])
+def test_a_dictionary_and_its_tasks_stop_swapped_codes(tmp_path, name, roles, anchor):
+    north, south = (one | {"age": anchor(one["age"])} for one in (patients(0, rows=600), patients(1, rows=400)))
+    schema = with_roles(Schema.from_bytes(drafted(table_of(**north), "").schema.to_bytes()), roles)
+    assert checked(table_of(**south), schema).fits
+    swapped = south | {name: 1 - south[name]}
+    (finding,) = checked(table_of(**swapped), schema).findings
+    assert (finding.column, finding.is_serious) == (name, True)
+    mapped = csv_of(tmp_path / "a.csv", "\n".join(finding.answers), **swapped)
+    assert read_site(mapped, TableOptions(schema=schema)).check(schema).fits
+
+
+def test_a_dictionary_stops_neither_label_skew_nor_small_sites_and_survives_an_absent_anchor():
+    dictionary = drafted(NORTH, "").schema
+    for seed, (rate, rows) in enumerate([(0.05, 200), (0.95, 200), (1, 50), (0.5, 8)] * 5):
+        assert checked(table_of(**patients(seed, rate, rows)), dictionary).fits
+    others = {name: values for name, values in SOUTH.items() if name != "age"}
+    assert [one.column for one in checked(table_of(**others), dictionary).findings] == ["age"]

@@ -3,7 +3,8 @@
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
 
-from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn
+from bflnode.fl.sums.task import SumTask
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, text_of
 
 from .cells import SUPPRESSED
 from .changes import ChangeCounts, other_codes
@@ -12,6 +13,7 @@ from .curves.kaplan_meier import MAX_BINNING_ERROR, MAX_LEVELS, MIN_POINTS, Surv
 from .limits import MIN_CELL, ROWS_PER_BIN
 from .notes import Note, note
 from .results import Change, CurvePoint, Findings, add_note
+from .rows import Selection
 from .state import State
 from .survival import MAX_GROUPINGS
 
@@ -54,6 +56,27 @@ def add_changes(found: Findings, counts: ChangeCounts, state: State) -> None:
             f"At {sites} of {state.sites} sites, changed values and repeated identifiers were not counted, because "
             "bflnode 0.3.0 stored the dataset: `bflnode data check` shows them there.",
         )
+
+
+def suspected_code_notes(task: SumTask) -> Iterator[Note]:
+    """Name the analysed columns for which the schema leaves open whether a number such as 999 means missing."""
+    if not task.schema:
+        return
+    selection = Selection(task)
+    columns = (*selection.columns, *selection.schema.outcome_columns)
+    if selection.planned is not None:
+        columns = tuple(selection.variables[name] for name in selection.planned.columns)
+    for column in columns:
+        if not isinstance(column, NumberColumn):
+            continue
+        low, high = column.limits
+        if codes := [text_of(code) for code in column.suspect if code not in column.missing and low <= code <= high]:
+            text = (
+                f"Warning: {column.name} = {', '.join(codes)} may mean missing, but counts as a real value unless a "
+                "site has mapped it. A few such rows can distort every estimate. If it means missing, rename `suspect` "
+                "to `missing` in the schema, add the data again and repeat the analysis."
+            )
+            yield note("suspected-codes", text, [column.name])
 
 
 def _accounts_for_repeats(state: State) -> bool:

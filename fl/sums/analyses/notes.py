@@ -31,6 +31,7 @@ NOTE_KINDS: dict[str, tuple[Severity, tuple[str, ...]]] = {
     "repeated-persons": ("caution", _ALL),
     "merged-values": ("caution", _ALL),
     "discarded-values": ("caution", _ALL),
+    "suspected-codes": ("caution", _ALL),
     "uncounted-changes": ("caution", _ALL),
     "uncounted-merges": ("caution", _ALL),
     "sites-without-rows": ("caution", _ALL),

@@ -8,7 +8,7 @@ from bflnode.fl.sums.analysis_registry import load
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
 
-from .cautions import add_changes, gap_notes, mark_first_version_curves, uncounted_merges
+from .cautions import add_changes, gap_notes, mark_first_version_curves, suspected_code_notes, uncounted_merges
 from .cells import SUPPRESSED
 from .comparisons.reporting import add_groups
 from .comparisons.table_one import TableOne
@@ -101,6 +101,7 @@ def analysis_findings(engine: SingleAnalysis, state: State, withheld: str = "") 
         )
     if engine.changes is not None:
         add_changes(found, engine.changes, state)
+    add_notes(found, suspected_code_notes(task))
     load(task.analysis.reporter)(found, analysis, state)
     add_notes(found, version_2_notes(found))
     return found

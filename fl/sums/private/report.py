@@ -1,7 +1,8 @@
 """Derives the reported result of private analyses from their noisy sums. Not part of consensus."""
 
 from bflnode.fl.formulas.text import analysis_text, subset_text
-from bflnode.fl.sums.analyses.results import Findings, add_note, no_findings
+from bflnode.fl.sums.analyses.cautions import suspected_code_notes
+from bflnode.fl.sums.analyses.results import Findings, add_note, add_notes, no_findings
 from bflnode.fl.sums.task import SumTask
 
 from .engine import PrivateEngine, State
@@ -33,6 +34,7 @@ def private_findings(task: SumTask, state_bytes: bytes) -> list[Findings]:
         elif len(state.sums) == task.rounds:
             found["status"] = "finished"
             add_note(found, "noise", NOISE_NOTE)
+            add_notes(found, suspected_code_notes(member.task))
             analysis.report(found, known)
         if member.task.planned is not None:
             found["subset"] = subset_text(member.task.planned) or None

@@ -80,6 +80,15 @@ def unbalanced():
     return fitted(study, model, weighted, version=3)
 
 
+def suspected_code():
+    """The follow-up time has a suspected code too, but the model does not use it."""
+    study = trial(age=np.where(ROW % 10, patients()[0]["age"], 999))
+    columns = (replace(one, suspect=(999,)) if one.name in ("age", "time") else one for one in study.schema.columns)
+    study.schema = replace(study.schema, columns=tuple(columns))
+    study.shards = [replace(shard, schema=study.schema.to_bytes()) for shard in study.shards]
+    return fitted(study, LINEAR, version=3)
+
+
 def evaluation(kind):
     study, model = sample(kind, 600)
     units = np.arange(199, dtype=np.uint64) // 2
@@ -123,6 +132,7 @@ CASES = {
         {"name": "treated", "analysis": "logistic", "formula": "age", "outcome": "arm", "event": "drug"},
         COX | {"name": "weighted", "weights": {"propensity": "treated"}},
     ),
+    "suspected code": suspected_code,
     "balance": unbalanced,
     "imputation": lambda: fitted(trial(age=np.where(ROW < 70, np.sin(ROW), np.nan)), LINEAR | {"imputations": 5}),
     "table 1": lambda: fitted(
@@ -151,8 +161,5 @@ def parts(found):
 
 
 if __name__ == "__main__":
-    print(
-        json.dumps(
-            {case: [one["notes"] for one in parts(result(case))] for case in CASES if case != "balance"}, indent=1
-        )
-    )
+    released = [case for case in CASES if case not in ("balance", "suspected code")]
+    print(json.dumps({case: [one["notes"] for one in parts(result(case))] for case in released}, indent=1))

@@ -34,6 +34,7 @@ CAUTIONS = {
     "per site": "omitted-sites",
     "subgroups": "not-clustered omitted-subgroup failed-subgroup",
     "propensity": "estimated-weights model-based-hazards-test version-2-weights version-2-hazards-test",
+    "suspected code": "suspected-codes",
     "balance": "estimated-weights one-arm-sites imbalance unknown-balance",
     "imputation": "imputation-assumptions few-imputations imputation-convergence version-2-imputation",
     "table 1": "withheld-groups approximate-quartiles version-2-quartiles",
@@ -75,6 +76,12 @@ def footnotes(name, content):
     if name.endswith(".svg"):
         return Picture(content).words.replace("\N{NO-BREAK SPACE}", " ")
     return rows(content)[-1].get("warning", "")
+
+
+def test_only_analysed_columns_get_the_caution_about_suspected_codes():
+    (found,) = (one for one in notes_of(result("suspected code")) if one["code"] == "suspected-codes")
+
+    assert "age = 999 may mean missing" in found["text"]
 
 
 def test_every_caution_has_a_case():

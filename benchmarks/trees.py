@@ -60,9 +60,11 @@ BOOSTING = {"max_iter": 300, "l2_regularization": 10, "max_features": 0.5, "earl
 """scikit-learn's settings, with its default learning rate of 0.1 and 31 leaves."""
 
 
-def engine_of(schema: Schema, rounds: int = DEFAULT_TREES + 1, depth: int = DEFAULT_DEPTH) -> TreesEngine:
+def engine_of(
+    schema: Schema, rounds: int = DEFAULT_TREES + 1, depth: int = DEFAULT_DEPTH, version: int = 2
+) -> TreesEngine:
     model = f"trees/1x1x{schema.features}/{len(schema.class_names)}/{rounds - 1}x{depth}"
-    task = SumTask(method="trees", architecture_id=model, schema=schema.to_bytes(), rounds=rounds)
+    task = SumTask(method="trees", architecture_id=model, schema=schema.to_bytes(), rounds=rounds, version=version)
     return trees_engine(replace(task, learning_rate=DEFAULT_LEARNING_RATE))
 
 

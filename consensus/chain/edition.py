@@ -202,6 +202,9 @@ class Rules:
     removes_votes: bool = False
     """A decision may leave a member without a vote. Else only the member's removal ends its vote."""
 
+    has_second_tree_version: bool = False
+    """New trees tell small values apart, and send unseen levels with the majority. Else an empty cell may mean yes."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -271,6 +274,7 @@ _SIXTH = replace(
     renews_committees=True,
     has_stake_offers=True,
     removes_votes=True,
+    has_second_tree_version=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

@@ -27,6 +27,9 @@ MAX_SUM_TERMS_BYTES = 1024
 FIRST_VERSION, STAGED_VERSION, LATEST_VERSION = 1, 2, 3
 """Versions of the statistics of analyses. A corrected statistic gets a new one, so that old tasks re-execute."""
 
+SECOND_TREE_VERSION = 2
+"""The version of boosted trees that the chain gives new tasks from edition 6 on."""
+
 MAX_STAGES = 16
 """Rounds of disclosure checks in one task; an analysis has at most four so far."""
 
@@ -128,7 +131,7 @@ class SumTerms(Record):
     columns: Annotated[tuple[Annotated[int, Between(0, 65_535)], ...], AtMost(MAX_SELECTED_COLUMNS)] = ()
     """Positions of the schema's columns that an analysis uses, ascending; empty for all."""
     version: Annotated[int, Between(FIRST_VERSION, LATEST_VERSION)] = FIRST_VERSION
-    """The version of an analysis' statistics, which all sites and validators compute."""
+    """The version of an analysis' statistics or of boosted trees, which all sites and validators compute."""
     report_times_milli: Annotated[
         tuple[Annotated[int, Between(1, MAX_REPORT_TIME_MILLI)], ...], AtMost(MAX_REPORT_TIMES)
     ] = ()

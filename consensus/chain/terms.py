@@ -35,6 +35,7 @@ from .sum_terms import (
     MAX_COHORT,
     MAX_SUM_TERMS_BYTES,
     METHOD_RULES,
+    SECOND_TREE_VERSION,
     Method,
     SumTerms,
     analysis_version,
@@ -250,6 +251,8 @@ def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
         terms = replace(terms, screen=Screen.AUTO)
     if rules.compares_same_sites and terms.selection is not None:
         terms = replace(terms, selection=replace(terms.selection, compares_same_sites=True))
+    if rules.has_second_tree_version and terms.sums is not None and terms.sums.method is Method.TREES:
+        terms = replace(terms, sums=replace(terms.sums, version=SECOND_TREE_VERSION))
     return replace(
         terms,
         has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0,
@@ -298,9 +301,17 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         return "sums.epsilon"
     if plan_id(terms) != NO_BLOB and not rules.has_plans:
         return "sums.plan"
+    if is_versioned and tree_version(terms) and not rules.has_second_tree_version:
+        return "sums.version"
     if sums is not None and sums.version > analysis_version(rules):
         return "sums.version"
     return "sums.version" if is_versioned and not rules.has_analysis_versions else ""
+
+
+def tree_version(terms: Terms | None) -> int:
+    """The version of a task's boosted trees; 0 for a task of another kind."""
+    sums = sums_of(terms)
+    return sums.version if sums is not None and sums.method is Method.TREES else 0
 
 
 def input_version(terms: Terms | None) -> int:
@@ -556,15 +567,16 @@ def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) 
         yield FieldFault("terms.schema", "is missing, but the method works on tables", "specify one")
     if sums.columns != tuple(sorted(set(sums.columns))) or (sums.columns and not sums.is_analysis):
         yield FieldFault("terms.sums.columns", "are not the ascending columns of an analysis", "sort or omit them")
-    if sums.version != FIRST_VERSION and not sums.is_analysis:
-        yield FieldFault("terms.sums.version", "is set, but only analyses have versions", "omit it")
-    if sums.stages and (sums.version == FIRST_VERSION or sums.stages >= specification.rounds):
+    is_later_analysis = sums.is_analysis and sums.version != FIRST_VERSION
+    if sums.version != FIRST_VERSION and not sums.is_analysis and tree_version(terms) != SECOND_TREE_VERSION:
+        yield FieldFault("terms.sums.version", "is not a version of this method", "omit it")
+    if sums.stages and (not is_later_analysis or sums.stages >= specification.rounds):
         yield FieldFault("terms.sums.stages", "need an analysis of version 2 with further rounds", "make it 0")
     times = sums.report_times_milli
     has_curves = sums.version != FIRST_VERSION and METHOD_RULES[sums.method].has_curves
     if times != tuple(sorted(set(times))) or (times and not has_curves):
         yield FieldFault("terms.sums.report_times_milli", "are not the ascending times of a curve", "sort or omit them")
-    suits_plan = sums.version != FIRST_VERSION and METHOD_RULES[sums.method].needs_schema and terms.manifest == NO_BLOB
+    suits_plan = is_later_analysis and METHOD_RULES[sums.method].needs_schema and terms.manifest == NO_BLOB
     if sums.plan != NO_BLOB and (not suits_plan or sums.columns or times):
         fault = "needs an analysis of a table from version 2 on, without columns, report times or a manifest"
         yield FieldFault("terms.sums.plan", fault, "omit it")

@@ -39,6 +39,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import PLACES, schema_beside
 from bflnode.fl.tables.sites import common_schema, parted
 from bflnode.fl.tables.values.table import name_key
+from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
 from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_of, shown
 from bflnode.node.data.ingest import Source
@@ -218,6 +219,7 @@ def agreed_by(
         if schema is None:
             read = {site.name: read_site(site.path, site.source_with(wish).table, progress) for site in tables}
             schema = _common_schema(file, read, wish, _draft_options(wish, settings))
+            schema = with_indicators(schema) if settings.grows_trees else schema
             agreed.pop("columns", None)  # the schema has no others
         agreed["schema"] = schema.to_document()
     elif is_open and not (has_shape and "classes" in agreed):

@@ -14,6 +14,7 @@ from bflnode.consensus.chain.terms import (
     optimiser_of,
     plan_id,
     scores_received_models,
+    tree_version,
 )
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.duties import last_part
@@ -24,6 +25,12 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.node.task_profile import profile_of
 
 from .served_task import has_stopped_training, last_successful_round, was_cancelled
+
+FIRST_TREES = (
+    "These boosted trees are of version 1. They can read an empty yes/no cell as yes, merge the small values of a "
+    "column with a wide range, and take a missing number for a typical one. If your data has such values, run the task "
+    "again on a chain of edition 6."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,10 +86,11 @@ def has_cluster_models(settled: SettledRound | None) -> bool:
 
 def result_cautions(task: Task) -> list[str]:
     """Sentences for everybody who uses a model of the task."""
+    faults = [FIRST_TREES] if tree_version(task.terms) == 1 else []
     if not was_cancelled(task):
-        return []
+        return faults
     where = f"round {task.round} of {task.specification.rounds}"
-    return [f"Task {task.number} was cancelled in {where}, so its result is unfinished."]
+    return [f"Task {task.number} was cancelled in {where}, so its result is unfinished.", *faults]
 
 
 def attendance_cautions(reader: StateReader, task: Task) -> list[str]:

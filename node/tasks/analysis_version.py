@@ -5,12 +5,16 @@ from dataclasses import replace
 
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.sum_terms import STAGED_VERSION, analysis_version
+from bflnode.consensus.chain.terms import tree_version
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.formulas.plan import Analysis, Plan
 from bflnode.fl.sums.analyses.limits import MIN_RANDOM_SITES
 from bflnode.fl.sums.methods import stages_of
+from bflnode.fl.tables.schemas.columns import NumberColumn
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.views.derivation import listed
 from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.sum_jobs import sum_task
 
@@ -24,11 +28,13 @@ MAX_ROUNDS = 1_000_000
 
 
 def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
-    """The draft for a chain with these rules. Tasks other than analyses are unchanged.
+    """The draft for a chain with these rules. Boosted trees only get warnings, and other models are unchanged.
 
     Raises:
         OrderError: the analysis has a setting that the chain's version lacks, or that needs more sites.
     """
+    if tree_version(draft.body.terms):
+        return replace(draft, warnings=(*draft.warnings, *_tree_warnings(draft, rules)))
     if profile_of(draft.body).has_model:
         return draft
     terms, sums = draft.body.terms, draft.body.terms.sums
@@ -45,6 +51,20 @@ def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
     sums = replace(sums, version=analysis_version(rules))
     terms = with_sized_sums(draft.body.specification, terms, sums, files.__getitem__)
     return replace(draft, body=_with_stages(replace(draft.body, terms=terms), files.__getitem__))
+
+
+def _tree_warnings(draft: Draft, rules: Rules) -> Iterator[str]:
+    if not rules.has_second_tree_version:
+        yield (
+            "Warning: before edition 6, boosted trees can read an empty yes/no cell as yes, and merge the small values "
+            "of a column with a wide range. See `bflnode chain upgrade status`."
+        )
+    columns = Schema.from_bytes(draft.schema).columns
+    if names := [one.name for one in columns if isinstance(one, NumberColumn) and not one.has_indicator]:
+        yield (
+            f"Warning: the trees will take a missing value of {listed(names)} for the column's centre. If values can "
+            "be missing, set indicator = true for those columns in the schema that all sites use."
+        )
 
 
 def _check_sites(analyses: tuple[Analysis, ...], participants: int) -> None:

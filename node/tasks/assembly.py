@@ -27,7 +27,7 @@ from .builder import (
 from .conditions import refuse
 from .conflicts import check_model_settings, check_settings, trains_on_images_with_prior, unused_settings
 from .plans import plan_of, with_used_columns
-from .roles import with_task_schema
+from .roles import with_task_schema, with_tree_indicators
 from .sizing import with_valuation_time
 from .sums import resolve_method, with_sum_terms
 from .task_file import DEFAULT_MIN_STEPS, STANDARD_TASK, TaskSettings, Training
@@ -48,7 +48,7 @@ def resolve_settings(
     Raises:
         OrderError: names the first setting that conflicts, has no effect or is missing.
     """
-    settings = with_task_schema(settings, spell)
+    settings = with_task_schema(with_tree_indicators(settings, rules), spell)
     refuse(venue.unsupported, settings, spell)
     check_model_settings(settings, spell)
     settings = resolve_method(settings, rules.has_sums, spell, has_class_means=rules.has_class_means)

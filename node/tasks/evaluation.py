@@ -6,9 +6,11 @@ from typing import Any
 
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.data.samples import numbered_classes
+from bflnode.fl.models.forest import TREES
 from bflnode.fl.models.model_file import ModelFileError, read_model
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE
 from bflnode.node.config.home import expanded
 from bflnode.node.task_profile import defines_inputs
@@ -40,7 +42,17 @@ def with_evaluated_model(settings: TaskSettings, folder: Path) -> TaskSettings:
     changes = {key: value for key, value in described.items() if not settings.is_given(key)}
     if "schema" in changes:
         changes["columns"] = Schema.from_document(changes.pop("schema"))
+    elif settings.columns is not None and settings.columns.is_dictionary and _has_tree_indicators(described):
+        changes["columns"] = with_indicators(settings.columns)
     return settings.model_copy(update=changes)
+
+
+def _has_tree_indicators(described: dict[str, Any]) -> bool:
+    """Whether the model is boosted trees with an indicator for each number, which its dictionary may lack."""
+    if "schema" not in described or not described["architecture"].startswith(f"{TREES}/"):
+        return False
+    schema = Schema.from_document(described["schema"])
+    return schema == with_indicators(schema)
 
 
 def _described_settings(path: Path, metric: object) -> dict[str, Any]:

@@ -1,14 +1,26 @@
 """The schema of a training task whose settings have a data dictionary and name the roles of its columns."""
 
+from bflnode.consensus.chain.edition import Rules
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.schemas.columns import text_of
 from bflnode.fl.tables.views.derivation import listed
-from bflnode.fl.tables.views.roles import Roles, with_roles
+from bflnode.fl.tables.views.roles import Roles, with_indicators, with_roles
 
 from .builder import OrderError, Spelling, toml_spelling
 from .task_file import TaskSettings
 
 _NO_ROLES = {"outcome": None, "event": (), "time": None, "selected_columns": ()}
+
+
+def with_tree_indicators(settings: TaskSettings, rules: Rules) -> TaskSettings:
+    """Let boosted trees see the missing values of each number in a data dictionary.
+
+    A schema with a target stays as it is, because sites may have stored their datasets under its hash.
+    """
+    dictionary = settings.columns
+    if dictionary is None or not (dictionary.is_dictionary and settings.grows_trees and rules.has_second_tree_version):
+        return settings
+    return settings.model_copy(update={"columns": with_indicators(dictionary)})
 
 
 def with_task_schema(settings: TaskSettings, spell: Spelling = toml_spelling) -> TaskSettings:

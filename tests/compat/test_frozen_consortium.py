@@ -212,3 +212,9 @@ def test_the_network_finishes_its_tasks_across_an_upgrade_and_that_program_publi
     assert_repeats_finished_tasks(folder, folder / "west")
     verified = read("chain", "verify", "--reexecute", "--home", folder / "south")
     assert_reexecuted(verified, len(ARCHIVED + DONE + UNFINISHED) + 2)
+
+
+def test_only_the_predictions_of_released_trees_are_marked(consortium: Path) -> None:
+    for task, rows in (("forest", "north-wards.csv"), ("splines", "north.csv")):
+        said = run("model", "predict", consortium / "sites" / rows, "--task", task, "--home", consortium / "north")
+        assert (said.exit_code, "trees are of version 1" in said.stderr) == (0, task == "forest")

@@ -4,34 +4,28 @@ Bin 0 holds a column's missing values. A number without a missing-value indicato
 has replaced them with its centre.
 """
 
-import math
-
 import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.forest import BINS, BLOCK_ROWS, column_values
+from bflnode.fl.sums.linalg import Array
 from bflnode.fl.sums.ring import SpoiltSumError, Vector
 from bflnode.fl.tables.encoding import PRESENT
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensor
 
+from .grid import CELLS_PER_SCALE as CELLS_PER_SCALE
+from .grid import GRID_OFFSET as GRID_OFFSET
+from .grid import cell_edges, logarithm
 from .layout import CELLS, Layout, cell_count
 from .splits import MIN_LEAF_ROWS, whole_counts
-
-CELLS_PER_SCALE = 256
-"""The grid reaches 8 scales to either side of a number's centre; its outer cells take the rest."""
-
-GRID_OFFSET = 391 / 1024
-"""Shifts the grid by a part of a cell. Round values would otherwise lie on edges, where the float32 arithmetic of an
-exported model may put them into the other bin."""
 
 MISSING = -(2.0**100)
 """The value of a missing number, which is below every encoded one."""
 
 _UNREACHED = np.finfo(np.float32).max
-_LN_2 = 0.6931471805599453
 
 
 def count_values(layout: Layout, data: LabelledData) -> Vector:
@@ -40,10 +34,11 @@ def count_values(layout: Layout, data: LabelledData) -> Vector:
     *spans, last = layout.counts()
     owners = _input_columns(schema)
     weights = np.concatenate([_weights(column, np.arange(cell_count(column))) for column in schema.columns])
+    grids = [_grid(layout, column) for column in schema.columns]
     for start in range(0, len(data), BLOCK_ROWS):
         values = column_values(data.inputs[start : start + BLOCK_ROWS], owners, weights)
-        for column, span, row in zip(schema.columns, spans, values, strict=True):
-            vector[span] += np.bincount(_cells(column, row), minlength=cell_count(column))
+        for column, span, row, grid in zip(schema.columns, spans, values, grids, strict=True):
+            vector[span] += np.bincount(_cells(column, row, grid), minlength=cell_count(column))
     vector[last.start : last.start + layout.classes] = data.histogram()
     if (target := schema.numeric_target) is not None and data.targets is not None:
         vector[last.stop - 1] = ((data.targets.astype(np.float64) - target.centre) / target.scale).sum()
@@ -61,7 +56,7 @@ def binning_tensors(layout: Layout, total: Vector) -> dict[str, Tensor]:
         if counts.sum() != class_rows.sum():
             raise SpoiltSumError("the columns have different numbers of rows")
         if isinstance(column, NumberColumn):
-            found = [MISSING / 2, *_number_edges(counts[1:])]
+            found = [MISSING / 2, *_number_edges(counts[1:], _grid(layout, column))]
         else:
             found = [-0.5, 0.5] if len(column.levels) == 2 else [bin_ + 0.5 for bin_ in range(len(counts) - 1)]
         edges[position, : len(found)] = found[: BINS - 1]
@@ -91,9 +86,16 @@ def _weights(column: SchemaColumn, codes: NDArray[np.int64]) -> NDArray[np.float
     return np.array([*levels, *[0.0] * column.has_indicator], np.float32)
 
 
-def _cells(column: SchemaColumn, values: NDArray[np.float32]) -> NDArray[np.intp]:
+def _grid(layout: Layout, column: SchemaColumn) -> Array | None:
+    """The edges of a number's cells; None for the equal cells of version 1, and for a category."""
+    return cell_edges(column) if layout.version > 1 and isinstance(column, NumberColumn) else None
+
+
+def _cells(column: SchemaColumn, values: NDArray[np.float32], grid: Array | None) -> NDArray[np.intp]:
     if isinstance(column, CategoryColumn):
         return np.clip(values + (len(column.levels) == 2), 0, len(column.levels)).astype(np.intp)
+    if grid is not None:
+        return np.where(values < MISSING / 2, 0, 1 + grid.searchsorted(values, side="right"))
     cells = np.floor(values.astype(np.float64) * CELLS_PER_SCALE - GRID_OFFSET) + CELLS // 2
     return np.where(values < MISSING / 2, 0, 1 + np.clip(cells, 0, CELLS - 1)).astype(np.intp)
 
@@ -104,7 +106,7 @@ def _level_bins(counts: NDArray[np.int64]) -> NDArray[np.int64]:
     return np.concatenate([[0], np.minimum(ranks + 1, BINS - 1)]).astype(np.int64)
 
 
-def _number_edges(counts: NDArray[np.int64]) -> list[float]:
+def _number_edges(counts: NDArray[np.int64], grid: Array | None) -> list[float]:
     """Edges halfway between occupied cells, for bins with equal sums of the cells' square roots.
 
     Compared with quantiles, the root keeps bins for the tails, and gives frequent values a bin of their own.
@@ -115,6 +117,9 @@ def _number_edges(counts: NDArray[np.int64]) -> list[float]:
         mass = np.floor(16 * np.sqrt(counts[occupied].astype(np.float64))).astype(np.int64)
         bins = (2 * np.cumsum(mass) - mass) * (BINS - 1) // (2 * mass.sum())
     ends = np.flatnonzero(np.diff(bins))
+    if grid is not None:
+        middles = (grid[occupied[ends]] + grid[occupied[ends + 1] - 1]) / 2
+        return [float(edge) for edge in grid[grid.searchsorted(middles)]]
     firsts = (occupied[ends] + occupied[ends + 1] + 1) // 2
     return [(first - CELLS // 2 + GRID_OFFSET) / CELLS_PER_SCALE for first in firsts.tolist()]
 
@@ -126,14 +131,5 @@ def _decision(layout: Layout, class_rows: NDArray[np.int64], summed: float) -> t
         class_rows, summed = np.zeros_like(class_rows), 0.0
     if target is not None:
         return [[target.scale]], [target.centre + target.scale * (summed / max(rows, 1))]
-    bias = [_logarithm((count + 0.5) / (int(class_rows.sum()) + 0.5 * layout.classes)) for count in class_rows.tolist()]
+    bias = [logarithm((count + 0.5) / (int(class_rows.sum()) + 0.5 * layout.classes)) for count in class_rows.tolist()]
     return ([[0.0], [1.0]] if layout.classes == 2 else np.eye(layout.classes).tolist()), bias
-
-
-def _logarithm(value: float) -> float:
-    """The natural logarithm by the series of artanh, because `math.log` differs between platforms in the last bit."""
-    mantissa, exponent = math.frexp(value)
-    ratio, series = (mantissa - 1) / (mantissa + 1), 0.0
-    for odd in range(33, 0, -2):
-        series = series * ratio * ratio + 1 / odd
-    return 2 * ratio * series + exponent * _LN_2

@@ -100,7 +100,7 @@ def trees_engine(task: SumTask) -> TreesEngine:
         raise UnsupportedTaskError(f"this schema and {task.rounds} rounds need the architecture {expected}: use it")
     if (target := schema.numeric_target) and max(abs(target.centre), target.scale) > MAX_TARGET_MAGNITUDE:
         raise UnsupportedTaskError("the target's centre or scale is too large for float32: use a larger unit")
-    layout = Layout(schema, network.trees, network.depth)
+    layout = Layout(schema, network.trees, network.depth, task.version)
     if (size := size_bytes(layout.length)) > MAX_VECTOR_BYTES:
         fitting = [
             depth

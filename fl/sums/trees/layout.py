@@ -14,7 +14,7 @@ from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
 
 CELLS = 4096
-"""The grid on which step 0 counts a number; see `binning`."""
+"""The grid on which step 0 counts a number; see `grid`."""
 
 MIN_COLUMNS = 6
 """A tree draws half of the columns, but at least so many."""
@@ -39,11 +39,12 @@ class Growth:
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """The shape of a task's vectors."""
+    """The shape of a task's vectors, and the version of its grid and splits."""
 
     schema: Schema
     trees: int
     depth: int
+    version: int = 1
 
     @property
     def classes(self) -> int:

@@ -68,14 +68,16 @@ def split_level(layout: Layout, growth: Growth, total: Vector) -> Level:
     columns, gains = np.zeros(len(nodes), np.int64), np.zeros(len(nodes))
     goes_right, lefts = np.zeros((len(nodes), BINS), np.bool_), parents.copy()
     for (column, _), histogram in zip(growth.columns, histograms, strict=True):
-        for order in _orders(histogram, is_number=isinstance(layout.schema.columns[column], NumberColumn)):
+        is_number = isinstance(layout.schema.columns[column], NumberColumn)
+        unordered = slice(1 if is_number or layout.version == 1 else histogram.shape[2])
+        for order in _orders(histogram, is_number=is_number):
             running = np.cumsum(np.take_along_axis(histogram, order[None], axis=2), axis=2)
             candidates = _gains(running, parents[:, :, None])
             cuts = candidates.argmax(axis=1)
             better = np.flatnonzero(candidates[nodes, cuts] > gains)
             columns[better], gains[better] = column, candidates[better, cuts[better]]
             lefts[:, better] = running[:, better, cuts[better]]
-            goes_right[better] = _right_bins(order[better], cuts[better], histogram[0, better])
+            goes_right[better] = _right_bins(order[better], cuts[better], histogram[0, better], unordered)
     children = np.stack([lefts, parents - lefts], axis=2).reshape(layout.channels, -1)
     steps = np.where(children[0] >= MIN_LEAF_ROWS * GRID, np.divide(*_derivatives(children)), 0.0).T
     return Level(
@@ -122,10 +124,13 @@ def _orders(histogram: Sums, *, is_number: bool) -> Iterator[NDArray[np.intp]]:
         yield from np.argsort(np.divide(*_derivatives(histogram)), axis=2, kind="stable")
 
 
-def _right_bins(order: NDArray[np.intp], cuts: NDArray[np.intp], counts: Sums) -> NDArray[np.bool_]:
-    """(nodes, BINS). If a node has no rows in bin 0, future missing values follow the majority."""
+def _right_bins(order: NDArray[np.intp], cuts: NDArray[np.intp], counts: Sums, unordered: slice) -> NDArray[np.bool_]:
+    """(nodes, BINS). Each `unordered` bin in which a node has no rows follows the majority.
+
+    These are a number's bin for missing values, and from version 2 on all bins of a category.
+    """
     right = np.zeros((len(order), BINS), np.bool_)
     np.put_along_axis(right, order, np.arange(order.shape[1]) > cuts[:, None], axis=1)
     is_larger = 2 * (counts * right[:, : order.shape[1]]).sum(axis=1) > counts.sum(axis=1)
-    right[:, 0] = np.where(counts[:, 0] == 0, is_larger, right[:, 0])
+    right[:, unordered] = np.where(counts[:, unordered] == 0, is_larger[:, None], right[:, unordered])
     return right

@@ -184,7 +184,7 @@ def _has_lost_people(store: DatasetStore, other: TaskView) -> bool:
 
 
 def _is_staged(task: TaskView) -> bool:
-    return task.sums is not None and task.sums.version > FIRST_VERSION
+    return task.sums is not None and task.sums.is_analysis and task.sums.version > FIRST_VERSION
 
 
 def _has_plan(store: DatasetStore, task: TaskView) -> bool:

@@ -43,7 +43,7 @@ def trial(tmp_path):
 
 def publish(trial, schema=SCHEMA, **sums):
     task = trial.publish("describe", schema=schema, version=1)
-    terms = replace(task.view.terms, sums=replace(task.view.sums, **{"method": Method.TREES, **sums}))
+    terms = replace(task.view.terms, sums=replace(task.view.sums, **{"method": Method.TREES, "version": 2, **sums}))
     specification = replace(task.view.specification, architecture=f"trees/1x1x{schema.features}/2/2x2", rounds=3)
     task.view = replace(task.view, terms=terms, specification=specification)
     task.analysis = sum_task(specification, terms, lambda _: schema.to_bytes())

@@ -6,13 +6,14 @@ import pytest
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.sum_terms import Method
-from bflnode.consensus.chain.terms import contract_faults, unsupported_term
+from bflnode.consensus.chain.terms import contract_faults, terms_in_force, tree_version, unsupported_term
 from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.model_files import content_id, with_description
+from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import unsupported_setting
-from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.publish import build_draft, draft
 from bflnode.node.tasks.task_file import nest, parse_settings
 
 
@@ -92,3 +93,39 @@ def test_a_finished_model_can_be_evaluated(tmp_path, epsilon):
     (tmp_path / "m.safetensors").write_bytes(with_description(weights, about))
     task = drafted(tmp_path, architecture=None, schema=None, evaluate="m.safetensors", epsilon=epsilon).body
     assert (task.terms.sums.method, task.specification.architecture) == (Method.EVALUATE, "trees/1x1x2/2/3x2")
+
+
+def test_only_edition_6_has_the_second_version(tmp_path):
+    task = drafted(tmp_path).body
+    old, new = (terms_in_force(task.terms, rules_of(edition)) for edition in (5, 6))
+    assert (tree_version(old), tree_version(new)) == (1, 2)
+    assert [unsupported_term(new, rules_of(edition)) for edition in (5, 6)] == ["sums.version", ""]
+    assert not list(contract_faults(task.specification, new))
+    for name, value in {"version": 3, "stages": 1, "plan": new.schema}.items():
+        changed = replace(new, sums=replace(new.sums, **{name: value}))
+        assert [fault.field for fault in contract_faults(task.specification, changed)] == [f"terms.sums.{name}"]
+
+
+DICTIONARY = {"schema": {"columns": {"x0": {}, "x1": {}, "y": {}}}, "outcome": "y"}
+
+
+@pytest.mark.parametrize(
+    ("edition", "given", "inputs"), [(6, DICTIONARY, 4), (5, DICTIONARY, 2), (6, {"schema": schema()}, 2)]
+)
+def test_missing_numbers_get_an_indicator_or_a_warning(tmp_path, edition, given, inputs):
+    settings, rules = parse_settings({"name": "t", "reward": 1, "architecture": "trees", **given}), rules_of(edition)
+    task = with_analysis_version(build_draft(settings, tmp_path, rules), rules)
+    assert Schema.from_bytes(task.schema).features == inputs
+    assert ("missing value of x0, x1" in str(task.warnings)) == (inputs == 2)
+    assert ("before edition 6" in str(task.warnings)) == (edition == 5)
+
+
+@pytest.mark.parametrize("edition", [5, 6])
+def test_a_model_is_evaluated_with_its_own_indicators_although_the_task_names_the_dictionary(tmp_path, edition):
+    common = {"name": "t", "reward": 1, **DICTIONARY}
+    trained = build_draft(parse_settings(common | {"architecture": "trees"}), tmp_path, rules_of(edition))
+    weights, model = trained.files[0], trained.body.specification.architecture
+    about = ModelDescription(content_id(weights), model, ("y",), trained.schema.decode())
+    (tmp_path / "m.safetensors").write_bytes(with_description(weights, about))
+    scoring = build_draft(parse_settings(common | {"evaluate": "m.safetensors"}), tmp_path, rules_of(6))
+    assert scoring.schema == trained.schema

@@ -19,7 +19,7 @@ from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.sums import ring
 from bflnode.fl.sums.engine import RoundStart
-from bflnode.fl.sums.trees import binning, histograms
+from bflnode.fl.sums.trees import grid, histograms
 from bflnode.fl.sums.trees.layout import Layout
 from bflnode.fl.sums.trees.splits import RIDGE
 from bflnode.fl.tables.encoding import fill_inputs
@@ -160,11 +160,12 @@ def test_a_restarted_site_sends_the_same_vector_and_no_other_task_leaks_into_it(
         assert vector(7) == fresh
 
 
-def test_the_model_has_the_same_bits_on_every_machine():
+@pytest.mark.parametrize(("version", "digest"), [(1, "0df8f55d807df4b6"), (2, "5cd6ba1c3fe00789")])
+def test_the_model_has_the_same_bits_on_every_machine(version, digest):
     """A numeric target needs no exp at the sites either, so the whole task is exact."""
     schema = schema_of(1, tuple(replace(one, transform="") if one.name == "cost" else one for one in COLUMNS))
-    *_, last = run_task(engine_of(schema, 8, 3), sites_of(schema, 200))
-    assert hashlib.sha256(serialize(last.model)).hexdigest()[:16] == "0df8f55d807df4b6"
+    *_, last = run_task(engine_of(schema, 8, 3, version), sites_of(schema, 200))
+    assert hashlib.sha256(serialize(last.model)).hexdigest()[:16] == digest
 
 
 def test_many_rows_get_the_same_bins_as_few():
@@ -176,7 +177,7 @@ def test_many_rows_get_the_same_bins_as_few():
 
 def test_the_logarithm_is_accurate():
     for value in np.geomspace(1e-12, 1, 50):
-        assert binning._logarithm(value) == pytest.approx(math.log(value), abs=1e-14)
+        assert grid.logarithm(value) == pytest.approx(math.log(value), abs=1e-14)
 
 
 def test_validators_and_sites_import_no_torch():

@@ -58,7 +58,10 @@ def test_command_without_a_section_is_listed_unless_hidden() -> None:
 
 def test_help_starts_with_an_example_that_needs_no_node() -> None:
     introduction = rendered().split("Options:")[0]
-    assert re.findall(r"^ +(bflnode .*)", introduction, re.MULTILINE) == ["bflnode testnet run"]
+    assert re.findall(r"^ +(bflnode .*)", introduction, re.MULTILINE) == [
+        "bflnode testnet up",
+        "bflnode start --join testnet",
+    ]
     assert [one.name for one in COMMANDS["testnet run"].params if one.required or one.name == "home"] == []
 
 

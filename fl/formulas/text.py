@@ -17,6 +17,8 @@ def plan_lines(plan: Plan) -> list[str]:
 def request_text(analysis: Analysis) -> str:
     """`analysis_text` before the analysis has run, when it is unknown which sites can cluster their rows."""
     caveat = "; sites without a person column cannot cluster" if analysis.errors == "clustered" else ""
+    if analysis.propensity:
+        caveat += "; covariate balance releases the propensity terms' pooled sums per treatment"
     return analysis_text(analysis) + caveat
 
 

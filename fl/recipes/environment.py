@@ -53,9 +53,9 @@ def environment_paths(python: str, variables: Mapping[str, str], work: Path) -> 
 
 def _linked_packages(folder: Path) -> Iterator[Path]:
     """Packages that are links into another environment bring that whole folder, which saves hundreds of mounts."""
-    if folder.name != "site-packages":
+    if folder.name != "site-packages" and not any(folder.glob("*.dist-info")):
         return
     with suppress(OSError):
         for link in filter(Path.is_symlink, folder.iterdir()):
             target = folder / link.readlink()
-            yield target.parent if target.parent.name == folder.name and not target.is_symlink() else link
+            yield target.parent if target.parent.name == "site-packages" and not target.is_symlink() else link

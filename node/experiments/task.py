@@ -105,7 +105,7 @@ def _method_entry(settings: TaskSettings) -> dict[str, Any]:
         "server_step": fields["step_permille"] / PERMILLE,
         "shared": fields["shared_permille"] / PERMILLE,
     }
-    entry = {"name": settings.rule, "label": TASK_LABEL}
+    entry: dict[str, Any] = {"name": settings.rule, "label": TASK_LABEL}
     entry |= {key: value for key, value in values.items() if key in STRATEGIES[settings.rule].method_settings}
     if STRATEGIES[settings.rule].has_prior:
         entry |= settings.model_dump(include={"local_training", "image_shifts"}, exclude_defaults=True)

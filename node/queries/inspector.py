@@ -170,6 +170,7 @@ class Inspector:
             "has_vote": self.account_id in decision_votes(self._state),
             "away": [account_text(account) for account in validators_away(self._state)],
             "base": self._store.base,
+            "is_halted": False,
             "task_notes": task_notes(self._state, self.account_id),
             "missing_archives": len(self._store.archives.missing()),
             **inspection_rounds.running_json(self._state),

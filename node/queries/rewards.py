@@ -210,7 +210,9 @@ def explain(
             *screening_sentences(found, position),
             *_aggregator_sentences(found, task, income),
             f"The balance changed from {plain_tokens(client.balance_before)} to "
-            f"{plain_tokens(client.balance_before + net + income)} tokens in block {found.height}.",
+            f"{plain_tokens(client.balance_before + net + income)} tokens in block {found.height}."
+            if net + income
+            else f"The balance stayed at {plain_tokens(client.balance_before)} tokens.",
             *for_task,
         ],
     }

@@ -133,6 +133,7 @@ def round_json(
         "rule": strategy_text(task),
         "attempt": found.slot.attempt,
         **analysis_key(task.terms),
+        "expelled": [],
         "publishes_count": profile_of(task).publishes_count,
         "problem": "" if isinstance(found, LearningRound) else _problem(found, task),
         "remarks": round_remarks(found, task),

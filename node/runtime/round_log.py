@@ -71,6 +71,8 @@ class RoundLog:
         pay += settled.aggregator_income if aggregator == self._account else 0
         if pay or own is not None:
             parts.append(f"paid {pay / TOKEN:.2f} tokens" if pay >= TOKEN else f"paid {plain_tokens(pay)} tokens")
+            if pay and (own is None or not own.gross):
+                parts[-1] += " for aggregating"
         return ", ".join(filter(None, parts))
 
 

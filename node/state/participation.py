@@ -8,6 +8,7 @@ from bflnode.consensus.rounds.registration import has_broken_too_often, is_expel
 from bflnode.consensus.store.membership import is_removed
 from bflnode.consensus.store.tables import PARTICIPANTS, participant_key, round_of
 from bflnode.consensus.store.tree import StateReader
+from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.task_profile import profile_of
 
 JOINABLE = (TaskStatus.PROPOSED, TaskStatus.REGISTRATION, TaskStatus.RUNNING)
@@ -62,9 +63,9 @@ def expulsion_text(task: Task) -> str:
 
 
 def task_notes(state: StateReader, account: AccountId) -> list[str]:
-    """Why open tasks have no work for an account: they wait for sites, or have expelled it."""
+    """Why open tasks, or else the last task, have no work for an account: they wait for sites, or have expelled it."""
     notes = []
-    for task in open_tasks(state):
+    for task in open_tasks(state) or recent_tasks(state)[-1:]:
         if has_expelled(state, task, account):
             notes.append(f"{expulsion_text(task)}: see `bflnode reward explain --task {task.number}`")
         elif task.status is TaskStatus.REGISTRATION:

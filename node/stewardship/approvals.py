@@ -237,7 +237,9 @@ def _require_known(choices: Choices, risks: Sequence[Risk]) -> None:
     known = [risk.name for risk in risks if risk.name != EXACT]
     tolerated = RISKS.keys() if choices.consent else {SMALL_FILTER}
     if unknown := [one for one in choices.named if one not in known and one not in tolerated]:
-        remedy = f"its risks are {', '.join(known)}" if known else "omit --allow"
+        remedy = (
+            f"its risks are {', '.join(known)}" if known else f"omit --allow, or choose from {', '.join(tolerated)}"
+        )
         raise PolicyError(f"it needs no consent named {unknown[0]!r}: {remedy}")
 
 

@@ -42,6 +42,8 @@ def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object
         False: "tasks may train without noise",
         None: "the dataset is removed or unreadable",
     }[policy["requires_privacy"]]
+    exception = ", except for exact analyses" if policy["requires_privacy"] and not _forbids_exact(policy) else ""
+    rule += " (default)" if policy["is_default"] and policy["requires_privacy"] is not None else ""
     names = known_names(home)
     requesters, peers = (
         with_names(", ".join(map(short, policy.get(key, ()))), names) for key in ("requesters", "peers")
@@ -50,7 +52,7 @@ def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object
     budget = f"separate ({policy['budget']})" if policy["budget"] else "shared by the home's datasets"
     return [
         ("may leave", policy_sentence(policy)),
-        ("policy", rule + (" (default)" if policy["is_default"] and policy["requires_privacy"] is not None else "")),
+        ("policy", rule + exception),
         ("requesters", requesters or "any member"),
         ("exact sums", _exact_text(policy)),
         ("peers", f"{peers or 'none, so this site adds all noise itself'}; {threshold}"),

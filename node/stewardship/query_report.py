@@ -40,7 +40,10 @@ def risk_facts(risks: list[QueryRisk], accepted: Collection[str] | None = None) 
         details = "".join(f". {one[0].upper()}{one[1:]}" for one in risk["details"])
         if accepted is not None:
             label, details = "accepted" if risk["is_required"] or risk["name"] in accepted else "not accepted", ""
-        yield label, f"{risk['text']} ({risk['option']}){details}"
+        if label == "not accepted":
+            yield label, f"{risk['option']}, so that protection stays on"
+        else:
+            yield label, f"{risk['text']} ({risk['option']}){details}"
 
 
 def _facts(query: Query) -> Iterator[tuple[str, str]]:

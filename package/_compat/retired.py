@@ -363,6 +363,7 @@ RETIRED = {
     },
     "node.privacy.disclosure.exact": {
         "check_analysis": "_compat.names.node.privacy_disclosure",
+        "check_consent": "node.privacy.disclosure.consent",
     },
     "node.privacy.guarantee": {
         "exposure_json": "_compat.names.node.privacy_guarantee",

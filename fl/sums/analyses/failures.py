@@ -90,6 +90,12 @@ _MESSAGES = {
     "publish it again",
 }
 
+_SUBSET_OBJECTION = (
+    "disclosure check: a site objected before {withheld}. The usual cause is a subset that keeps or excludes only a "
+    "few of its people: change the subset, or ask the sites to approve a new task with `--allow small-filter`. The "
+    "site stays anonymous, and only its own node shows the reason, in `task result`"
+)
+
 
 def failure_message(task: SumTask, state: State, terms: Sequence[Term], withheld: str = "") -> str:
     """One line for a failed state. After an objection, `withheld` names the sums that were not released."""
@@ -108,7 +114,8 @@ def failure_message(task: SumTask, state: State, terms: Sequence[Term], withheld
     rows, needed = int(state.number("rows")), load(task.analysis.implementation).ROWS_NEEDED
     if task.analysis.is_regression and not state.rounds:
         needed = f"at least {2 * MIN_CELL} are needed: remove columns with missing values, or widen the subset"
-    message = _MESSAGES[state.status].format(
+    is_subset_refused = state.status is Status.OBJECTED and "rows were counted" in withheld
+    message = (_SUBSET_OBJECTION if is_subset_refused else _MESSAGES[state.status]).format(
         names=", ".join(name for group in groups for name in group) or "the columns",
         cells="; ".join(f"{first} for {', '.join(others)}" for first, *others in groups),
         dependencies="; ".join(dependencies),

@@ -18,7 +18,7 @@ from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import NumberColumn, SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
 
-from .regressions.ties import tied_times
+from .ties import tied_times
 
 BLOCK_ROWS = 512
 """Rows that are processed at once; with 100 columns they fit into the CPU cache."""

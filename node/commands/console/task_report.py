@@ -100,7 +100,7 @@ def render_task(
 def expulsion_facts(accounts: Sequence[str], label: Labels) -> list[tuple[str, object]]:
     """A line on the sites that a task has expelled so far, if any."""
     cause = "for updates that were rejected as oversized, copied or not delivered"
-    return [("expelled", f"{label.listed(accounts)}, {cause}")] if accounts else []
+    return [("expelled", f"{label.listed(accounts)}, {cause} (as of now)")] if accounts else []
 
 
 def _status_text(answer: learning_types.Task) -> str:

@@ -571,14 +571,14 @@ def _render_metrics(entries: "list[learning_types.JournalEntry]") -> None:
     table(
         ["metric", "round", "attempt", "received", "post", "training"],
         [
-            (name, entry["number"], entry["attempt"], *stage_values(entry, name), _training_time(entry))
+            (name, entry["number"], entry["attempt"] + 1, *stage_values(entry, name), _training_time(entry))
             for name in metric_names(entries)
             for entry in entries
         ],
         empty="the recipe does not evaluate",
     )
     rows = [
-        (name, entry["number"], entry["attempt"], format_metric(name, value))
+        (name, entry["number"], entry["attempt"] + 1, format_metric(name, value))
         for entry in entries
         for name, value in stage_metrics(entry, TRAINING).items()
     ]
@@ -597,7 +597,7 @@ def _render_accuracies(entries: "list[learning_types.JournalEntry]") -> None:
         [
             (
                 entry["number"],
-                entry["attempt"],
+                entry["attempt"] + 1,
                 percent(entry["received_accuracy"]),
                 percent(entry["post_accuracy"]),
                 percent(entry["control_accuracy"]),

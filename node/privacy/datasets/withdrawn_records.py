@@ -48,7 +48,7 @@ def recognised_people(
         if columns and source is not None and source.has(shard.unit):  # it may have columns that are not stored
             yield row_hashes(trace_table(source), columns), keyed(hash_identifiers(source.column(shard.unit))).tolist()
 
-    found = {}
+    found: dict[int, int] = {}
     for columns, owners in wanted.items():
         for hashes, row_keys in searched(columns):
             persons = {} if hashes is None else identifying_records(keyed(hashes), row_keys)

@@ -53,7 +53,8 @@ def site_intercept_warnings(store: DatasetStore, task: TaskView, others: Sequenc
             f"the imputations of {imputed[0]} sum squares within sites, and other analyses may pool the same ones"
         )
     return [
-        f"{text}. Their difference shows how the sites' means differ, and with few sites each site's own mean"
+        f"{text}. Their difference shows how the sites' means differ, and with few sites each site's own mean. "
+        f"To avoid that, {_FIX}"
         for text in texts
     ]
 

@@ -50,7 +50,7 @@ def analysed(root, method, columns=COLUMNS, *, is_final=True, spoilt_rounds=0, i
     found = study.run(method)
     files = (study.schema.to_bytes(), study.task_states[-1 if is_final else 1])
     schema, state = (manifest_of([content]).id for content in files)
-    harness = ordered(replace(terms(Method[method.upper()], 0, version=2), schema=schema), ALL, **SHAPE)
+    harness = ordered(replace(terms(Method[method.upper()], 0, version=found["version"]), schema=schema), ALL, **SHAPE)
     outcome = SumOutcome.FINISHED if is_final else SumOutcome.CONTINUES
     settle_with(harness, outcome, harness.round.clients[0].base, state)
     for _ in range(spoilt_rounds):

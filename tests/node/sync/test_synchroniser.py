@@ -217,7 +217,7 @@ async def test_a_claim_that_is_not_backed_by_blocks_loses_its_weight(
         asked = liar.asked.count(BLOCKS)
         assert asked <= limits.REQUESTS_IN_FLIGHT * claims.MAX_FAILURES
         for _ in range(20):
-            assert RpcMethods(node, "").unready_reasons() == []
+            assert {finding.cause for finding in node.watch.look()} <= {"no-quorum"}  # the other validator is absent
             assert not node.synchroniser.knows_of_more
             await trio.sleep(0.02)
         assert liar.asked.count(BLOCKS) == asked

@@ -21,9 +21,9 @@ from bflnode.fl.sums.analyses.curves.kaplan_meier import SurvivalCurves
 from bflnode.fl.sums.analyses.description import Description, bin_edges
 from bflnode.fl.sums.analyses.layout import Layout, Parts, Sums, as_counts
 from bflnode.fl.sums.analyses.limits import MIN_CELL, ROWS_PER_BIN
-from bflnode.fl.sums.analyses.regressions.ties import tied_times
 from bflnode.fl.sums.analyses.rows import Rows, standardised, varying_rows
 from bflnode.fl.sums.analyses.state import State
+from bflnode.fl.sums.analyses.ties import tied_times
 from bflnode.fl.sums.analysis_registry import QUARTILE_ROUNDS
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.linalg import upper_length

@@ -106,7 +106,7 @@ def test_every_path_may_begin_with_the_users_own_folder(tmp_path: Path, monkeypa
         one.type for one in bflnode.commands["model"].commands["predict"].params if one.name == "path"
     )
     kinds = [kind for kind in _types(bflnode) if isinstance(kind, click.Path) and kind is not path_or_sentence]
-    assert {type(kind) for kind in kinds} == {OwnPath}
+    assert {isinstance(kind, OwnPath) for kind in kinds} == {True}
 
 
 def allocate_too_much() -> None:

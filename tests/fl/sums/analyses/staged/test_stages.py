@@ -57,7 +57,7 @@ def test_of_one_patient_or_one_site_only_the_size_is_summed_and_it_is_not_publis
     found = study.run(method)
 
     ((words,),) = [[total.values[total.values != 0] * GRID for total in study.totals]]
-    assert words.tolist() == [is_kept.sum(), 300 - is_kept.sum(), sites]
+    assert words.tolist() == [is_kept.sum(), 300 - is_kept.sum(), sites, is_kept.sum()]  # the last checks subsets
     assert (found["failure"], found["rows_used"], found["rows_dropped"]) == (failure, 0, 0)
     assert TaskState.from_bytes(study.task_states[-1]).analyses[0]["rows"].tolist() == [-1]
 

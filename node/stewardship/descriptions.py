@@ -16,6 +16,8 @@ NEXT_ROUND = "the node takes part from the next round"
 
 ABSTAINED = "The chain has your consent that the other sites run it without yours."
 
+ON_HOLD = "this home was restored or copied, so nothing leaves until `bflnode data withdraw --confirm-list`"
+
 
 def next_step(found: "learning_types.Task", task: "TaskView", *, has_account: bool) -> str:
     """When a running node takes part after an approval, and what may still prevent that."""
@@ -52,6 +54,7 @@ def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object
     budget = f"separate ({policy['budget']})" if policy["budget"] else "shared by the home's datasets"
     return [
         ("may leave", policy_sentence(policy)),
+        *([("on hold", ON_HOLD)] if policy["unit"] and not home.has_confirmed_withdrawals() else []),
         ("policy", rule + exception),
         ("requesters", requesters or "any member"),
         ("exact sums", _exact_text(policy)),
@@ -71,7 +74,7 @@ def policy_sentence(policy: dict[str, Any]) -> str:
     pooled = f"checked exact sums over several sites {consent}"
     if policy["requires_privacy"]:
         return f"Results with privacy noise, and {pooled}."
-    return f"Models without noise, which can show a person's record, results with privacy noise, and {pooled}."
+    return f"Models without noise, which can show a person's record; results with privacy noise; and {pooled}."
 
 
 def policy_badge(policy: dict[str, Any]) -> str:
@@ -108,7 +111,11 @@ def withdrawal_consequences(answer: dict[str, Any]) -> list[str]:
     if answer["already_withdrawn"]:
         lines.append(f"Already on the withdrawal list: {people_text(answer['already_withdrawn'])}.")
     if answer["unknown"]:
-        lines.append(f"In no dataset, and kept out of later imports: {people_text(answer['unknown'])}.")
+        lines.append(
+            f"In no dataset under these identifiers: {people_text(answer['unknown'])}. Later imports that use the same "
+            "identifiers leave them out. The node cannot tell whether a dataset holds them under other identifiers, "
+            "such as new study numbers: if one does, withdraw those too."
+        )
     for one in answer["datasets"]:
         evidence = one["unit"] if one["found_by"] == "identifier" else "equal records"
         lines.append(f"Dataset {one['name']} loses {rows_text(one['rows'])}, found by {evidence}.")

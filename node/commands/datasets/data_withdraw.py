@@ -162,7 +162,8 @@ def _unknown_text(plan: "WithdrawalPlan", given: Sequence[str], unit: str) -> st
     shown = ", ".join(repr(given[position]) for position in plan.unknown[:MAX_SHOWN])
     more = f" and {len(plan.unknown) - MAX_SHOWN} more" if plan.unknown[MAX_SHOWN:] else ""
     text = f"no dataset has the identifier {shown}{more}{f' in the column {unit}' if unit else ''}"
-    text += ", so nobody was withdrawn: check the spelling, or give --allow-unknown to keep it out of later imports"
+    text += ", so nobody was withdrawn: check the spelling and whether your export has new identifiers, "
+    text += "or give --allow-unknown to keep it out of later imports"
     return ". ".join([text, *(f"Dataset {one.dataset} was not searched: {one.reason}" for one in plan.unreached)])
 
 

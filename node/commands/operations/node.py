@@ -156,6 +156,7 @@ def start(
         another = "" if join is None else "; to join with another node, add --home NEW-FOLDER"
         raise CommandError(f"a node already runs on {home.root}: process {running.pid}, RPC {running.rpc}{another}")
     if join is not None:
+        logging.basicConfig(format="%(message)s")  # otherwise py-libp2p's first log call sets Python's raw format
         join_network(home, JoinRequest.from_options(join, {**joining, "port": port, "rpc_port": rpc_port}))
     chosen = StartOptions(peers, port, rpc_port, log_level, state_sync, state_sync_peers, bootstrap, mdns)
     if background:
@@ -172,6 +173,8 @@ def start(
         run_until_stopped(home, flags, _announce)
     except TransportError as error:
         raise CommandError(str(error)) from error
+    if join is not None:
+        click.echo("The node has stopped. The same command starts it again.", err=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ STAND_IN = """
 import sys
 from unittest.mock import MagicMock
 sys.modules["torch"] = torch = MagicMock(Tensor=type("Tensor", (), dict()))
-torch.nn.Module = torch.Tensor
+torch.nn.Module = torch.Generator = torch.Tensor
 torch.cuda.is_available.return_value = {is_found}
 torch.ones.side_effect = {error}
 """

@@ -62,7 +62,7 @@ def test_vectors_and_solver_states_are_listed_but_are_not_models(home):
 
 def test_pages_show_sum_rounds(home):
     with visitor(home) as browser:
-        assert "<td>spoilt</td>" in browser.get("/").text
+        assert ">spoilt</td>" in browser.get("/").text
         assert "similarity matrix" not in browser.get("/rounds/1").raise_for_status().text
         assert "method on sums, with secure aggregation" in browser.get("/tasks/order").text
 

@@ -78,7 +78,9 @@ class Controls:
         try:
             self._send.send_nowait(trained)
         except trio.WouldBlock:
-            _log.info("learning round %d is not evaluated: the trainer is behind", trained.slot.number)
+            skipped = self._receive.receive_nowait()  # the oldest, so that a task's last round gets its baseline
+            self._send.send_nowait(trained)
+            _log.info("learning round %d is not evaluated: the trainer is behind", skipped.slot.number)
 
     async def run(self) -> None:
         """Measure rounds until cancelled."""

@@ -64,7 +64,8 @@ def _findings(task: SumTask, overlaps: Overlaps, own: OwnData, min_cell: int) ->
             stopped.add(analysis.name)
             yield (
                 f"the analysis {analysis.name} will fail: {small[0].fault(min_cell)}. Change the filter, or approve "
-                "the task with --allow small-filter"
+                "the task with --allow small-filter; if another analysis includes these people, and other sites have "
+                "few of them, it also needs --allow overlapping-groups"
             )
         else:
             yield from (f"the analysis {analysis.name} {one}" for one in analysis_rows(analysis, own.rows, min_cell)[1])

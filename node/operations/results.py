@@ -44,5 +44,8 @@ def fetch_analysis(reader: Reader, task: str = "", notify: Notify = ignore) -> A
         notify(f"looking for {result}")
         time.sleep(POLL_S)
     if found["status"] == "running":
-        raise OperationError(f"analysis {printable(found['task_name'])} has not finished: use `task result --wait`")
+        raise OperationError(
+            f"analysis {printable(found['task_name'])} has not finished: use `task result --wait`. "
+            "`task show` says what it waits for"
+        )
     return found

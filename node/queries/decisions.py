@@ -151,6 +151,8 @@ def _effects(work: Workspace, body: Decide) -> Iterator[str]:
             yield f"{who} holds the admission key, which stops working: only decisions will add members."
     if minted := minted_by(work.view, body.actions):
         yield f"The supply grows by {token_count(minted)}."
+    if offered := sum(action.amount for action in body.actions if action.kind is ActionKind.OFFER_STAKE):
+        yield f"The offered stake of {token_count(offered)} is minted too, once it is bonded."
 
 
 def _member_votes(work: Workspace, body: Decide) -> Iterator[str]:

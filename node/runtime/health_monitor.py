@@ -166,7 +166,7 @@ class Watch:
             yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
         for task in recent_tasks(state) if is_owner else ():
             for warning in node.participant.recipe_warnings(task.id):
-                remedy = "tell the requester, who cannot see this warning"
+                remedy = "correct the recipe, or tell its author; other members cannot see this warning"
                 yield Rated(Finding(Cause.RECIPE, "the recipe's author", f"{task_label(task)}: {warning}", remedy))
 
     def _handler_findings(self) -> Iterator[Rated]:

@@ -46,7 +46,7 @@ SHOWN_MODELS = 100
     )
 )
 def model() -> None:
-    """List, export and evaluate models, and make predictions.
+    """List, export (`get`) and evaluate models, and make predictions.
 
     These commands also work while the node is stopped.
     """

@@ -92,8 +92,9 @@ def _optional_risks(gate: Gate, context: Context, task: TaskView, entry: Entry) 
             SMALL_FILTER,
             [f"otherwise the node stops the analysis {one}, in which {why}" for one, why in small.items()],
         )
-    if has_row_sets(task) and (others or task.takes_part or row_set_warnings(store, context, task, entry)):
-        yield OVERLAPPING_GROUPS, []
+    if has_row_sets(task) and (small or others or task.takes_part or row_set_warnings(store, context, task, entry)):
+        also = f"without it, `--allow {SMALL_FILTER}` suffices only if other sites have such people too"
+        yield OVERLAPPING_GROUPS, [also] if small else []
     if absent := absence_warnings(gate, context, task, name):
         yield OTHER_SITES, absent
     if newcomer := newcomer_warning(store, context, task):

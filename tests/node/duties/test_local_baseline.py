@@ -79,3 +79,4 @@ async def test_a_slow_machine_leaves_rounds_out_instead_of_piling_them_up(tmp_pa
         for number in range(1, MAX_WAITING + 4):
             controls.note(trained(node, number))
         assert controls._receive.statistics().current_buffer_used == MAX_WAITING
+        assert controls._receive.receive_nowait().slot.number == 4, "the oldest rounds are skipped"

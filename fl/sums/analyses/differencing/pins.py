@@ -15,8 +15,8 @@ from .leverage import Bits
 OTHER_TIMES = "it reports survival at other times"
 
 UNRECOGNISED = (
-    "the node cannot tell which rows are the same (register the table once with a data dictionary, or add both "
-    "datasets with --unit)"
+    "the node cannot tell which rows are the same (that needs a table that is registered once with a data "
+    "dictionary, or the same identifiers, given with --unit, in both exports)"
 )
 
 

@@ -11,6 +11,7 @@ from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.rounds.publication import price_factor
 from bflnode.fl.formulas.plan import Plan as AnalysisPlan
 from bflnode.fl.formulas.text import plan_lines
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.node.api.errors import RpcError
 from bflnode.node.api.learning_types import OPEN, Task
 from bflnode.node.config.home import Home
@@ -79,7 +80,10 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
     specification, terms, manifest = order.body.specification, order.body.terms, order.model.manifest
     yield from order.warnings
     if order.plan:
-        yield from (f"Analysis {line}" for line in plan_lines(AnalysisPlan.from_bytes(order.plan)))
+        planned = AnalysisPlan.from_bytes(order.plan)
+        yield from (f"Analysis {line}" for line in plan_lines(planned))
+        if any(ANALYSIS_KINDS[one.kind].is_regression and one.site_effects == "fixed" for one in planned.analyses):
+            yield "By default, a regression gives each site its own intercept or baseline hazard (`site_effects`)."
     yield from task_notes(specification, terms, manifest)
     yield from participation_notes(manifest)
     yield from publishing_notes(specification, terms)

@@ -307,7 +307,7 @@ def _client_sentences(
         + f" Unchanged models, of which there were {unchanged}, do not count."
         * bool(unchanged),
         f"The client was in cluster {own.cluster}, of size {own.cluster_size}. "
-        f"kappa = R / ({weight}) = {_rounded_tokens(payout.kappa)} tokens (eq. 8), so its cluster earned "
+        f"kappa = R / ({weight}) = {_rounded_tokens(payout.kappa)} tokens (eq. 8 of BFLN), so its cluster earned "
         f"Gamma({own.cluster_size}) = kappa * {own.cluster_size}^{rho} = {_rounded_tokens(own.gamma)} tokens (eq. 7) "
         f"and each member Gamma / {own.cluster_size} = {plain_tokens(own.gross)}, rounded down.",
         f"Each client pays an aggregation fee of kappa / {len(labels)} = {plain_tokens(own.fee)} (eq. 9): "

@@ -22,6 +22,7 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.fl.data.manifest import ID_DIGITS, RECIPE_PREFIX, recipe_architecture
 from bflnode.fl.data.recipe_settings import Values
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.fl.recipes.folder import is_flower, recipe_digest, recipe_name
 from bflnode.fl.recipes.installation import Installation, RecipeConfig, RecipeError, Sandbox
 from bflnode.fl.recipes.learner import count_samples, trial
@@ -200,6 +201,11 @@ class RecipeStore:
             (place / _APPROVAL).unlink()
             sync_folder(place)
             shutil.rmtree(place)
+
+    def training_warnings(self, architecture_id: str, task_id: bytes) -> list[str]:
+        """What this site's training of a task has logged about its result. The texts are for the owner only."""
+        logs = sorted((self.place(architecture_id) / "logs").glob(f"{task_id.hex()[:32]}-*.log"))
+        return list(dict.fromkeys(text for log in logs for text in logged_alerts(log)))
 
     def installation(
         self,

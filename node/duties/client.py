@@ -257,8 +257,8 @@ class ClientWork(Work):
         else:
             plan = await self._plan(duty)
             store, rules = self._gate.store, None
-            is_analysis = not task_profile(duty.specification, duty.terms).has_model
-            if is_analysis and current.task.version > 1 and not current.task.is_private:
+            has_model = task_profile(duty.specification, duty.terms).has_model
+            if not has_model and current.task.version > 1 and not current.task.is_private:
                 rules = await self._site_rules(duty, plan, current.state_path)
             result = await tools.trainer.run(StatisticJob(current, str(plan.path), str(path), rules))
             await trio.to_thread.run_sync(record_objections, store.home, slot.task, result.objections)

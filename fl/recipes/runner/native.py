@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 from .adapter import Config, exchanged, placeholders, seed_all, seed_call
-from .channel import Arrays, Failure, Fault, OwnedArrays, require_like
+from .channel import Arrays, Failure, Fault, OwnedArrays, require_like, warn
 from .generators import warn_of_reseeding
 from .local_tensors import LocalTensors
 from .splits import Split, Splits
@@ -34,11 +34,17 @@ class NativeRecipe:
         if missing:
             raise Failure(Fault.INTERFACE, f"recipe.py must define {', '.join(missing)}: see `bflnode recipe new`.")
 
-    def describe(self, data: Path | None, config: Config) -> tuple[Arrays, list[str]]:  # noqa: ARG002 - see Adapter
+    def describe(self, data: Path | None, config: Config) -> tuple[Arrays, list[str]]:
         """The initial tensors and the names of the buffers."""
         self._build(config.seed, config)
         buffers = [name for name, _ in self._model.named_buffers()] if self._is_module else []
         tensors, self._model = exchanged(self._weights()), None
+        kept = [name for name in buffers if name.endswith("running_mean") and name not in tensors]
+        if kept and data is None:  # with data, training shows whether they change
+            warn(
+                f"the model file will have no tensor {kept[0]}. If training changes such batch statistics, the file "
+                "scores worse than the sites report: `bflnode recipe check` shows whether it does"
+            )
         return tensors, buffers
 
     def declare(self, data: Path | None, config: Config) -> dict[str, Any]:  # noqa: ARG002 - see Adapter

@@ -81,7 +81,17 @@ def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learnin
         click.echo(f"? task {printable(found['task_name'])} {UNTRAINED}", err=True)
     for caution in found.get("cautions", ()):
         click.echo(f"? {caution}", err=True)
+    show_recipe_warnings(home, found)
     return _decoded(found) if decodes and "base_path" in found else found
+
+
+def show_recipe_warnings(home: "Home", found: "learning_types.Model") -> None:
+    """Repeat this site's warnings about a recipe's result, such as trained tensors that the model file lacks."""
+    from bflnode.node.data.recipes import RecipeStore
+
+    if found["needs_code_approval"]:
+        for text in RecipeStore(home).training_warnings(found["architecture"], bytes.fromhex(found["task"])):
+            click.echo(f"? At this site, {text}.", err=True)
 
 
 def _mention_best(reader: "Reader", found: "learning_types.Model") -> None:
@@ -195,7 +205,8 @@ def refuse_recipe(found: "learning_types.Model", action: str) -> None:
     if not found["defines_inputs"]:
         raise CommandError(
             f"{action} does not work with a recipe, whose inputs and outputs only its own code knows: write the "
-            f"weights with `bflnode model get -o FILE`, {RECIPE_USE}"
+            f"weights with `bflnode model get -o FILE`, {RECIPE_USE}. "
+            "For another task's model, give --task, or make it the default with `bflnode model use TASK`"
         )
 
 

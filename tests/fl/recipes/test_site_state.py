@@ -1,6 +1,7 @@
 """A site keeps its own model and dataset. A new `NativeRecipe` stands for a restarted process."""
 
 import random
+import types
 from dataclasses import replace
 
 import numpy as np
@@ -134,3 +135,11 @@ def test_batch_statistics_that_are_not_exchanged_are_reported_and_survive_a_rest
     before, _, after = (run(recipe, action) for action in ("evaluate", "train", "evaluate"))
     assert "not exchanged: 0.running_mean, 0.running_var and " in capsys.readouterr().err
     assert before != after == run(frozen_backbone(get_weights), "evaluate")
+
+
+def test_a_requester_without_data_is_told_of_batch_statistics_that_stay_local(capsys):
+    config = types.SimpleNamespace(seed=0, settings={})
+    frozen_backbone(lambda model: model.state_dict()).describe(None, config)
+    assert capsys.readouterr().err == ""
+    frozen_backbone(lambda model: model[1].state_dict(prefix="1.")).describe(None, config)
+    assert "no tensor 0.running_mean" in capsys.readouterr().err

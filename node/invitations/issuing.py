@@ -81,7 +81,7 @@ def issue(home: Home, role: Role, addresses: list[str], expires_ms: int) -> Invi
     )
     store = issued_invitations(home)
     with store.locked():
-        store.put(invitation_key(invitation.proof), Issued(role, expires_ms))
+        store.save(invitation_key(invitation.proof), Issued(role, expires_ms))
     return invitation
 
 
@@ -92,7 +92,7 @@ def revoke(home: Home, name: str) -> list[str]:
         for key, issued in store.all().items():
             if issued.role.name != name or issued.is_revoked:
                 continue
-            store.put(key, replace(issued, is_revoked=True))
+            store.save(key, replace(issued, is_revoked=True))
             notes.append(f"the earlier invitation of {name} no longer works")
             sent = decisions.get(sent_key(issued.request)) if issued.request else None
             if sent is not None and not sent.ending:

@@ -94,7 +94,7 @@ class Reception:
                 # A second invitation at the same height yields the draft that was declined: list it again.
                 if not (self._decisions.add_approvals(file) or self._decisions.add(request)):
                     raise Rejection(Reason.LIMIT, fault="the inviting member has too many pending decisions")
-            self._issued.put(key, after)
+            self._issued.save(key, after)
 
     def _draft(self, role: Role, account: AccountId) -> DecisionFile:
         chain, holder = self._chain, self._names().get(role.name)

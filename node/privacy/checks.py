@@ -50,8 +50,9 @@ class Release:
 
 def check_policy(release: Release) -> None:
     """Apply the checks of all outputs, then those of the output's class."""
-    for check in (_not_rejected, _allowed_requester, _supported_terms):
-        check(release)
+    _not_rejected(release)
+    _allowed_requester(release)
+    _supported_terms(release)
     for check in CHECKS[output_class(release.task, release.entry)]:
         check(release)
 

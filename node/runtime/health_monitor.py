@@ -24,6 +24,7 @@ from bflnode.node.config.account_names import Names, stored_chain_names
 from bflnode.node.config.home import Home
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.formatting import duration
+from bflnode.node.invitations.applicant import Applicant
 from bflnode.node.keys.async_signing import KeyWatch
 from bflnode.node.p2p.network import Network
 from bflnode.node.p2p.peers import Peer, Peers
@@ -86,6 +87,7 @@ class MonitoredNode(Protocol):
     """The parts of a node that the health monitor reads."""
 
     agreement: AgreementDriver
+    applicant: Applicant
     blobs: BlobStore
     chain: Chain
     follower: Follower

@@ -58,7 +58,7 @@ class RecordFolder(Generic[Stored]):
         keys = sorted(path.stem for path in self._folder.glob("*.json"))
         return {key: record for key in keys if (record := self.get(key)) is not None}
 
-    def put(self, key: str, record: Stored) -> None:
+    def save(self, key: str, record: Stored) -> None:
         """Store a record durably."""
         if self.get(key) != record:
             write_durably(self.path(key), format_record(record).encode(), mode=KEY_MODE)

@@ -147,9 +147,9 @@ class SentDecisions(RecordFolder[SentDecision]):
             if is_new and not self.has_room(new.file.chain_id, new.sponsor):
                 return False
             if known is None or (known.ending and new.file.decision.number > known.file.decision.number):
-                self.put(new.key, new)
+                self.save(new.key, new)
             else:
-                self.put(new.key, known.merged(new.file))
+                self.save(new.key, known.merged(new.file))
         return True
 
     def add_approvals(self, file: DecisionFile) -> bool:
@@ -158,19 +158,19 @@ class SentDecisions(RecordFolder[SentDecision]):
             return False
         with self.locked():
             if known := self.copy_of(file):
-                self.put(known.key, replace(known.merged(file), is_discarded=False))
+                self.save(known.key, replace(known.merged(file), is_discarded=False))
         return known is not None
 
     def discard(self, file: DecisionFile) -> None:
         """Hide a decision, with its later drafts."""
         with self.locked():
             if known := self.get(sent_key(file)):
-                self.put(known.key, replace(known, is_discarded=True))
+                self.save(known.key, replace(known, is_discarded=True))
 
     def update(self, old: SentDecision, new: SentDecision) -> None:
         """Replace a decision unless it has changed meanwhile, and delete the oldest ended ones."""
         with self.locked():
             if self.get(old.key) == old:
-                self.put(new.key, new)
+                self.save(new.key, new)
             for sent in [sent for sent in self.of_chain(new.file.chain_id) if sent.ending][MAX_ENDED:]:
                 self.delete(sent.key)

@@ -295,7 +295,7 @@ class _Check:
     def _omitted(self, pooled: Vector, sent: _Step) -> set[bytes]:
         """The tasks in this site's matrix that another site may have left out."""
         cohort = released_cohort(self._store, self._task)
-        expected = {one.id: len(cohort & released_cohort(self._store, one)) for one in self._accounted(sent)}
+        expected = {bytes(one.id): len(cohort & released_cohort(self._store, one)) for one in self._accounted(sent)}
         return omitted_tasks(pooled, expected)
 
     def _pin(self, other: TaskView) -> Pin | None:

@@ -45,7 +45,7 @@ class CheckedImputation(ImputedRegression):
         return int(state.number("sweeps")) if "sweeps" in state.arrays else IMPUTATION_SWEEPS
 
     def _site_checks(self, state: State, variables: Vector) -> Parts:
-        return {"site_checks": [np.isnan(variables).any(), not self._may_separate(state, variables)]}
+        return {"site_checks": [bool(np.isnan(variables).any()), not self._may_separate(state, variables)]}
 
     def _may_separate(self, state: State, variables: Vector) -> bool:
         """Whether the site's complete and incomplete rows each pass the disclosure checks by themselves.

@@ -176,19 +176,18 @@ class ClientWork(Work):
     async def _released_before(self, duty: Train) -> BlobId | None:
         """An update of this round that is stored and that the gate has released."""
         model = self._find_trained(duty)
-        if model is not None and not await self._is_released(duty.slot, model, duty.terms):
+        if model is not None and not await self._is_released(duty.slot, model):
             if epsilon_asked(duty.terms):
                 return None  # without a ledger entry, nothing shows that it has noise
             await self._release_foreign(duty.slot, model)
         return model
 
-    async def _is_released(self, slot: Slot, model: BlobId, terms: Terms | None = None) -> bool:
+    async def _is_released(self, slot: Slot, model: BlobId) -> bool:
         """Whether the gate has released a model; raises `CannotFulfilError` if the policy forbids it by now."""
         context = self._tools.context()
         task = context.task(slot.task.hex())
         if task is None:
             return any(entry.blob == model.hex() for entry in self._gate.ledger.entries(slot.task.hex()))
-        task = replace(task, terms=terms or task.terms)
         return await look_at_data(task.specification, partial(self._gate.is_released, context, task, model))
 
     async def _release_foreign(self, slot: Slot, model: BlobId) -> None:

@@ -59,7 +59,8 @@ class LocalTensors:
         if names := self._unexchanged(changed, renamed):
             alert(
                 f"training changes tensors that are not exchanged: {name_list(names)}. Each site keeps its own, and "
-                "its metrics use them, but the task's model file lacks them: unless they are personal, return them "
+                "its metrics use them, but the task's model file lacks them, and may score far worse: "
+                "unless they are personal, return them "
                 "from get_weights, or call eval() on frozen layers in train"
             )
         is_finite = all(np.isfinite(one).all() for one in trained.values())

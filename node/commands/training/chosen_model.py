@@ -79,19 +79,20 @@ def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learnin
         )
     if found.get("is_initial"):  # nodes of version 0.1 don't say
         click.echo(f"? task {printable(found['task_name'])} {UNTRAINED}", err=True)
-    for caution in found.get("cautions", ()):
+    found["cautions"] = [*found.get("cautions", ()), *recipe_cautions(home, found, found["task"])]
+    for caution in found["cautions"]:
         click.echo(f"? {caution}", err=True)
-    show_recipe_warnings(home, found)
     return _decoded(found) if decodes and "base_path" in found else found
 
 
-def show_recipe_warnings(home: "Home", found: "learning_types.Model") -> None:
-    """Repeat this site's warnings about a recipe's result, such as trained tensors that the model file lacks."""
+def recipe_cautions(home: "Home", found: "learning_types.Model | learning_types.Task", task: str) -> list[str]:
+    """This site's warnings about a recipe's result, such as trained tensors that the model file lacks."""
     from bflnode.node.data.recipes import RecipeStore
 
-    if found["needs_code_approval"]:
-        for text in RecipeStore(home).training_warnings(found["architecture"], bytes.fromhex(found["task"])):
-            click.echo(f"? At this site, {text}.", err=True)
+    if not found["needs_code_approval"]:
+        return []
+    warnings = RecipeStore(home).training_warnings(found["architecture"], bytes.fromhex(task))
+    return [f"At this site, {text}." for text in warnings]
 
 
 def _mention_best(reader: "Reader", found: "learning_types.Model") -> None:

@@ -23,7 +23,7 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, notify, printable
 from bflnode.node.commands.proofs.proof import ANCHOR_KEYS, show_check_command, start_option, write_proof
-from bflnode.node.commands.training.chosen_model import show_recipe_warnings
+from bflnode.node.commands.training.chosen_model import recipe_cautions
 
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
@@ -151,10 +151,10 @@ def task_result(
         status = reader.task(reference=reference)["status"]
     if status not in (*ENDED, "valuing"):
         click.echo("? The task has not finished: --wait waits for its final model.", err=True)
-    for caution in found.get("cautions", ()):
+    found["cautions"] = [*found.get("cautions", ()), *recipe_cautions(home, found, found["task"])]
+    for caution in found["cautions"]:
         if as_json or caution not in proven["proven"].get("cautions", ()):
             click.echo(f"? {caution}", err=True)
-    show_recipe_warnings(home, found)
     answer = {**found, "status": status, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
     emit(answer | {key: proven[key] for key in ANCHOR_KEYS}, as_json, _render_result)
 

@@ -106,6 +106,7 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
     """
     from bflnode.node.commands.console.task_report import NO_FILE, render_task
     from bflnode.node.commands.datasets.approval import local_queries
+    from bflnode.node.commands.training.chosen_model import recipe_cautions
     from bflnode.node.stewardship.query_report import query_facts
 
     with reading(home) as reader:
@@ -113,6 +114,8 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
         has_query = not answer["has_model"] or (answer["terms"] or {}).get("schema", NO_FILE) != NO_FILE
         query = local_queries(home, reader, {answer["id"]: ""} if has_query else {}).get(answer["id"])
         names = labels_of(reader, home).names
+    if cautions := recipe_cautions(home, answer, answer["id"]):
+        answer["remarks"] = [*answer.get("remarks", ()), *cautions]
     lines = query_facts(query) if query else []
     emit({**answer, **({"query": query} if query else {})}, as_json, lambda _: render_task(answer, names, lines))
 

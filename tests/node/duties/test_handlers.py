@@ -41,6 +41,7 @@ from bflnode.node.duties.client import training_job
 from bflnode.node.duties.errors import CannotFulfilError
 from bflnode.node.duties.handlers import DutyWork
 from bflnode.node.duties.validator import differing
+from bflnode.node.privacy.context import Context
 from bflnode.node.runtime.node import Node
 from bflnode.node.state.journal import Journal
 from bflnode.node.workers.worker_protocol import LookAhead
@@ -347,6 +348,8 @@ async def test_what_a_private_model_tells_is_written_down_before_anybody_hears_o
     async with bench(tmp_path) as at:
         terms = replace(BFLN_TERMS, epsilon_milli=2000)
         duty = Train(at.slot, at.specification.initial_model, at.specification, at.soon_ms(), terms)
+        on_chain = Context.task  # the gate classifies an output by the chain's terms
+        monkeypatch.setattr(Context, "task", lambda context, key: replace(on_chain(context, key), terms=terms))
 
         def kill(*_: object, **__: object) -> None:
             raise KilledError

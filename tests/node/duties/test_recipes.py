@@ -109,6 +109,7 @@ if config.node_config.get("faulty"):
         assert "task 1 ('own'): bias is odd" in (await by_command(first, "health")).output
         for command in (("task", "result", "own"), ("model", "get", "--task", "own")):
             assert "bias is odd" in (await by_command(first, *command, "-o", tmp_path / command[0])).output
+        assert "bias is odd" in (await by_command(first, "task", "show", "own", "--json")).stdout
         assert "bias is odd" not in str(first.watch.warnings(is_owner=False))
 
 

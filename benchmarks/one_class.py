@@ -4,9 +4,9 @@
 
 Digits are partitioned so unevenly that some clients have one class, eight times per setting. Each partition trains for
 ten rounds with and without those clients. The benchmark prints the other clients' POST, and the accuracy of their
-received models on all test data. It takes five minutes.
+received models on all test data. It takes a minute.
 
-Recorded change in the accuracy of the received models: +.016 to -.014.
+Recorded change in the accuracy of the received models: +.013 to -.046 in round 10, and down to -.104 before.
 """
 
 from collections.abc import Iterator

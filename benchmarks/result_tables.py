@@ -28,8 +28,7 @@ BLOCK = re.compile(r"(<!-- (accuracies|differences|models|paper) ([^\n]*) -->\n)
 
 COMPARISONS: Mapping[str, Sequence[str]] = {
     "fashion": (
-        "label-skew-fashion-rate-10-rule",
-        "label-skew-fashion-rate-10-rule-seeds",
+        "default-fashion",
         "label-skew-fashion-rate-3",
         "label-skew-fashion-rate-3-seeds",
         "label-skew-fashion-rate-10",
@@ -40,32 +39,24 @@ COMPARISONS: Mapping[str, Sequence[str]] = {
         "label-skew-fashion-rate-20-seeds",
     ),
     "cifar10": (
-        "label-skew-cifar10-rate-3-rule",
+        "default-cifar10",
         "label-skew-cifar10-rate-3",
         "label-skew-cifar10-rate-3-others",
     ),
     "fashion-40": (
-        "label-skew-fashion-long-rule",
+        "default-fashion-long",
         "label-skew-fashion-long",
         "label-skew-fashion-long-rate-10",
     ),
-    "fashion-40-alphas": ("label-skew-fashion-long-rate-10-alphas", "label-skew-fashion-long-alphas"),
-    "cifar10-40": (
-        "label-skew-cifar10-long",
-        "label-skew-cifar10-long-others",
-        "label-skew-cifar10-long-rate-1",
-    ),
     "fashion-0.001": (
-        "label-skew-fashion-rule",
         "label-skew-fashion",
         "label-skew-fashion-seeds",
         "label-skew-fashion-more",
         "label-skew-fashion-others-seeds",
         "label-skew-fashion-fedproto",
     ),
-    "fashion-0.001-controls": ("label-skew-fashion-rule", "label-skew-fashion-controls"),
+    "fashion-0.001-controls": ("label-skew-fashion-controls",),
     "cifar10-0.001": (
-        "label-skew-cifar10-rule",
         "label-skew-cifar10",
         "label-skew-cifar10-seeds",
         "label-skew-cifar10-more",
@@ -73,33 +64,25 @@ COMPARISONS: Mapping[str, Sequence[str]] = {
         "label-skew-cifar10-others-seeds",
     ),
     "rotation": (
-        "feature-shift-rotation-rule",
+        "default-rotation",
         "feature-shift-rotation",
         "feature-shift-rotation-rate-10",
         "feature-shift-rotation-rate-10-others",
     ),
     "style": (
-        "feature-shift-style-rule",
+        "default-style",
         "feature-shift-style",
         "feature-shift-style-rate-10",
         "feature-shift-style-rate-10-others",
     ),
-    "uniform": ("uniform-test-rule", "uniform-test", "uniform-test-rate-10"),
-    "parts": ("label-skew-fashion-rate-3", "ablation"),
-    "interpolation-for-all": (
-        "label-skew-fashion-rate-3",
-        "interpolation",
-        "label-skew-fashion-rate-10",
-        "label-skew-fashion-rate-10-more",
-    ),
+    "uniform": ("default-uniform", "uniform-test", "uniform-test-rate-10"),
+    "parts": ("default-fashion", "ablation"),
 }
 """Experiments whose methods belong together. The first method is the one that the others are compared with."""
 
 METHODS: Mapping[str, str] = {
     "prior-rows-uniform": "**`prior-rows`**, uniform prior",
     "prior-rows": "**`prior-rows`**",
-    "prior-rows-one-model": "the same, single global model",
-    "prior-rows-prototypes": "the same, clusters by prototypes",
     "local": "local-only",
     "fedavg": "FedAvg",
     "fedprox": "FedProx",
@@ -128,11 +111,8 @@ PAPERS = tuple(method for method in METHODS if method != "local" and not method.
 PARTS: Mapping[str, str] = {
     "no-prior": "without logit adjustment",
     "no-momentum": "without momentum",
-    "no-interpolation": "without interpolation",
-    "no-memory": "without memory",
-    "prior-rows-one-model-rate-3": "without per-cluster models",
-    "no-rows": "without class-wise aggregation",
-    "no-mask": "without the mask of absent classes",
+    "plain": "with plain local training",
+    "one-model": "without per-cluster models",
 }
 """Methods that lack a part of `prior-rows`."""
 

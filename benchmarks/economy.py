@@ -16,7 +16,7 @@ import json
 import platform
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from statistics import mean
 from typing import Any
@@ -69,15 +69,13 @@ class Setting:
     shift: Shift = Shift()  # noqa: RUF009 - frozen
 
 
-DEFAULT = PriorRows(clusters=2, local_training="regularised")
-
 SETTINGS = (
-    Setting(name="digits, prior-rows, models by cluster", method=DEFAULT),
-    Setting(name="digits, prior-rows, one model", method=replace(DEFAULT, shared=1.0)),
+    Setting(name="digits, prior-rows, models by cluster", method=PriorRows()),
+    Setting(name="digits, prior-rows, one model", method=PriorRows(shared=1.0)),
     Setting(name="digits, paa", method=Paa()),
-    Setting(name="digits turned by 0 to 270 degrees, prior-rows", method=DEFAULT, shift=Shift(name="rotation")),
-    Setting(name="digits in four styles, prior-rows", method=DEFAULT, shift=Shift(name="style")),
-    Setting(name="a table of 30 numbers, prior-rows", method=PriorRows(clusters=2), data="table"),
+    Setting(name="digits turned by 0 to 270 degrees, prior-rows", method=PriorRows(), shift=Shift(name="rotation")),
+    Setting(name="digits in four styles, prior-rows", method=PriorRows(), shift=Shift(name="style")),
+    Setting(name="a table of 30 numbers, prior-rows", method=PriorRows(), data="table"),
 )
 
 

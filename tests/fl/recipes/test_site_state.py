@@ -1,7 +1,6 @@
 """A site keeps its own model and dataset. A new `NativeRecipe` stands for a restarted process."""
 
 import random
-import types
 from dataclasses import replace
 
 import numpy as np
@@ -19,7 +18,7 @@ from tests.fl.recipes.test_native import CONFIG, copied, recipe_of
 def run(tmp_path):
     def run(recipe, action="train", site="east"):
         (tmp_path / site).mkdir(exist_ok=True)
-        initial = copied(type(recipe)(recipe._code).describe(None, CONFIG)[0])
+        initial = copied(type(recipe)(recipe._code).describe(tmp_path, CONFIG)[0])
         found = getattr(recipe, action)(initial, tmp_path, replace(CONFIG, state=tmp_path / site))
         return found[1] if action == "train" else found
 
@@ -138,8 +137,7 @@ def test_batch_statistics_that_are_not_exchanged_are_reported_and_survive_a_rest
 
 
 def test_a_requester_without_data_is_told_of_batch_statistics_that_stay_local(capsys):
-    config = types.SimpleNamespace(seed=0, settings={})
-    frozen_backbone(lambda model: model.state_dict()).describe(None, config)
+    frozen_backbone(lambda model: model.state_dict()).describe(None, CONFIG)
     assert capsys.readouterr().err == ""
-    frozen_backbone(lambda model: model[1].state_dict(prefix="1.")).describe(None, config)
+    frozen_backbone(lambda model: model[1].state_dict(prefix="1.")).describe(None, CONFIG)
     assert "no tensor 0.running_mean" in capsys.readouterr().err

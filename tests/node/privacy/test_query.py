@@ -99,7 +99,11 @@ async def test_the_commands_show_the_query_and_other_machines_get_no_figures(tmp
         assert "kept" not in json.dumps((await methods.call("status", {}))["pending_tasks"])
 
         assert "will stop the analysis describe before any of its counts leave" in await ask("show", "oldest")
-        assert [one["option"] for one in oldest["query"]["risks"]] == ["--exact", "--allow small-filter"]
+        assert [one["option"] for one in oldest["query"]["risks"]] == [
+            "--exact",
+            "--allow small-filter",
+            "--allow overlapping-groups",
+        ]
         assert "omit --allow" in complaint(
             await by_command(node, "task", "approve", "plan", "--exact", "--allow", "x"), 1
         )

@@ -15,12 +15,16 @@ from bflnode.consensus.chain.terms import (
     RECIPE_PREFIX,
     LocalTraining,
     Pay,
+    RecipeTraining,
     Terms,
     compresses,
+    is_compared_by_recipe,
     is_valued_by_recipe,
     sums_of,
+    trains_module,
 )
 from bflnode.fl.aggregate.registry import STRATEGIES
+from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 
 _METHOD_LABELS = {
@@ -126,6 +130,14 @@ class TaskProfile:
     """The part of validation that needs torch; empty if there is none."""
     valuation_needs_approval: bool
     """Contribution evaluation runs code that a validator's owner must have approved."""
+    aggregation_needs_approval: bool = False
+    """Prototypes come from code that a validator's owner must have approved."""
+    trains_module: bool = False
+    """The model is a recipe's, and bflnode trains it like a built-in network."""
+    has_classes: bool = True
+    """The specification's classes are those of the labels. Otherwise one class stands for all of a site's samples."""
+    takes_imported_data: bool = True
+    """bflnode reads the site's dataset. Otherwise the recipe does."""
 
     @property
     def counts_in_pins(self) -> bool:
@@ -142,6 +154,12 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
     is_private = terms is not None and terms.epsilon_milli > 0
     has_recipe = not defines_inputs(specification.architecture)
     trains_network = method is Method.MEAN and not has_recipe
+    training = RecipeTraining.LOOP if terms is None else terms.recipe_training
+    has_classes = not has_recipe or (trains_module(terms) and specification.classes > 1)
+    has_own_loop = has_recipe and not trains_module(terms)
+    may_personalise = method is Method.MEAN and not (has_own_loop or is_private)
+    # With its own loop, a recipe must ask for a baseline: a second copy of its model may not fit in memory.
+    has_baseline = training is not RecipeTraining.LOOP if has_recipe else not is_analysis
     is_regularised = terms is not None and terms.local_training is LocalTraining.REGULARISED
     strategy = STRATEGIES[specification.rule.name.lower().replace("_", "-")]
     return TaskProfile(
@@ -154,7 +172,7 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         has_model=not is_analysis,
         defines_inputs=not has_recipe,
         publishes_count=not is_analysis,
-        publishes_class_counts=not (is_private or is_masked or has_recipe),
+        publishes_class_counts=has_classes and not (is_private or is_masked),
         colluders=sums.colluders if sums is not None and is_masked else None,
         offers_shared_noise=sums is not None and sums.shares_noise,
         pins_cohort=is_masked and not is_private,
@@ -169,15 +187,28 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
             is_newton=method in (Method.NEWTON, Method.TREES), is_private=is_private, has_prior=strategy.has_prior
         ),
         allows_memory=sums is None and not is_private,
-        keeps_personal_model=is_regularised and strategy.has_prior and trains_network and not is_private,
-        has_baseline=not (is_analysis or has_recipe),  # a second copy of a recipe's model may not fit in memory
-        trains_baseline=trains_network,
+        keeps_personal_model=is_regularised and strategy.has_prior and may_personalise,
+        has_baseline=has_baseline,
+        trains_baseline=has_baseline and method is Method.MEAN,
         scores_after_round=method in (Method.NEWTON, Method.CLASS_MEANS, Method.TREES),
         shows_job_errors=not trains_network,
         needs_torch=trains_network,
         torch_validation=_torch_validation(specification, terms) if sums is None and not has_recipe else "",
         valuation_needs_approval=is_valued_by_recipe(specification, terms),
+        aggregation_needs_approval=is_compared_by_recipe(specification, terms),
+        trains_module=trains_module(terms),
+        has_classes=has_classes,
+        takes_imported_data=not has_recipe or training is RecipeTraining.MODULE_ON_IMPORTS,
     )
+
+
+def recipe_training(recipe: RecipeSpec | None) -> RecipeTraining:
+    """The term that a task with this recipe must state."""
+    if recipe is None:
+        return RecipeTraining.LOOP
+    if recipe.module is None:
+        return RecipeTraining.LOOP_WITH_BASELINE if recipe.has_baseline else RecipeTraining.LOOP
+    return RecipeTraining.MODULE if recipe.module.loads_data else RecipeTraining.MODULE_ON_IMPORTS
 
 
 def profile_of(task: TaskLike) -> TaskProfile:

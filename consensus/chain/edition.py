@@ -205,6 +205,9 @@ class Rules:
     has_second_tree_version: bool = False
     """New trees tell small values apart, and send unseen levels with the majority. Else an empty cell may mean yes."""
 
+    has_own_models: bool = False
+    """bflnode may train a recipe's model like a built-in network. Else each recipe brings its own training loop."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -275,6 +278,7 @@ _SIXTH = replace(
     has_stake_offers=True,
     removes_votes=True,
     has_second_tree_version=True,
+    has_own_models=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

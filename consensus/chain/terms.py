@@ -143,11 +143,24 @@ class Screen(IntEnum):
     UNSET = 0
     """Off in a stored task. `terms_in_force` replaces it by `AUTO` where the rules screen."""
     AUTO = 1
-    """On for built-in models that are combined by the mean."""
+    """On for models that bflnode trains and that are combined by the mean."""
     OFF = 2
     ON = 3
     STRICT = 4
     """Also leaves out updates that fail the agreement test."""
+
+
+class RecipeTraining(IntEnum):
+    """How a recipe's model is trained. It repeats the manifest, which consensus cannot read; nodes compare the two."""
+
+    LOOP = 0
+    """By the recipe's own training loop. Also the value of a task without a recipe."""
+    LOOP_WITH_BASELINE = 1
+    """By its own loop, which also trains a local-only baseline."""
+    MODULE = 2
+    """By bflnode, on the data that the recipe loads."""
+    MODULE_ON_IMPORTS = 3
+    """By bflnode, on an imported dataset."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,6 +222,7 @@ class Terms(Record):
     screen: Screen = Screen.UNSET
     min_steps: Annotated[int, Between(0, 1000)] = 0
     """A client whose epochs have fewer optimiser steps adds epochs. Consensus never reads it."""
+    recipe_training: RecipeTraining = RecipeTraining.LOOP
 
     @property
     def is_of_tables(self) -> bool:
@@ -280,6 +294,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "input_version": rules.has_input_versions,
         "optimiser": rules.has_server_optimisers,
         "selection": rules.has_selection,
+        "recipe_training": rules.has_own_models,
         "screen": rules.screens_updates,
         "local_training": rules.has_regularised_training,
         "min_steps": rules.has_regularised_training,
@@ -363,8 +378,18 @@ def screen_of(specification: TaskSpecification, terms: Terms | None) -> Screen:
         return Screen.OFF
     if terms.screen is not Screen.AUTO:
         return terms.screen
-    is_built_in = not specification.architecture.startswith(RECIPE_PREFIX)
-    return Screen.ON if is_built_in and specification.combination is Combination.MEAN else Screen.OFF
+    has_own_loop = specification.architecture.startswith(RECIPE_PREFIX) and not trains_module(terms)
+    return Screen.ON if not has_own_loop and specification.combination is Combination.MEAN else Screen.OFF
+
+
+def trains_module(terms: Terms | None) -> bool:
+    """Whether the task has a recipe whose model bflnode trains like a built-in network."""
+    return terms is not None and terms.recipe_training in (RecipeTraining.MODULE, RecipeTraining.MODULE_ON_IMPORTS)
+
+
+def is_compared_by_recipe(specification: TaskSpecification, terms: Terms | None) -> bool:
+    """Whether prototypes need code that only the validators that accept the task are known to have."""
+    return trains_module(terms) and specification.similarity is Similarity.PROTOTYPES
 
 
 def has_solver_state(terms: Terms | None) -> bool:
@@ -478,6 +503,9 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
     if compresses(terms) != (terms.compressed_bytes > 0):
         fault = f"is {terms.compressed_bytes} with the compression {terms.compression.name.lower()}"
         yield FieldFault("terms.compressed_bytes", fault, "give the size of a compressed update, and otherwise 0")
+    has_recipe = terms.manifest != NO_BLOB and specification.architecture.startswith(RECIPE_PREFIX)
+    if terms.recipe_training is not RecipeTraining.LOOP and not has_recipe:
+        yield FieldFault("terms.recipe_training", "is set, but the task has no recipe", "omit it")
     if terms.sums is not None:
         yield from _sum_faults(specification, terms, terms.sums)
     if terms.screen is Screen.STRICT and terms.epsilon_milli:

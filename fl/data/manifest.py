@@ -76,6 +76,43 @@ class EncoderSpec:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ModuleSpec:
+    """The `torch.nn.Module` of a recipe without a training loop, which bflnode trains like a built-in network.
+
+    Attributes:
+        head: names of the classifier head's weight and, if it is sent, its bias. Empty with the recipe's own loss.
+        classes: the number of logits; 0 with the recipe's own loss.
+        class_names: in label order; empty if the classes are only numbered.
+        input_shape: the shape of one sample; empty if it is unknown or varies.
+        loads_data: whether the recipe has its own `load_data`. Otherwise it trains on an imported dataset.
+    """
+
+    head: tuple[str, ...] = ()
+    classes: int = 0
+    class_names: tuple[str, ...] = ()
+    input_shape: tuple[int, ...] = ()
+    loads_data: bool = False
+
+    def __post_init__(self) -> None:
+        _require(type(self.classes) is int and type(self.loads_data) is bool, "the module's description is malformed")
+        _require(len(self.head) <= 2 and _are_names(self.head), "the classifier head is not a weight and a bias")
+        _require(self.classes >= 2 if self.head else self.classes == 0, "a classifier needs a head and two classes")
+        _require(_are_names(self.class_names), "classes need unique, printable names")
+        named = len(self.class_names)
+        _require(named in (0, self.classes), f"{named} classes are named, but the model has {self.classes} logits")
+        is_shape = all(type(side) is int and side > 0 for side in self.input_shape)
+        is_bounded = (
+            is_shape and len(self.input_shape) < MAX_DIMENSIONS and math.prod(self.input_shape) <= MAX_FILE_SIZE
+        )
+        _require(is_bounded, "the model's input shape is not supported")
+
+    @property
+    def head_name(self) -> str:
+        """The head's path for `torch.nn.Module.get_submodule`; empty if the model is a bare `Linear` or has no head."""
+        return self.head[0].rpartition(".")[0] if self.head else ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class RecipeSpec:
     """Training code that data owners install themselves, and the tensors that it exchanges.
 
@@ -85,6 +122,8 @@ class RecipeSpec:
         tensors: in the recipe's own order, which matters to code that takes them by position.
         statistics: names of tensors that are measured instead of learned, such as BatchNorm's, in ascending order.
         settings: the task's values for settings that the recipe declares; `digest` does not cover them.
+        module: set if bflnode trains the recipe's model; None if the recipe has its own training loop.
+        has_baseline: whether a recipe with its own loop asks for the local-only baseline.
     """
 
     name: str
@@ -92,6 +131,8 @@ class RecipeSpec:
     tensors: tuple[TensorSpec, ...]
     statistics: tuple[str, ...] = ()
     settings: Values = ()
+    module: ModuleSpec | None = None
+    has_baseline: bool = False
 
     def __post_init__(self) -> None:
         try:
@@ -112,6 +153,15 @@ class RecipeSpec:
         _require(self.statistics == tuple(sorted(statistics & set(names))), "statistics are not sorted tensor names")
         learned = (spec for spec in self.tensors if spec.dtype is DType.F32 and spec.name not in statistics)
         _require(any(spec.elements for spec in learned), "the model has no trainable floating-point tensor")
+        if self.module is not None:
+            self._check_head(self.module)
+
+    def _check_head(self, module: ModuleSpec) -> None:
+        floats = {spec.name: spec for spec in self.tensors if spec.dtype is DType.F32 and spec.elements}
+        for name, dimensions in zip(module.head, (2, 1), strict=False):
+            _require(name in floats and name not in self.statistics, f"the head's {name} is not a trained tensor")
+            shape = floats[name].shape
+            _require((len(shape), shape[:1]) == (dimensions, (module.classes,)), f"{name} has no row for each class")
 
     @property
     def architecture_id(self) -> str:
@@ -178,6 +228,11 @@ class TaskManifest:
         """The task's settings for its recipe; empty without a recipe."""
         return () if self.recipe is None else self.recipe.settings
 
+    @property
+    def module(self) -> ModuleSpec | None:
+        """The recipe's model, if bflnode trains it."""
+        return None if self.recipe is None else self.recipe.module
+
     def to_bytes(self) -> bytes:
         """Canonical JSON. Unset parts are omitted, so that a new optional part changes no existing manifest."""
         encoder, recipe = self.preprocessing.encoder, self.recipe
@@ -229,14 +284,29 @@ def is_recipe(architecture_id: str) -> bool:
 def _recipe_document(recipe: RecipeSpec) -> dict[str, Any]:
     tensors = [(spec.name, spec.dtype.value, spec.shape) for spec in recipe.tensors]
     document = {"name": recipe.name, "digest": recipe.digest, "tensors": tensors, "statistics": recipe.statistics}
-    return {**document, "settings": dict(recipe.settings)} if recipe.settings else document
+    optional = {
+        "settings": dict(recipe.settings),
+        "module": None if recipe.module is None else asdict(recipe.module),
+        "has_baseline": recipe.has_baseline,
+    }
+    return document | {key: value for key, value in optional.items() if value}
 
 
 def _recipe(document: dict[str, Any]) -> RecipeSpec:
     tensors = tuple(TensorSpec(name, DType(dtype), tuple(shape)) for name, dtype, shape in document["tensors"])
-    statistics = tuple(document["statistics"])
-    spec = RecipeSpec(name=document["name"], digest=document["digest"], tensors=tensors, statistics=statistics)
-    return replace(spec, settings=tuple(document["settings"].items())) if "settings" in document else spec
+    return RecipeSpec(
+        name=document["name"],
+        digest=document["digest"],
+        tensors=tensors,
+        statistics=tuple(document["statistics"]),
+        settings=tuple(document.get("settings", {}).items()),
+        module=_optional(_module, document.get("module")),
+        has_baseline=bool(document.get("has_baseline")),
+    )
+
+
+def _module(document: dict[str, Any]) -> ModuleSpec:
+    return ModuleSpec(**document | {key: tuple(document[key]) for key in ("head", "class_names", "input_shape")})
 
 
 Part = TypeVar("Part")

@@ -34,7 +34,7 @@ class TaskModel(Protocol):
 
     @property
     def classes(self) -> int:
-        """Number of classes; 1 for a recipe."""
+        """Number of classes; 1 for a recipe without a classifier head."""
 
     @property
     def table(self) -> TensorTable:
@@ -112,6 +112,10 @@ class RecipeModel:
     table: TensorTable
     classes: int = 1
 
+    def __post_init__(self) -> None:
+        if self.recipe.module is not None and self.recipe.module.classes:
+            object.__setattr__(self, "classes", self.recipe.module.classes)
+
     @property
     def id(self) -> str:
         """The architecture id, which contains the recipe's hash."""
@@ -135,8 +139,9 @@ class RecipeModel:
 
     @property
     def roles(self) -> TensorRoles:
-        """The declared statistics. A tensor's name means nothing here."""
-        return TensorRoles(statistics=frozenset(self.recipe.statistics))
+        """The declared head and statistics. A tensor's name means nothing here."""
+        head = () if self.recipe.module is None else self.recipe.module.head
+        return TensorRoles(frozenset(head), frozenset(self.recipe.statistics))
 
     @property
     def network(self) -> Architecture:

@@ -24,7 +24,7 @@ from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_models import model_of
 from bflnode.node.privacy.gate import Plan
-from bflnode.node.task_profile import task_profile
+from bflnode.node.task_profile import recipe_training, task_profile
 from bflnode.node.workers.aggregation_jobs import choice_name, strategy_of
 from bflnode.node.workers.round_schemes import UpdateCheck, round_scheme
 from bflnode.node.workers.sum_jobs import max_state_bytes, sum_files, sum_task
@@ -60,13 +60,18 @@ def check_model(specification: TaskSpecification, terms: Terms | None, model: Ta
         )
     if terms is None:
         return
-    if manifest_id(terms) != NO_BLOB and terms.class_names not in ((), model.manifest.class_names):
+    if terms.recipe_training is not recipe_training(model.manifest.recipe):
+        raise ValueError("its manifest and its terms differ on how the recipe is trained")
+    class_names = (model.manifest.module or model.manifest).class_names
+    if manifest_id(terms) != NO_BLOB and terms.class_names not in ((), class_names):
         raise ValueError("its manifest and its terms name different classes")
     if compresses(terms) and terms.compressed_bytes != (size := compressed_format(model).size_bytes):
         raise ValueError(f"its compressed updates have {size} bytes, but its terms say {terms.compressed_bytes}")
+    has_head, has_own_loop = bool(model.roles.class_rows), model.manifest.module is None
+    has_probe = specification.similarity is Similarity.PROTOTYPES or specification.probe_set != NO_BLOB
     unsupported = {
-        "prototypes": specification.similarity is Similarity.PROTOTYPES or specification.probe_set != NO_BLOB,
-        choice_name(specification.rule.name): strategy_of(specification).needs_class_rows,
+        "prototypes": has_probe and not has_head,
+        choice_name(specification.rule.name): strategy_of(specification).needs_class_rows and has_own_loop,
         "epsilon": terms.epsilon_milli > 0,
         "a schema": terms.schema != NO_BLOB,
     }

@@ -34,6 +34,7 @@ from bflnode.consensus.chain.terms import (
     ImageShifts,
     LocalTraining,
     Pay,
+    RecipeTraining,
     Screen,
     Terms,
     contract_faults,
@@ -109,6 +110,7 @@ class TaskInputs:
     compressed_bytes: int = 0
     files: tuple[tuple[BlobId, bytes], ...] = field(default=(), repr=False)
     plan: BlobId = NO_BLOB
+    recipe_training: RecipeTraining = RecipeTraining.LOOP
 
 
 PLAN_SETTINGS = "an analysis plan (formula, subset, outcome or analyses)"

@@ -45,6 +45,10 @@ GRADIENT = {
     "needs_torch": True,
     "torch_validation": "",
     "valuation_needs_approval": False,
+    "aggregation_needs_approval": False,
+    "trains_module": False,
+    "has_classes": True,
+    "takes_imported_data": True,
 }
 PROTECTED = {"publishes_class_counts": False, "needs_current_chain": True, "allows_memory": False}
 MASKED = PROTECTED | {
@@ -65,6 +69,8 @@ OWN_CODE = NO_NETWORK | {
     "defines_inputs": False,
     "publishes_class_counts": False,
     "needs_code_approval": True,
+    "has_classes": False,
+    "takes_imported_data": False,
     "has_baseline": False,
 }
 

@@ -1,23 +1,50 @@
 """Generates two tables of docs/reference/task-file.md. `make docs` runs it."""
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import Any
 
-from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION, rules_of
-from bflnode.node.tasks.builder import toml_spelling
-from bflnode.node.tasks.conditions import ALWAYS, SETTING, Condition, Conflict
-from bflnode.node.tasks.conflicts import CONFLICTS, NEEDED_RULES
-from bflnode.node.tasks.task_file import setting_schemas
-from bflnode.node.tasks.venues import VENUES
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.node.tasks.assembly import resolve_settings
+from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.task_file import parse_settings, setting_schemas
+from bflnode.node.tasks.venues import PUBLISHED, VENUES
 
 PAGE = Path(__file__).parents[1] / "reference" / "task-file.md"
+
+_SCHEMA = {"target": "ill", "classes": {"no": [0], "yes": [1]}, "columns": {"age": {"centre": 50, "scale": 10}}}
+
+KINDS: Mapping[str, Mapping[str, Any]] = {
+    "gradient steps": {"architecture": "mlp/1x8x8/10"},
+    "masked gradient steps": {"architecture": "mlp/1x8x8/10", "secure_aggregation": True},
+    "recipe": {"recipe": "folder"},
+    "Newton's method": {"schema": _SCHEMA, "solver": "newton"},
+    "class means": {"encoder": "minilm", "epsilon": 2, "solver": "class-means"},
+    "trees": {"schema": _SCHEMA, "architecture": "trees"},
+}
+"""The columns of the feature matrix, each with the settings of a typical task."""
+
+FEATURES: Mapping[str, Mapping[str, Any]] = {
+    "`epsilon`": {"epsilon": 2},
+    "`shared_noise`": {"epsilon": 2, "shared_noise": True},
+    "`secure_aggregation`": {"secure_aggregation": True},
+    "several `clusters`": {"clusters": 2},
+    "`screen`": {"screen": "on"},
+    "robust aggregation": {"combination": "median"},
+    "`compression`": {"compression": "int8"},
+    "`initial`": {"initial": "model.safetensors"},
+    "`server_optimiser`": {"server_optimiser": "adam"},
+    "`select`": {"select": "accuracy"},
+    "Shapley pay": {"pay": "shapley", "validation": "samples.npz"},
+}
+"""Its rows, each with the settings that turn the feature on."""
 
 
 def current_page() -> str:
     """The page as it should be."""
     page = PAGE.read_text(encoding="utf-8")
-    for source, rows in (("venues", _default_rows()), ("conflicts", _conflict_rows())):
+    for source, rows in (("venues", _default_rows()), ("conflicts", _feature_rows())):
         before, marker, rest = page.partition(f"<!-- Generated from node/tasks/{source}.py. -->\n\n")
         assert marker, f"{PAGE} has lost its marker for {source}"
         page = before + marker + _table(*rows) + re.sub(r"\A(\|.*\n)*", "", rest)
@@ -43,33 +70,26 @@ def _default_rows() -> Iterator[list[str]]:
             yield [f"`{key}`", *cells]
 
 
-def _conflict_rows() -> Iterator[list[str]]:
-    yield ["setting", "refused", "reason"]
-    merged: dict[tuple[str, str], list[Condition]] = {}
-    for conflict in (conflict for conflicts in CONFLICTS.values() for conflict in conflicts):
-        merged.setdefault((_circumstances(conflict), conflict.reason), []).extend(conflict.settings)
-    for flag in sorted(NEEDED_RULES, key=_first_edition):
-        merged.setdefault((f"before edition {_first_edition(flag)}", ""), []).extend(NEEDED_RULES[flag])
-    for (circumstances, reason), settings in merged.items():
-        yield [_names(settings), circumstances, reason]
+def _feature_rows() -> Iterator[list[str]]:
+    """Try each pair with the checks of `task publish`. Features with the same answers share a row."""
+    assert all(map(_is_accepted, KINDS.values())), "a typical task is refused by itself"
+    merged: dict[tuple[str, ...], list[str]] = {}
+    for name, feature in FEATURES.items():
+        answers = tuple("yes" if _is_accepted({**kind, **feature}) else "no" for kind in KINDS.values())
+        assert "yes" in answers, f"no task accepts the settings for {name}"
+        merged.setdefault(answers, []).append(name)
+    yield ["feature", *KINDS]
+    for answers, names in merged.items():
+        yield [", ".join(names), *answers]
 
 
-def _first_edition(flag: str) -> int:
-    return next(number for number in range(FIRST_EDITION, LATEST_EDITION + 1) if getattr(rules_of(number), flag))
-
-
-def _circumstances(conflict: Conflict) -> str:
-    venues = ", ".join(venue.name for venue in VENUES if conflict in venue.unsupported + venue.required)
-    present = _names(one for one in conflict.others if not one.is_absence and one is not ALWAYS)
-    absent = _names(one for one in conflict.others if one.is_absence)
-    return " ".join(
-        f"{word} {names}" for word, names in (("in", venues), ("with", present), ("without", absent)) if names
-    )
-
-
-def _names(conditions: Iterable[Condition]) -> str:
-    templates = dict.fromkeys(condition.title or condition.label for condition in conditions)
-    return SETTING.sub(lambda found: f"`{toml_spelling(found[1], found[2] or '')}`", ", ".join(templates))
+def _is_accepted(values: Mapping[str, Any]) -> bool:
+    settings = parse_settings({"name": "example", "reward": 1, **values})
+    try:
+        resolve_settings(settings, PUBLISHED, rules_of(LATEST_EDITION))
+    except OrderError:
+        return False
+    return True
 
 
 if __name__ == "__main__":

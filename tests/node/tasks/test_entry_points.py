@@ -423,16 +423,19 @@ def test_help_lists_each_flag_under_a_heading() -> None:
 
 
 def test_the_reference_has_each_setting_with_its_values_default_and_spellings() -> None:
-    page = (Path(__file__).parents[3] / "docs" / "reference" / "task-file.md").read_text()
+    reference = Path(__file__).parents[3] / "docs" / "reference"
+    page = (reference / "task-file.md").read_text()
     section = page.partition("\n## Settings\n")[2].partition("\n## ")[0]
     rows = {
         key: [cell.strip() for cell in rest.split("|")] for key, rest in re.findall(r"(?m)^\| `(\S+)` \|(.*)", section)
     }
     assert rows.keys() == setting_schemas().keys()
+    flags = (reference / "cli.md").read_text().partition("# `bflnode testnet run`")[2].partition("# `bflnode ")[0]
+    experiments = " ".join(page.partition("also exist outside `[task]`")[2].partition("\n\n")[0].split())
+    assert {key: own or key for key, own in re.findall(r"`(\S+?)`(?: \(`(\S+?)`\))?", experiments)} == EXPERIMENT_KEYS
     for key, schema in setting_schemas().items():
-        values, default, flag, own, *_ = rows[key]
-        assert flag.strip("`") == ("" if flag_spelling(key) == key else flag_spelling(key)), key
-        assert own.strip("`") == EXPERIMENT_KEYS.get(key, ""), key
+        values, default, *_ = rows[key]
+        assert flag_spelling(key) in (key, *re.findall(r"--[\w-]+", flags)), key
         if schema.get("default") not in (None, "", []):
             assert json.loads(default.strip("`")) == schema["default"], key
         if "enum" in schema:

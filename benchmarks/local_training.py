@@ -13,7 +13,16 @@ plain / regularised, and their difference ± its standard error over the seeds. 
     ECE       its expected calibration error, in ten bins of the predicted class's probability, over all sites
     GLOBAL    accuracy of the last received model on all sites' test data
 
-`tabular_data` lists the tables, and docs/explanation/learning.md has the results.
+`tabular_data` lists the tables. They default to plain training because of these differences (regularised minus plain,
+on one AMD EPYC core). GLOBAL differs only for ResNet-18, by +.022 ± .017.
+
+    data                                               seeds  POST          log loss      ECE
+    Banking77 with MiniLM, 4,000 texts at 20 sites     5       .000 ± .001  -.003 ± .002   .000 ± .001
+    ResNet-18, 400 CIFAR-10 images, 4 sites, 3 rounds  2      +.004 ± .013  -.037 ± .041  -.005 ± .013
+    heart disease                                      5      -.006 ± .003  +.007 ± .009  +.001 ± .005
+    stroke                                             5      -.003 ± .003  +.009 ± .008  +.008 ± .005
+    German credit                                      5      +.001 ± .004  -.003 ± .001  +.007 ± .004
+    Lending Club                                       5      -.002 ± .001  +.002 ± .002  +.001 ± .000
 """
 
 import argparse

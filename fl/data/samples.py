@@ -182,6 +182,10 @@ class LabelledData:
         """Number of samples of each class."""
         return tuple(np.bincount(self.labels, minlength=self.classes).tolist())
 
+    def batch(self, indices: NDArray[np.int64]) -> tuple[NDArray[Any], NDArray[Any]]:
+        """Copies of the inputs at the indices, and of their numeric targets or else their labels."""
+        return self.inputs[indices], (self.labels if self.targets is None else self.targets)[indices]
+
     def take(self, indices: NDArray[np.int64]) -> "LabelledData":
         """Copies of the samples at the indices, in their order."""
         taken = object.__new__(LabelledData)  # unchecked: what holds for all samples holds for some

@@ -35,6 +35,8 @@ from .dimensions import (
     SPLINE_KNOTS,
 )
 from .model_file import without_description
+from .roles import DECISION as DECISION
+from .roles import TensorRoles, roles_by_name
 
 if TYPE_CHECKING:
     from .networks import Classifier
@@ -69,8 +71,8 @@ ALL_NAMES = (*NAMES, SPLINES, forest.TREES)
 DENSE = ("linear", "mlp")
 """Those of dense layers alone: they learn tables, and can be trained privately."""
 
-DECISION = "decision."
-"""How names of the decision layer's tensors begin, which have a row for each class; the rest is the representation."""
+OWN = "own"
+"""The name of a user's own module; see `own_network`."""
 
 MASKED_BIAS = -(2.0**20)
 """The bias of a class that a personalised export rules out: a model file cannot hold minus infinity."""
@@ -135,6 +137,11 @@ class Architecture:
     _layers: tuple[_Layer, ...]
     trees: int = 0
     depth: int = 0
+
+    @property
+    def roles(self) -> TensorRoles:
+        """The classifier head and BatchNorm's statistics."""
+        return roles_by_name(spec.name for spec in self.table.tensors)
 
     def initial_weights(self, seed: int) -> bytes:
         """Weights to start from: the same bytes for a seed on every machine, whatever the version of torch.

@@ -7,6 +7,7 @@ import copy
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from math import prod
 from typing import Any
 
 import numpy as np
@@ -26,6 +27,14 @@ SURELY_FINITE = 2.0**100
 
 float32 ends at 2^128; in models trained on digits no such sum is beyond 2^4."""
 
+_determinism = "error"
+
+
+def allow_nondeterministic_kernels() -> None:
+    """From now on, only warn of a kernel without a deterministic form: users' models may need one, mostly on a GPU."""
+    global _determinism
+    _determinism = "warn"
+
 
 @contextmanager
 def repeatable_torch(threads: int) -> Iterator[None]:
@@ -44,7 +53,7 @@ def repeatable_torch(threads: int) -> Iterator[None]:
     fill_before = filling.fill_uninitialized_memory
     os.environ.setdefault("CUBLAS_WORKSPACE_CONFIG", ":4096:8")  # without it deterministic CUDA refuses to run
     torch.set_num_threads(threads)
-    torch.set_deterministic_debug_mode("error")
+    torch.set_deterministic_debug_mode(_determinism)
     filling.fill_uninitialized_memory = False
     try:
         yield
@@ -112,12 +121,21 @@ def finite(found: NDArray[np.float32]) -> NDArray[np.float64]:
     return np.nan_to_num(found, nan=0.0).astype(np.float64)
 
 
+def as_tensor(inputs: NDArray[Any]) -> torch.Tensor:
+    """A copy of inputs as a model takes them: `as_float`, but int64 values, such as token ids, stay."""
+    return torch.from_numpy((inputs if inputs.dtype == np.int64 else as_float(inputs)).copy())
+
+
+def inference_batch(module: nn.Module, inputs: Inputs) -> int:
+    """`INFERENCE_BATCH`, or fewer samples if a user's model has large inputs."""
+    limit = next((part.max_batch_values for part in module.modules() if isinstance(part, Classifier)), 0)
+    return min(INFERENCE_BATCH, max(1, limit // prod(inputs.shape[1:]))) if limit else INFERENCE_BATCH
+
+
 def _in_batches(module: nn.Module, layer: nn.Module, inputs: Inputs) -> NDArray[np.float32]:
     device = next(module.parameters()).device
     module.eval()
-    results = []
-    with torch.inference_mode():
-        for start in range(0, len(inputs), INFERENCE_BATCH):
-            batch = torch.from_numpy(as_float(inputs[start : start + INFERENCE_BATCH]).copy()).to(device)
-            results.append(layer(batch))
+    size = inference_batch(module, inputs)
+    with torch.no_grad():  # a user's model may cache tensors, and those of `inference_mode` would break training
+        results = [layer(as_tensor(inputs[start : start + size]).to(device)) for start in range(0, len(inputs), size)]
         return torch.cat(results).cpu().numpy()

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
-import safetensors
 from numpy.typing import NDArray
 
 from bflnode.fl.data.manifest import FIRST_VERSION, TaskManifest
@@ -104,6 +103,8 @@ def read_model(content: bytes) -> tuple[bytes, ModelDescription | None]:
     Raises:
         ModelFileError: it is no safetensors file, or has what no model of a network has.
     """
+    import safetensors  # a recipe's environment, which runs this module too, may lack it
+
     try:
         weights = serialize(read_tensors(content))
         metadata = json.loads(content[SIZE_PREFIX : header_size(content)]).get(_METADATA, {})
@@ -121,6 +122,8 @@ def read_tensors(content: bytes) -> dict[str, NDArray[Any]]:
         safetensors.SafetensorError: the file is malformed.
         ModelFileError: a tensor has an unsupported type.
     """
+    import safetensors
+
     tensors = {}
     for name, stored in safetensors.deserialize(content):  # type: ignore[no-untyped-call]
         dtype = stored["dtype"]

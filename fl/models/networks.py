@@ -10,7 +10,7 @@ from contextlib import ExitStack, contextmanager
 from functools import lru_cache
 from itertools import pairwise
 from math import ceil, prod
-from typing import TypeVar
+from typing import TypeVar, cast
 
 import numpy as np
 import torch
@@ -44,7 +44,12 @@ class Classifier(nn.Module):
     Attributes:
         representation: (batch, channels, height, width) float32 to codes (batch, code length).
         decision: codes to logits (batch, classes).
+        own_objective: replaces cross-entropy in training, for a user's model with its own loss.
+        max_batch_values: the most input values in one pass of inference; 0 for no limit.
     """
+
+    own_objective: Callable[[nn.Module, torch.Tensor, torch.Tensor], torch.Tensor] | None = None
+    max_batch_values = 0
 
     def __init__(self, representation: nn.Module, decision: nn.Linear) -> None:
         super().__init__()
@@ -169,7 +174,7 @@ def laid_out_for_training(module: nn.Module, image_size: tuple[int, int] | None 
             if isinstance(part, (CnnRepresentation, ConvNetRepresentation)) and next(part.parameters()).is_cpu:
                 part.to(memory_format=torch.channels_last)
                 undo.callback(part.to, memory_format=torch.contiguous_format)
-            elif image_size and _is_resnet(part) and next(part.parameters()).is_cpu:
+            elif image_size and len(image_size) == 2 and _is_resnet(part) and next(part.parameters()).is_cpu:
                 undo.enter_context(skipping_padding(_resnet_input_sizes(part, image_size)))
         yield
 
@@ -195,6 +200,8 @@ def build_classifier(architecture: Dimensions) -> Classifier:
 
 def load_classifier(architecture: Dimensions, tensors: Tensors) -> Classifier:
     """A module of this architecture with copies of tensors, which are of its table."""
+    if hasattr(architecture, "with_tensors"):  # a user's own network
+        return cast(Classifier, architecture.with_tensors(tensors))
     return _copied(_template(architecture), lambda name, _: torch.from_numpy(np.array(tensors[name])))
 
 

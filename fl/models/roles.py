@@ -5,7 +5,8 @@ from dataclasses import dataclass
 
 from bflnode.fl.tensors.arithmetic import statistics_among
 
-from .architectures import DECISION
+DECISION = "decision."
+"""The prefix of the tensors of a built-in network's classifier head, which have a row for each class."""
 
 
 @dataclass(frozen=True, slots=True)

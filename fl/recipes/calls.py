@@ -6,7 +6,7 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
@@ -52,6 +52,7 @@ class Request:
     """One call. `action` is `describe`, `declare`, `count`, `train` or `evaluate`; only the last can be optional.
 
     An evaluation `is_pooled` if it scores the model that `config.round` has produced, before the next round trains.
+    With a `function` and its `arguments`, `action` only names the call in the log; see `own_model.run_on_module`.
     """
 
     action: str
@@ -60,6 +61,8 @@ class Request:
     tensors: Arrays = field(default_factory=dict)
     is_optional: bool = False
     is_pooled: bool = False
+    function: str = ""
+    arguments: Mapping[str, object] = field(default_factory=dict)
 
 
 def call(installation: Installation, request: Request, parse: Callable[[dict[str, Any], Arrays], Result]) -> Result:
@@ -86,7 +89,7 @@ def call(installation: Installation, request: Request, parse: Callable[[dict[str
             except Failure as failure:
                 if str(failure):
                     log.write(f"{failure}\n".encode(errors="replace"))
-                if installation.sandbox is not None:
+                if installation.sandbox is not None and failure.fault is not Fault.UNTRAINABLE:
                     log.write(_SANDBOX_HINT)
                 raise RecipeError(
                     f"the recipe {failure.fault.value} in {request.action}: see {installation.log}",
@@ -117,6 +120,8 @@ def _exchange(
         "action": request.action,
         "is_optional": request.is_optional,
         "is_pooled": request.is_pooled,
+        "function": request.function,
+        "arguments": dict(request.arguments),
         "data": None if request.data is None else str(request.data.absolute()),
         "config": asdict(config),
         "state": str(Path(installation.state).absolute()),

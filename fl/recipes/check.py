@@ -8,13 +8,15 @@ from pathlib import Path
 
 import numpy as np
 
+from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.data.recipe_settings import Value
 from bflnode.fl.scoring.metrics import Metrics
-from bflnode.fl.tensors.weights import expected_size
+from bflnode.fl.tensors.weights import Tensors, expected_size
 
 from .declaration import Declaration, declare, logged_warnings
 from .installation import Installation, RecipeConfig
-from .learner import count_samples, describe, recipe_learner
+from .learner import RecipeLearner, count_samples, describe, recipe_learner
+from .own_model import RoundOptions, train_round
 from .settings import resolve_settings
 
 LOSS_TOLERANCE = 1e-5
@@ -38,6 +40,7 @@ class CheckReport:
     warnings: tuple[str, ...]
     declaration: Declaration = field(default_factory=Declaration)
     settings: Mapping[str, Value] = field(default_factory=dict)
+    module: ModuleSpec | None = None
 
 
 def check_recipe(
@@ -58,7 +61,7 @@ def check_recipe(
     progress("evaluating the trained model")
     after, again = learner.measure(trained, data, config), learner.measure(initial, data, config)
     progress("training a second round")
-    retrained, _ = learner.train(trained, data, replace(config, round=config.round + 1))
+    retrained = _second_round(learner, trained, data, replace(config, round=config.round + 1))
     progress("counting the training samples")
     samples = count_samples(installation, data, config)
     warnings = list(logged_warnings(installation))
@@ -87,4 +90,12 @@ def check_recipe(
         )
     sizes = (len(spec.tensors), spec.table.elements, expected_size(spec.table))
     report = CheckReport(spec.name, spec.digest, *sizes, samples, before, training, after, training_s, tuple(warnings))
-    return replace(report, declaration=declaration, settings=settings)
+    return replace(report, declaration=declaration, settings=settings, module=spec.module)
+
+
+def _second_round(learner: RecipeLearner, start: Tensors, data: Path, config: RecipeConfig) -> Tensors:
+    """A classifier that bflnode trains is also personalised, as with the default method."""
+    if learner.spec.module is None or not learner.spec.module.head:
+        return learner.train(start, data, config)[0]
+    options = RoundOptions(has_prior=True, personalises=True)
+    return train_round(learner, {"start": start}, data, config, options).models["trained"]

@@ -5,13 +5,14 @@ import math
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, cast
 
 import numpy as np
 
-from bflnode.fl.data.manifest import ManifestError, RecipeSpec
+from bflnode.fl.data.manifest import ManifestError, ModuleSpec, RecipeSpec
+from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.support.characters import is_printable
 from bflnode.fl.tensors.weights import Tensors, serialize, table_of
@@ -38,6 +39,9 @@ __all__ = [
 MAX_SAMPLES = 2**31 - 1
 """A larger count is a mistake."""
 
+OWN_SITE = "bflnode.fl.train.own_site"
+"""The module that trains a recipe without `train`. It is not imported here, because the node may have no torch."""
+
 TEST_SAMPLES = "test-samples"
 """The key of `--node-config` by which an owner states the size of the test data, if the recipe does not."""
 
@@ -54,7 +58,7 @@ class RecipeLearner:
 
         def parse(response: dict[str, Any], trained: Arrays) -> tuple[Tensors, Metrics]:
             require_like(trained, tensors, Fault.TENSORS)
-            return _finite(trained), _metrics(response, needs_loss=False)
+            return finite_tensors(trained), _metrics(response, needs_loss=False)
 
         return call(self.installation, Request("train", data, config, tensors), parse)
 
@@ -66,7 +70,7 @@ class RecipeLearner:
     def measure(self, tensors: Tensors, data: Path, config: RecipeConfig, *, is_optional: bool = True) -> Metrics:
         """Like `evaluate`, with any metrics. If it is optional, there are none where the recipe does not evaluate."""
         request = Request("evaluate", data, config, tensors, is_optional)
-        return call(self.installation, request, lambda response, _: _defined_metrics(response))
+        return call(self.installation, request, lambda response, _: defined_metrics(response))
 
     def score(self, tensors: Tensors, data: Path, config: RecipeConfig) -> tuple[Metrics, int]:
         """`measure`, with the number of test samples; that is 0 if neither the recipe nor its owner tells.
@@ -86,8 +90,11 @@ class RecipeLearner:
             self.installation, Request("evaluate", data, config, tensors, is_optional=True, is_pooled=True), parse
         )
 
-    def loss(self, tensors: Tensors, data: Path, config: RecipeConfig) -> float:
-        """The test loss of other clients' weights; infinity if they make it overflow, which is not a failure."""
+    def loss(self, tensors: Tensors, data: Path, config: RecipeConfig, *, worst: float = MAX_SAMPLE_LOSS) -> float:
+        """The test loss of other clients' weights; infinity if they make it overflow, which is not a failure.
+
+        `worst` bounds each sample's loss, if bflnode evaluates the recipe's classifier itself.
+        """
 
         def parse(response: dict[str, Any], _: Arrays) -> float:
             try:
@@ -97,7 +104,10 @@ class RecipeLearner:
                     return math.inf
                 raise
 
-        return call(self.installation, Request("evaluate", data, config, tensors), parse)
+        request = Request("evaluate", data, config, tensors)
+        if self.spec.module is not None:
+            request = replace(request, function=f"{OWN_SITE}:validation_loss", arguments={"worst": worst})
+        return call(self.installation, request, parse)
 
 
 def recipe_learner(installation: Installation, spec: RecipeSpec) -> RecipeLearner:
@@ -138,10 +148,12 @@ def describe(installation: Installation, config: RecipeConfig, data: Path | None
                 digest=installation.digest,
                 tensors=tuple(specs[name] for name in tensors),
                 statistics=tuple(name for name in specs if name in response["statistics"]),
+                module=_module_spec(response["module"]) if "module" in response else None,
+                has_baseline=response.get("has_baseline") is True,
             )
         except ManifestError as error:
             raise Failure(Fault.TENSORS, str(error)) from error
-        return spec, _finite(tensors)
+        return spec, finite_tensors(tensors)
 
     return call(installation, Request("describe", data, config), parse)
 
@@ -181,14 +193,22 @@ def trial(
                 Path(log.name).unlink()
 
 
-def _finite(tensors: Arrays) -> Tensors:
+def _module_spec(fields: Any) -> ModuleSpec:
+    try:
+        return ModuleSpec(**{name: tuple(one) if isinstance(one, list) else one for name, one in fields.items()})
+    except (TypeError, AttributeError) as error:
+        raise Failure(Fault.PROTOCOL, repr(error)) from error
+
+
+def finite_tensors(tensors: Arrays) -> Tensors:
+    """The same tensors; raises `Failure` if one has a NaN or an infinity."""
     for name, tensor in tensors.items():
         if not np.isfinite(tensor).all():
             raise Failure(Fault.NOT_FINITE, f"Tensor {name} has a NaN or an infinity: try a lower learning rate.")
     return tensors
 
 
-def _defined_metrics(response: dict[str, Any]) -> Metrics:
+def defined_metrics(response: dict[str, Any]) -> Metrics:
     """Where nothing depends on the loss, an undefined one is left out like any other metric."""
     metrics = response.get("metrics")
     if isinstance(metrics, dict) and isinstance(loss := metrics.get("loss"), float) and not math.isfinite(loss):

@@ -14,7 +14,8 @@ from typing import Any, BinaryIO
 
 from .folder import recipe_digest
 from .installation import Installation, RecipeConfig, RecipeError
-from .runner.channel import Arrays, Channel
+from .runner.channel import MAX_MODELS, Arrays, Channel
+from .runner.library import LIBRARY_FILE, packed_library
 from .sandbox import sandboxed_python
 
 STOP_S = 10.0
@@ -62,6 +63,8 @@ class RecipeProcess:
             (work / _RUNNER).mkdir()
             for source in (here / "runner").glob("*.py"):
                 shutil.copyfile(source, work / _RUNNER / source.name)
+            if (work / "recipe" / "recipe.py").is_file():
+                (work / LIBRARY_FILE).write_bytes(packed_library())
             command, variables = [python], _environment(installation, config)
             if installation.sandbox is not None:
                 state, has_gpu = Path(installation.state), config.device != "cpu"
@@ -93,7 +96,7 @@ class RecipeProcess:
         """Send a request and wait for the response; raises as `Channel` does."""
         self._channel.deadline = time.monotonic() + timeout_s
         self._channel.send(header, arrays)
-        response = self._channel.receive()
+        response = self._channel.receive(MAX_MODELS if header.get("function") else 1)
         self._used_at = time.monotonic()
         return response
 

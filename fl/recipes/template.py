@@ -40,3 +40,18 @@ def evaluate(model, data, config):
         correct += (logits.argmax(dim=1) == y).sum().item()
     return {"loss": loss / len(data), "accuracy": correct / len(data)}
 '''
+
+SHORT_TEMPLATE = '''\
+"""A bflnode recipe. bflnode trains this model; it classifies the built-in 8x8 digits, so replace it with yours."""
+
+from torch import nn
+
+
+def build_model():
+    """Any torch.nn.Module whose logits come from a Linear. Inputs are (batch, channels, height, width)."""
+    return nn.Sequential(nn.Conv2d(1, 16, 3, padding=1), nn.ReLU(), nn.Flatten(), nn.Linear(16 * 8 * 8, 10))
+
+
+# To read your own files, define load_data(path, split), which returns a Dataset of (input, label).
+# For segmentation or regression, define loss(outputs, targets).
+'''

@@ -5,7 +5,7 @@ from math import ceil
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.models.architectures import DENSE, Architecture
+from bflnode.fl.models.architectures import DENSE, OWN, Architecture
 
 SHIFT_MODES = ("auto", "on", "off")
 
@@ -20,6 +20,8 @@ def uses_shifts(mode: str, architecture: Architecture, samples: int, epochs: int
     """Whether a site with so many training samples shifts its images; `mode` is one of `SHIFT_MODES`."""
     if mode != "auto":
         return mode == "on"
+    if architecture.name == OWN:  # its inputs may not be images, or may be augmented already
+        return False
     is_large_enough = min(architecture.input_shape[1:]) >= SIDE_PER_PIXEL
     steps = epochs * ceil(samples / batch_size)
     return architecture.name not in DENSE and is_large_enough and steps >= MIN_STEPS

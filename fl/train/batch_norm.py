@@ -25,18 +25,23 @@ def recalibrate(
     Unlike `torch.optim.swa_utils.update_bn`, this takes any forward pass and keeps the step counters.
 
     Args:
-        module: changed in place; nothing happens if it has no BatchNorm layer.
+        module: changed in place; nothing happens if it has no BatchNorm layer. Frozen layers stay as they are.
         forward: runs the module on the training samples with these indices.
         samples: size of the training data.
         batch_size: of training. Single samples are trained with the running statistics, which then stay.
         seed: chooses the samples.
     """
-    layers = [layer for layer in module.modules() if isinstance(layer, _BatchNorm)]
-    if not layers or min(samples, batch_size) < 2:
+    if not _layers(module) or min(samples, batch_size) < 2:
+        return
+    module.train()
+    layers = [layer for layer in _layers(module) if layer.training and layer.track_running_stats]
+    if not layers:
         return
     chosen = np.random.default_rng(seed).permutation(samples)[:MAX_SAMPLES]
     settings = [(layer.momentum, layer.num_batches_tracked) for layer in layers]
-    module.train()
+    module.eval()  # dropout would inflate the variances, which are for prediction
+    for layer in layers:
+        layer.training = True
     try:
         for number, batch in enumerate(np.array_split(chosen, max(1, len(chosen) // batch_size)), 1):
             for layer in layers:
@@ -44,5 +49,17 @@ def recalibrate(
             with torch.no_grad():
                 forward(batch)
     finally:
+        module.train()
         for layer, own in zip(layers, settings, strict=True):
             layer.momentum, layer.num_batches_tracked = own
+
+
+def set_training_mode(module: nn.Module, batch_size: int) -> None:
+    """BatchNorm cannot normalise a single sample, so such a batch uses the running statistics. Dropout stays on."""
+    module.train()
+    for layer in _layers(module) if batch_size == 1 else ():
+        layer.training = False
+
+
+def _layers(module: nn.Module) -> list[_BatchNorm]:
+    return [layer for layer in module.modules() if isinstance(layer, _BatchNorm)]

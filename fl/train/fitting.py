@@ -18,10 +18,11 @@ from numpy.typing import NDArray
 from torch import nn
 
 from bflnode.fl.data.samples import Inputs, LabelledData, as_float
+from bflnode.fl.models.inference import as_tensor
 from bflnode.fl.models.networks import laid_out_for_training
 
 from .augmentation import shift_images
-from .batch_norm import recalibrate
+from .batch_norm import recalibrate, set_training_mode
 from .optimisers import Adam, GradientDescent, Optimiser
 from .prior import WithPrior
 from .stacked import Stack, dense_parameters, slopes
@@ -168,7 +169,8 @@ class Fit:
     @property
     def trained(self) -> tuple[nn.Parameter, ...]:
         """The parameters that are trained."""
-        return tuple(self.module.parameters()) if self.parameters is None else self.parameters
+        chosen = self.module.parameters() if self.parameters is None else self.parameters
+        return tuple(parameter for parameter in chosen if parameter.requires_grad)
 
     @property
     def doubt(self) -> float | None:
@@ -352,12 +354,10 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     random = np.random.default_rng(one.config.seed)
 
     def objective(batch: NDArray[np.int64], *, shifts_images: bool = False) -> torch.Tensor:
-        inputs, labels = as_float(one.data.inputs[batch]), one.data.labels[batch]
+        inputs, labels = one.data.batch(batch)
         if shifts_images:
-            inputs = shift_images(inputs, random)
-        return one.objective(
-            module, torch.from_numpy(np.ascontiguousarray(inputs)).to(device), torch.from_numpy(labels).to(device)
-        )
+            inputs = shift_images(as_float(inputs), random)
+        return one.objective(module, as_tensor(inputs).to(device), torch.from_numpy(labels).to(device))
 
     course = _Course(one, min(one.config.batch_size, len(one.data)))
     # The distance from an anchor in another memory layout would take half as long as the rest of a step.
@@ -369,8 +369,7 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
             order = course.take(len(course.sizes))
             for places, size in zip(order, course.sizes.tolist(), strict=True):
                 batch = places[:size]
-                # BatchNorm can't normalise a single sample: such a batch uses the running statistics.
-                module.train(size > 1)
+                set_training_mode(module, size)
                 optimiser.zero_grad()
                 loss = objective(batch, shifts_images=one.config.shifts_images)
                 loss.backward()  # type: ignore[no-untyped-call]  # torch leaves Tensor.backward unannotated

@@ -20,15 +20,17 @@ import torch
 from torch import nn
 
 from bflnode.fl.data.samples import Inputs, LabelledData, Shard, as_float
-from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.models.architectures import OWN, Architecture
 from bflnode.fl.models.inference import INFERENCE_BATCH, finite, logits, repeatable_torch
 from bflnode.fl.models.networks import Classifier, interpolated, load_classifier
 from bflnode.fl.scoring.decision_rule import Prediction, prediction_of
 from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluate_outputs, evaluations_of
 from bflnode.fl.support.devices import DeviceUse, gpu_error
-from bflnode.fl.tensors.weights import InvalidWeights, Tensor, Tensors, parse, serialize
+from bflnode.fl.tensors.weights import InvalidWeights, Tensors, parse, serialize
 
 from .augmentation import uses_shifts
+from .clipping import LARGEST_RECEIVED as LARGEST_RECEIVED
+from .clipping import clipped as clipped
 from .fine_tuning import own_model
 from .fitting import (
     Fit,
@@ -56,11 +58,6 @@ _last_fault: str | None = _NO_GPU
 
 LABEL_SMOOTHING = 0.1
 """The usual value. Without it, sites with a prior and momentum memorise their samples in five rounds."""
-
-LARGEST_RECEIVED = 2.0**20
-"""Largest number of a received model that training starts from: far above honest ones, and passes over batches stay
-finite with it in all architectures. From the largest float32 nobody could train: one hostile model in a mean, or in a
-row of its own, would end a task."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,10 +106,12 @@ def regularised(
     Raises:
         TrainingError: shifts are requested for inputs that are not images.
     """
-    has_images = architecture.input_shape[1] > 1
+    has_images = len(architecture.input_shape) == 3 and architecture.input_shape[1] > 1
     if uses_shifts(image_shifts, architecture, len(data), config.epochs, config.batch_size):
         if not has_images:
             raise TrainingError("image_shifts is on, but the inputs are table rows or embeddings: leave it out")
+        if architecture.name == OWN and architecture.classes == 1:
+            raise TrainingError("image_shifts would not move the targets of the recipe's loss: augment in load_data")
         config = replace(config, shifts_images=True)
     batches = max(1, ceil(len(data) / config.batch_size))
     config = replace(config, epochs=max(config.epochs, ceil(min_steps / batches)))
@@ -217,16 +216,6 @@ def trainable(architecture: Architecture, model: bytes) -> bytes:
         InvalidWeights: the bytes aren't canonical weights of the architecture.
     """
     return serialize(clipped(parse(model, architecture.table)))
-
-
-def clipped(tensors: Tensors) -> dict[str, Tensor]:
-    """Finite tensors with their floats clipped to `LARGEST_RECEIVED`; those that are within it are not copied."""
-    return {
-        name: tensor
-        if tensor.dtype != np.float32 or max(tensor.max(initial=0), -tensor.min(initial=0)) <= LARGEST_RECEIVED
-        else np.clip(tensor, -LARGEST_RECEIVED, LARGEST_RECEIVED).astype(np.float32)
-        for name, tensor in tensors.items()
-    }
 
 
 def evaluate(
@@ -385,9 +374,11 @@ def learning(
     Returns:
         The mean loss on the client's own labels in each epoch.
     """
+    shared = model.classifier if isinstance(model, WithPrior) else model
+    if own_objective := getattr(shared, "own_objective", None):
+        return (yield Fit(shared, data, config, own_objective, on_progress=on_progress))
 
     def otherwise() -> Fit:
-        shared = model.classifier if isinstance(model, WithPrior) else model
         parameters = tuple(shared.representation.parameters()) or None
         return Fit(shared, data, config, doubting, parameters, on_progress)
 

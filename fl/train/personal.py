@@ -11,8 +11,8 @@ import numpy as np
 import torch
 from numpy.typing import NDArray
 
-from bflnode.fl.data.samples import LabelledData, as_float
-from bflnode.fl.models.inference import INFERENCE_BATCH, representations
+from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.models.inference import as_tensor, inference_batch, representations
 from bflnode.fl.models.networks import get_tensors, set_tensors
 from bflnode.fl.tensors.weights import Tensors
 
@@ -99,11 +99,17 @@ def personalise(
             _load(model, between(start, average, 0.5), data, config)
         else:
             _load(model, average, data, config)
-            if len(chosen) >= min(len(data), MIN_SUBSAMPLE):
+            if len(chosen) >= min(len(data), MIN_SUBSAMPLE) and not _has_tied_head(model):
                 _refit_head(model, _head_data(model, data, chosen))
     if not all(tensor.isfinite().all() for tensor in model.classifier.state_dict().values()):
         set_tensors(model.classifier, average)
     return average
+
+
+def _has_tied_head(model: WithPrior) -> bool:
+    """Refitting a head that shares its weight with another layer would change the embeddings too."""
+    weight = model.classifier.decision.weight
+    return sum(one is weight for _, one in model.named_parameters(remove_duplicate=False)) > 1
 
 
 def _subsample(model: WithPrior, samples: int, seed: int) -> NDArray[np.int64]:
@@ -116,7 +122,7 @@ def _load(model: WithPrior, tensors: Tensors, data: LabelledData, config: Traini
     """Set the weights, and estimate their BatchNorm statistics: averaged statistics do not suit averaged weights."""
 
     def forward(batch: NDArray[np.int64]) -> None:
-        model(torch.from_numpy(as_float(data.inputs[batch])).to(model.log_prior.device))
+        model(as_tensor(data.inputs[batch]).to(model.log_prior.device))
 
     set_tensors(model.classifier, tensors)
     recalibrate(model, forward, len(data), config.batch_size, config.seed)
@@ -125,10 +131,12 @@ def _load(model: WithPrior, tensors: Tensors, data: LabelledData, config: Traini
 def _head_data(model: WithPrior, data: LabelledData, chosen: NDArray[np.int64]) -> _HeadData:
     head = model.classifier.decision
     embeddings = np.empty((len(chosen), head.in_features))
-    for first in range(0, len(chosen), INFERENCE_BATCH):
-        batch = slice(first, first + INFERENCE_BATCH)
+    size = inference_batch(model, data.inputs)
+    for first in range(0, len(chosen), size):
+        batch = slice(first, first + size)
         embeddings[batch] = representations(model.classifier, data.inputs[chosen[batch]])
-    weight, bias, log_prior = (tensor.numpy(force=True) for tensor in (head.weight, head.bias, model.log_prior))
+    tensors, log_prior = get_tensors(head), model.log_prior.numpy(force=True)
+    weight, bias = tensors["weight"], tensors.get("bias", np.zeros_like(log_prior))
     classes = np.flatnonzero(np.isfinite(log_prior))
     logits = embeddings @ weight[classes].T + bias[classes] + log_prior[classes]
     mean = embeddings.mean(axis=0)
@@ -151,13 +159,17 @@ def _refit_head(model: WithPrior, seen: _HeadData) -> None:
     scale = np.sqrt(_squared_norms(seen.centred).mean())
     if not 0 < scale < np.inf:
         return
-    inputs = np.column_stack([seen.centred, np.full(len(seen.centred), BIAS_INPUT * scale)])
+    tensors = get_tensors(model.classifier.decision)
+    if "bias" in tensors:
+        inputs = np.column_stack([seen.centred, np.full(len(seen.centred), BIAS_INPUT * scale)])
+    else:  # nothing could absorb the mean
+        inputs = seen.centred + seen.mean
     inputs /= scale
     change = _fitted_change(inputs, seen.logits, seen.one_hot)
-    weight_change = change[:-1].T / scale
-    tensors = get_tensors(model.classifier.decision)
+    weight_change = change[: len(seen.mean)].T / scale
     tensors["weight"][seen.classes] += weight_change
-    tensors["bias"][seen.classes] += BIAS_INPUT * change[-1] - weight_change @ seen.mean
+    if "bias" in tensors:
+        tensors["bias"][seen.classes] += BIAS_INPUT * change[-1] - weight_change @ seen.mean
     model.classifier.decision.load_state_dict({name: torch.from_numpy(tensor) for name, tensor in tensors.items()})
 
 

@@ -58,8 +58,12 @@ def folded_tensors(model: Classifier | WithPrior) -> dict[str, Tensor]:
     """The tensors of a plain classifier that predicts as the model does, up to rounding."""
     if isinstance(model, Classifier):
         return get_tensors(model)
-    bias = (model.classifier.decision.bias + model.log_prior).clamp(min=MASKED_BIAS)
-    return get_tensors(model.classifier) | {"decision.bias": bias.numpy(force=True)}
+    head, state = model.classifier.decision, model.classifier.state_dict(keep_vars=True)
+    name = next((name for name, tensor in state.items() if tensor is head.bias), None)
+    if name is None:
+        raise ValueError("the classifier head has no bias to hold the label prior: export the model without the prior")
+    bias = (head.bias + model.log_prior).clamp(min=MASKED_BIAS)
+    return get_tensors(model.classifier) | {name: bias.numpy(force=True)}
 
 
 def fitted_prior(classifier: Classifier, data: LabelledData) -> WithPrior:

@@ -145,7 +145,7 @@ class Summary:
         """Why a task can't be learnt with this data; empty where it can.
 
         Strangers order models, so for a contract the classes must be those that it names, or else as many as it has.
-        Any dataset fits a recipe, which only the owner's approval restricts.
+        Any dataset fits a recipe with `load_data`, which only the owner's approval restricts.
 
         Args:
             specification: the task's model.
@@ -158,8 +158,8 @@ class Summary:
         """
         if self.is_table:
             return NEEDS_SCHEMA
-        if not task_profile(specification, terms).defines_inputs:
-            return ""
+        if not (profile := task_profile(specification, terms)).defines_inputs:
+            return self._module_misfit(specification, terms) if profile.takes_imported_data else ""
         model, classes = architecture(specification.architecture), len(self.class_names)
         misfit = self.manifest_misfit(manifest_id(terms)) or self.shape_misfit(model)
         misfit = misfit or self.version_misfit(input_version(terms))
@@ -171,6 +171,20 @@ class Summary:
             return f"has the classes {shown(self.class_names)}, but the task has {shown(terms.class_names)}"
         if terms.schema not in (NO_BLOB, self.schema):
             return OTHER_SCHEMA
+        return ""
+
+    def _module_misfit(self, specification: TaskSpecification, terms: Terms | None) -> str:
+        """For a recipe on imported data. A site may lack the last classes, but its labels must mean the same."""
+        if self.folder is not None:
+            return "is a folder, and the task's recipe has no load_data"
+        classes, names = len(self.class_names), () if terms is None else terms.class_names
+        if specification.classes == 1:
+            return ""
+        if names and self.class_names != names[:classes]:
+            return f"has the classes {shown(self.class_names)}, but the task has {shown(names)}"
+        is_numbered = self.class_names == tuple(map(str, range(classes)))
+        if classes > specification.classes or (classes < specification.classes and not (names or is_numbered)):
+            return f"has {classes} classes but the task has {specification.classes}"
         return ""
 
 

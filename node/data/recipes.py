@@ -25,7 +25,8 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.fl.recipes.folder import is_flower, recipe_digest, recipe_name
 from bflnode.fl.recipes.installation import Installation, RecipeConfig, RecipeError, Sandbox
-from bflnode.fl.recipes.learner import count_samples, trial
+from bflnode.fl.recipes.learner import count_samples, stop_processes, trial
+from bflnode.fl.recipes.own_model import class_counts
 from bflnode.fl.recipes.process import interpreter
 from bflnode.fl.recipes.sandbox import require_sandbox
 from bflnode.fl.recipes.settings import declared_settings, resolve_settings
@@ -262,6 +263,15 @@ class RecipeStore:
         if not count:
             raise _not_approved(architecture_id, option, f" for the folder that replaced dataset {dataset}")
         return count
+
+    def class_counts(self, installation: Installation, dataset: str) -> tuple[int, ...]:
+        """Run an approved recipe's `load_data`, and count the training samples of each class."""
+        try:
+            return class_counts(installation, recipe_input(self.dataset_file(dataset)), RecipeConfig(device="cpu"))
+        except RecipeError as error:
+            raise DatasetError(str(error)) from error
+        finally:
+            stop_processes(installation.log)
 
     def place(self, architecture_id: str) -> Path:
         """The folder for a recipe. The id comes from the network, so it is checked before it becomes a path."""

@@ -6,6 +6,7 @@ found again through the journal and the privacy ledger.
 
 import logging
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -28,6 +29,8 @@ from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.duties import MaskUpdate, Register, ReleaseUpdate, RevealModel, Train
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.scoring.metrics import metrics_of
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.fl.train.interpolation import INTERPOLATION, share_of_training
@@ -50,7 +53,7 @@ from bflnode.storage.errors import MissingError, QuotaError, disk_errors
 
 from .context import Tools, Work, look_at_data
 from .errors import CannotFulfilError
-from .models import complete_training, fetch_sum_round
+from .models import complete_training, fetch_sum_round, fetch_task_model
 from .output_steps import Output, OutputSteps, Step
 from .reporting import Reporting
 
@@ -96,6 +99,9 @@ class ClientWork(Work):
         if obstacle := training_obstacle(duty.specification, duty.terms):
             raise CannotFulfilError(f"cannot join task {duty.specification.name!r}: {obstacle}")
         await self._fetch_schema(duty.terms)
+        if task_profile(duty.specification, duty.terms).trains_module:  # counting its classes needs its settings
+            with trio.move_on_after(SCHEMA_PATIENCE_S), suppress(UnknownArchitecture):
+                await fetch_task_model(self._tools, duty.specification, duty.terms)
         context, task = self._task(duty.task, duty.specification, duty.terms)
         enrol = partial(register_by_node, self._gate, context, task, self._old_salt(task.id))
         return await look_at_data(duty.specification, enrol)
@@ -312,6 +318,8 @@ class ClientWork(Work):
         for warning in result.warnings:
             _log.warning("learning round %d: %s", slot.number, warning)
         reported = {"received": before, "training": dict(result.training_metrics), "post": after}
+        if result.post is not None and after == metrics_of(result.post):
+            del reported["training"]  # which marks custom metrics, and a plain classifier has none
         measured: dict[str, object] = {
             "received_accuracy": result.received_accuracy,
             "post_accuracy": result.post_accuracy,

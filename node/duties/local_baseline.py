@@ -17,18 +17,20 @@ from bflnode.consensus.chain.terms import NO_BLOB, ImageShifts, Terms, manifest_
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import DatasetError
-from bflnode.node.data.datasets import summary
+from bflnode.fl.models.task_model import manifest_bytes
+from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.task_profile import task_profile
 from bflnode.node.tasks.task_file import DEFAULTS
 from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.trainer import Trainer
-from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, TrainJob
+from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, RecipeRun, TrainJob
 
 from .client import training_job
 from .context import Tools
 from .failures import error_line, is_disk_failure
+from .models import approved_recipe, fetch_task_model
 
 _log = logging.getLogger(__name__)
 
@@ -41,6 +43,12 @@ any federation would seem to help. `benchmarks.local_baseline` compares the alte
 
 MIN_RESNET_STEPS = 50
 """A ResNet's step costs over ten times as much, and with BatchNorm it fits a small dataset in fewer."""
+
+LARGE_MODEL_BYTES = 2**22
+"""A user's own model of more than a million weights takes a ResNet's steps."""
+
+RECIPE_TIMEOUT_S = 6 * 3600.0
+"""A baseline has no deadline and low priority, but a recipe that hangs must not block those of other tasks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +94,7 @@ class Controls:
         """Measure rounds until cancelled."""
         async for trained in self._receive:
             entry = self._tools.journal.entry(trained.slot)
-            if entry.control_accuracy is not None:
+            if "control" in entry.metrics:
                 continue
             try:
                 await self._measure(trained)
@@ -110,7 +118,11 @@ class Controls:
         )
         if (await trio.to_thread.run_sync(load_withdrawals, home)).people != listed.people:
             remove_results(tools.journal.directory.glob(f"{name}.*"))  # the job continued a baseline with those people
-        tools.journal.update(slot, control_accuracy=trained_alone.post_accuracy, control=trained_alone.post)
+        if (reported := tools.journal.entry(slot).reported) is not None:
+            reported = {**reported, "control": dict(trained_alone.post_metrics)}
+        tools.journal.update(
+            slot, control_accuracy=trained_alone.post_accuracy, control=trained_alone.post, reported=reported
+        )
 
     async def _job(self, trained: Trained, model: Path) -> TrainJob:
         """The job that continues the baseline in the file `model`, or starts it from the task's initial model."""
@@ -122,11 +134,28 @@ class Controls:
             job = replace(job, min_steps=0 if trained.terms is None else trained.terms.min_steps)
         elif trained.is_private:
             job = replace(job, noise=Noise(0.0, b""))
+        if task_profile(specification, trained.terms).needs_code_approval:
+            job = await self._with_recipe(job, trained)
         if await trio.Path(model).exists():
             return job
         await tools.exchange.fetch(specification.initial_model, max_bytes=specification.model_bytes)
         initial = await trio.to_thread.run_sync(tools.blobs.path, specification.initial_model)
         return await trio.to_thread.run_sync(first_job, job, initial)
+
+    async def _with_recipe(self, job: TrainJob, trained: Trained) -> TrainJob:
+        """The baseline has its own state and log, so that it shares no optimiser or local layer with the task."""
+        tools, slot, specification = self._tools, trained.slot, trained.specification
+        model = await fetch_task_model(tools, specification, trained.terms)
+        binding = await trio.to_thread.run_sync(tools.open_gate().ledger.binding, slot.task.hex())
+        if binding is None or not binding.dataset:
+            raise DatasetError("the task has no dataset any more")
+        run = await approved_recipe(tools, slot.task, model, binding.dataset)
+        assert run is not None, "the task's model has a recipe"
+        state, log = run.installation.state, run.installation.log.removesuffix(".log")
+        installation = replace(run.installation, state=f"{state}@baseline", log=f"{log}@baseline.log")
+        run = RecipeRun(installation, slot.number, RECIPE_TIMEOUT_S, specification.rounds)
+        data = await trio.to_thread.run_sync(recipe_input, Path(job.shard_path))
+        return replace(job, manifest=manifest_bytes(model), recipe=run, shard_path=str(data))
 
 
 def regularised_job(job: TrainJob, *, image_shifts: str = "auto", is_private: bool = False) -> TrainJob:
@@ -141,7 +170,10 @@ def regularised_job(job: TrainJob, *, image_shifts: str = "auto", is_private: bo
 
 def first_job(job: TrainJob, initial: Path) -> TrainJob:
     """A baseline's first job, which takes at least `MIN_STEPS`. Full-batch steps on a table converge without that."""
-    if job.noise is None:
+    if job.recipe is not None:  # only its process knows the number of batches; an own loop keeps its epochs
+        is_large = initial.stat().st_size > LARGE_MODEL_BYTES
+        job = replace(job, min_steps=max(job.min_steps, MIN_RESNET_STEPS if is_large else MIN_STEPS))
+    elif job.noise is None:
         batches = ceil(sum(summary(Path(job.shard_path)).histogram) / job.batch_size)
         steps = MIN_RESNET_STEPS if job.architecture_id.startswith("resnet") else MIN_STEPS
         job = replace(job, epochs=max(job.epochs, ceil(steps / batches)))
@@ -150,6 +182,8 @@ def first_job(job: TrainJob, initial: Path) -> TrainJob:
 
 def _fits(test_set: Path, trained: Trained) -> bool:
     """Whether the test set is of a task's data: a network may have tasks about several things."""
+    if task_profile(trained.specification, trained.terms).needs_code_approval:
+        return False  # a recipe is approved for its datasets only
     try:
         is_named = manifest_id(trained.terms) == NO_BLOB
         return not summary(test_set).misfit(trained.specification, trained.terms, is_named=is_named)

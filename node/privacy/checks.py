@@ -73,7 +73,8 @@ def _allowed_requester(release: Release) -> None:
 def _supported_terms(release: Release) -> None:
     """The chain refuses most of these too, but a site does not depend on that."""
     task, specification = release.task, release.task.specification
-    if task.profile.needs_code_approval and (specification.classes != 1 or not task.profile.trains_locally):
+    has_valid_classes = task.profile.trains_module or specification.classes == 1
+    if task.profile.needs_code_approval and not (has_valid_classes and task.profile.trains_locally):
         raise PolicyError("a recipe task must have one class, and train locally: ask its requester to publish it again")
     if task.profile.reveals_rows and (task.is_private or task.profile.colluders is None):
         raise PolicyError("trees need secure aggregation, and cannot give an epsilon: ask for another task")

@@ -29,6 +29,10 @@ def manifest_model(home: Home, task: TaskView) -> TaskModel | None:
 
 def missing_dataset_text(home: Home, task: TaskView) -> str:
     """How to add a dataset for a task that none fits."""
+    if task.profile.trains_module and task.profile.takes_imported_data:
+        return (
+            f"no dataset fits it: run `bflnode data add NAME SOURCE --task {task.key[:12]}`, then `bflnode recipe add`"
+        )
     if not task.profile.defines_inputs:
         return "no dataset is prepared for it: run `bflnode data add NAME folder:PATH`, then `bflnode recipe add`"
     if manifest_id(task.terms) == NO_BLOB and is_of_table(task.terms):

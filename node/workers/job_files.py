@@ -14,6 +14,7 @@ from bflnode.fl.models.task_model import TaskModel, compressed_format
 from bflnode.fl.tensors.compression import DecodedModel, is_compressed, residual_table
 from bflnode.fl.tensors.parts import ComputedModel, LazyTensors, Part, assemble, part_of, placed
 from bflnode.fl.tensors.weights import InvalidWeights, Tensors, TensorTable, parse
+from bflnode.fl.train.clipping import clipped
 from bflnode.fl.train.interpolation import between
 from bflnode.fl.train.momentum import looked_ahead
 from bflnode.storage.durable import atomic_file
@@ -130,8 +131,6 @@ def combined_model(path: str, other: LookAhead | Memory | None, chosen: TaskMode
 
 def lazily_combined(path: str, other: LookAhead | Memory | None, chosen: TaskModel) -> Tensors:
     """The tensors of `combined_model`, whose parts are computed when they are read."""
-    from bflnode.fl.train.local import clipped
-
     received = _read_model(path, chosen)
     if other is None:
         return received
@@ -139,7 +138,7 @@ def lazily_combined(path: str, other: LookAhead | Memory | None, chosen: TaskMod
     (second,), _ = read_models([other.path], chosen, bases)
     if isinstance(other, Memory) and other.share == 1:
         return second
-    combine = looked_ahead if isinstance(other, LookAhead) else between
+    combine = partial(looked_ahead, statistics=chosen.roles.statistics) if isinstance(other, LookAhead) else between
 
     def combined(part: Part) -> Tensors:
         return combine(clipped(part_of(received, part)), clipped(part_of(second, part)), other.share)

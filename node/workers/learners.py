@@ -15,7 +15,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Literal, Protocol, cast
 
 from bflnode.consensus.economy.contribution import MAX_LOSS
-from bflnode.fl.aggregate.coalitions import Coalitions, coalition_loss
+from bflnode.fl.aggregate.coalitions import WORST, Coalitions, coalition_loss
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.data.samples import load_shard
@@ -23,6 +23,7 @@ from bflnode.fl.data.splitting import held_out
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, RecipeLearner, recipe_learner
+from bflnode.fl.recipes.own_model import RoundOptions, evaluate_model, train_round
 from bflnode.fl.recipes.runner.apps import split_received
 from bflnode.fl.recipes.validation import unpack_validation, validation_arrays
 from bflnode.fl.scoring.evaluation import MICRONATS
@@ -52,6 +53,7 @@ from .worker_protocol import (
     EvaluateResult,
     Job,
     LookAhead,
+    Memory,
     PersonalFiles,
     RecipeRun,
     ScoreJob,
@@ -109,7 +111,8 @@ def learner_for(job: TrainJob | EvaluateJob | CoalitionsJob) -> Learner:
         return BuiltInLearner(model)
     if job.recipe is None:
         raise ValueError(f"{model.label} is not approved here: see `bflnode recipe add --help`")
-    return ExternalLearner(model, model.manifest.recipe, job.recipe)
+    learner = ExternalLearner if model.manifest.module is None else ModuleLearner
+    return learner(model, model.manifest.recipe, job.recipe)
 
 
 def has_external_learner(job: TrainJob | ScoreJob) -> bool:
@@ -254,13 +257,8 @@ class BuiltInLearner:
     def _moving_average(self, files: PersonalFiles | None) -> "MovingAverage | None":
         from bflnode.fl.train.personal import MovingAverage
 
-        if files is None or not files.previous_path:
-            return None
-        try:
-            return MovingAverage(read_tensors(files.previous_path, self.model.table), files.age)
-        except (FileNotFoundError, ValueError) as error:
-            _log.warning("the personalised model starts anew, because its moving average is unreadable: %s", error)
-            return None
+        tensors = _previous_average(files, self.model)
+        return None if files is None or tensors is None else MovingAverage(tensors, files.age)
 
     def evaluate(self, job: EvaluateJob) -> EvaluateResult:
         """Evaluate on a dataset's test split, or on a sample file."""
@@ -302,10 +300,35 @@ class ExternalLearner:
         `job.seed` is public, so noise drawn from it could be subtracted: the generators get a fresh secret. The two
         evaluations share it, because a Flower client may split its data anew in every call.
         """
+        learner, data, started_s = self._learner, Path(job.shard_path), monotonic()
+        config = self._training_config(job, threads)
+        base = self.starting_point(job.base_path, None)
+        evaluate = learner.evaluate if self.run.needs_loss else learner.measure
+        received = evaluate(base, data, config)
+        report(0.1, f"training with {self.model.label}")
+        start = base if job.ahead is None else in_memory(self.starting_point(job.base_path, job.ahead), self.model)
+        tensors, training = self._train_secretly(start, data, config)
+        if not received:
+            received, training = split_received(training)
+        report(0.9, "evaluating")
+        post = evaluate(tensors, data, config)
+        self._write(job.output_path, tensors)
+        return TrainResult(
+            received_accuracy=received.get("accuracy", math.nan),
+            post_accuracy=post.get("accuracy", math.nan),
+            loss=training.get("loss", math.nan),
+            samples=0,
+            seconds=monotonic() - started_s,
+            received_metrics=tuple(received.items()),
+            post_metrics=tuple(post.items()),
+            training_metrics=tuple(training.items()),
+            warnings=logged_alerts(Path(self.run.installation.log)),
+        )
+
+    def _training_config(self, job: TrainJob, threads: int) -> RecipeConfig:
         if job.noise is not None:
             raise ValueError("a recipe cannot train with differential privacy")
-        learner, data, started_s = self._learner, Path(job.shard_path), monotonic()
-        config = RecipeConfig(
+        return RecipeConfig(
             round=self.run.round,
             epochs=job.epochs,
             batch_size=job.batch_size,
@@ -318,32 +341,10 @@ class ExternalLearner:
             rounds=self.run.rounds,
             is_published=self.run.is_published,
         )
-        base = self.starting_point(job.base_path, None)
-        evaluate = learner.evaluate if self.run.needs_loss else learner.measure
-        received = evaluate(base, data, config)
-        report(0.1, f"training with {self.model.label}")
-        start = base if job.ahead is None else in_memory(self.starting_point(job.base_path, job.ahead), self.model)
-        tensors, training = self._train_secretly(start, data, config)
-        if not received:
-            received, training = split_received(training)
-        report(0.9, "evaluating")
-        post = evaluate(tensors, data, config)
-        write_models(
-            [Path(job.output_path)],
-            self.model.table,
-            ((part, [part_of(tensors, part)]) for part in parts(self.model.table)),
-        )
-        return TrainResult(
-            received_accuracy=received.get("accuracy", math.nan),
-            post_accuracy=post.get("accuracy", math.nan),
-            loss=training.get("loss", math.nan),
-            samples=0,
-            seconds=monotonic() - started_s,
-            received_metrics=tuple(received.items()),
-            post_metrics=tuple(post.items()),
-            training_metrics=tuple(training.items()),
-            warnings=logged_alerts(Path(self.run.installation.log)),
-        )
+
+    def _write(self, path: str, tensors: Tensors) -> None:
+        table = self.model.table
+        write_models([Path(path)], table, ((part, [part_of(tensors, part)]) for part in parts(table)))
 
     def _train_secretly(self, start: Tensors, data: Path, config: RecipeConfig) -> tuple[Tensors, Metrics]:
         """Train with a secret `config.seed`, which is short only if the recipe fails with a long one."""
@@ -383,11 +384,12 @@ class ExternalLearner:
         """The recipe's own loss on the requester's arrays."""
 
         def loss_of(coalitions: Coalitions, members: int) -> int:
-            loss = self._learner.loss(coalitions.model(members), data, self._reproducible)
+            loss = self._learner.loss(coalitions.model(members), data, self._reproducible, worst=worst)
             if loss < 0:
                 raise ValueError(f"{self.model.label} must report a loss of at least 0 for contribution evaluation")
             return round(min(loss * MICRONATS, float(MAX_LOSS)))
 
+        worst = WORST * math.log(self.model.classes)
         data = unpack_validation(path.read_bytes(), Path(self.run.installation.state))
         try:
             yield loss_of
@@ -402,3 +404,70 @@ class ExternalLearner:
     def _reproducible(self) -> RecipeConfig:
         """The settings of an evaluation whose loss other nodes must find too."""
         return RecipeConfig(round=self.run.round, seed=0, device="cpu", threads=1, timeout_s=self.run.timeout_s)
+
+
+class ModuleLearner(ExternalLearner):
+    """Runs the training of built-in networks on a recipe's model, in the recipe's process."""
+
+    __slots__ = ()
+
+    def train(self, job: TrainJob, report: Report, threads: int) -> TrainResult:
+        """Train with secret batches, dropout and augmentation. Only this process reads and writes the home's files."""
+        config = replace(self._training_config(job, threads), seed=secrets.randbits(SEED_BITS))
+        started_s, files = monotonic(), job.personal
+        predicts_with_start = job.ahead is None and job.memory is None
+        models = {
+            "start": self._combined(job.base_path, job.ahead),
+            "before": None if predicts_with_start else self._combined(job.base_path, job.memory),
+            "average": _previous_average(files, self.model),
+        }
+        options = RoundOptions(
+            has_prior=job.has_prior,
+            share=job.share,
+            personalises=files is not None,
+            age=1 if files is None else files.age,
+            image_shifts=job.image_shifts,
+            min_steps=job.min_steps,
+        )
+        report(0.1, f"training {self.model.label}")
+        found = train_round(self._learner, models, Path(job.shard_path), config, options)
+        if files is not None:
+            self._write(files.model_path, found.models["personal"])
+            self._write(files.average_path, found.models["average"])
+        self._write(job.output_path, found.models["trained"])
+        return TrainResult(
+            received_accuracy=found.received.metrics.get("accuracy", math.nan),
+            post_accuracy=found.post.metrics.get("accuracy", math.nan),
+            loss=found.training.metrics.get("loss", math.nan),
+            samples=found.training.samples,
+            seconds=monotonic() - started_s,
+            received=found.received.evaluation,
+            post=found.post.evaluation,
+            received_metrics=tuple(found.received.metrics.items()),
+            post_metrics=tuple(found.post.metrics.items()),
+            training_metrics=tuple(found.training.metrics.items()),
+            warnings=logged_alerts(Path(self.run.installation.log)),
+        )
+
+    def evaluate(self, job: EvaluateJob) -> EvaluateResult:
+        """Evaluate on the data that the job names, which also gives the label prior."""
+        if job.prior_path not in ("", job.data_path):
+            raise ValueError("a recipe reads one dataset at a time: evaluate on the task's dataset, or without a prior")
+        tensors, data = self._combined(job.model_path, job.memory), Path(job.data_path)
+        found = evaluate_model(self._learner, tensors, data, self._reproducible, has_prior=bool(job.prior_path))
+        accuracy, loss = (found.metrics.get(name, math.nan) for name in ("accuracy", "loss"))
+        return EvaluateResult(accuracy, loss, found.samples, found.evaluation, tuple(found.metrics.items()))
+
+    def _combined(self, path: str, other: LookAhead | Memory | None) -> Tensors:
+        with combined_model(path, other, self.model) as weights:
+            return parse(weights, self.model.table)
+
+
+def _previous_average(files: PersonalFiles | None, model: TaskModel) -> Tensors | None:
+    if files is None or not files.previous_path:
+        return None
+    try:
+        return read_tensors(files.previous_path, model.table)
+    except (FileNotFoundError, ValueError) as error:
+        _log.warning("the personalised model starts anew, because its moving average is unreadable: %s", error)
+        return None

@@ -11,12 +11,16 @@ import traceback
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .adapter import Adapter, Config, seed_all
 from .apps import is_nvflare
-from .channel import Arrays, Channel, Failure, Fault, NoEvaluation, OwnedArrays
+from .channel import MAX_MODELS, Arrays, Channel, Failure, Fault, NoEvaluation, OwnedArrays
+from .library import use_library
 from .native import NativeRecipe
+
+if TYPE_CHECKING:
+    from .module import ModuleRecipe
 
 _gpu_test = "untested"
 """The result of this process's GPU test: `passed`, `failed`, `absent` or `untested`."""
@@ -33,7 +37,7 @@ def main(idle_s: float) -> None:
     signal.signal(signal.SIGUSR1, signal.SIG_DFL)
     while True:
         try:
-            request, tensors = channel.receive()
+            request, tensors = channel.receive(MAX_MODELS)
         except (EOFError, ConnectionError):
             return
         faulthandler.register(signal.SIGUSR1, chain=True)  # the supervisor's signal: show where the recipe hangs
@@ -56,8 +60,16 @@ def main(idle_s: float) -> None:
 
 
 def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, Any], Arrays]:
-    adapter, settings = _adapter(), request["config"]
-    config = Config(
+    if (module := _module_recipe()) is not None:
+        return module.answer(request, tensors, _config(request))
+    if request.get("function"):
+        raise Failure(Fault.INTERFACE, "The task expects a recipe without its own training loop.")
+    return _adapter_answer(_adapter(), request, tensors)
+
+
+def _config(request: dict[str, Any]) -> Config:
+    settings = request["config"]
+    return Config(
         **{name: settings[name] for name in ("round", "epochs", "batch_size", "learning_rate", "seed")},
         rounds=settings["rounds"],
         is_published=settings["is_published"],
@@ -68,10 +80,13 @@ def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, An
         settings=request["settings"],
         is_pooled=request.get("is_pooled", False),
     )
-    data = request["data"] and Path(request["data"])
+
+
+def _adapter_answer(adapter: Adapter, request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, Any], Arrays]:
+    config, data = _config(request), request["data"] and Path(request["data"])
     if request["action"] == "describe":
         initial, statistics = adapter.describe(data, config)
-        return {"statistics": statistics}, initial
+        return {"statistics": statistics, "has_baseline": getattr(adapter, "has_baseline", False)}, initial
     if request["action"] == "declare":
         return adapter.declare(data, config), {}
     if request["action"] == "count":
@@ -85,6 +100,23 @@ def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, An
         if adapter.evaluates(data, config):
             return {"metrics": adapter.evaluate(tensors, data, config), "samples": adapter.test_samples}, {}
     return {"metrics": {}}, {}
+
+
+@cache
+def _module_recipe() -> "ModuleRecipe | None":
+    """The recipe, if it leaves the training to bflnode."""
+    if not Path("recipe.py").is_file():
+        return None
+    seed_all(0)
+    code = importlib.import_module("recipe")
+    if callable(getattr(code, "train", None)):
+        return None
+    if not callable(getattr(code, "build_model", None)):
+        raise Failure(Fault.INTERFACE, "recipe.py must define build_model: see `bflnode recipe new`.")
+    use_library()
+    from .module import ModuleRecipe
+
+    return ModuleRecipe(code)
 
 
 @cache

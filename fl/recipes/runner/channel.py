@@ -26,6 +26,9 @@ MAX_HEADER_BYTES = 2**20
 MAX_ARRAY_BYTES = 2**30
 """All arrays of a message: the size of the largest file that a network stores."""
 
+MAX_MODELS = 3
+"""In a message of bflnode's own training: the update, the personalised model and its moving average."""
+
 MAX_METRICS = 32
 """Per call: each is stored in the journal for every round."""
 
@@ -64,6 +67,7 @@ class Fault(Enum):
     SAMPLES = "found no training samples"
     UNMASKED = "needs secure aggregation, which the task lacks,"
     UNSUPPORTED = "uses an unsupported feature of its framework"
+    UNTRAINABLE = "has an unusable model or dataset"
 
 
 class Failure(Exception):
@@ -107,17 +111,17 @@ class Channel:
         for array in arrays.values():
             self._timed().sendall(np.ascontiguousarray(array).reshape(-1).view(np.uint8).data)
 
-    def receive(self) -> tuple[dict[str, Any], OwnedArrays]:
-        """The next header, and its writable arrays in the sender's order."""
+    def receive(self, models: int = 1) -> tuple[dict[str, Any], OwnedArrays]:
+        """The next header, and its writable arrays in the sender's order. The size limits are per model."""
         size_bytes = int.from_bytes(self._read(4), "little")
-        if size_bytes > MAX_HEADER_BYTES:
+        if size_bytes > models * MAX_HEADER_BYTES:
             raise Failure(Fault.PROTOCOL, f"The header has {size_bytes} bytes.")
         try:
             header, arrays, total_bytes = json.loads(bytes(self._read(size_bytes))), {}, 0
             for name, dtype, shape in header["arrays"]:
                 size_bytes = math.prod(map(int, shape)) * _ITEM_BYTES[dtype]
                 total_bytes += size_bytes
-                if total_bytes > MAX_ARRAY_BYTES:
+                if total_bytes > models * MAX_ARRAY_BYTES:
                     raise Failure(Fault.TOO_LARGE, "Exchange only the trained tensors: define get_weights(model).")
                 arrays[str(name)] = np.frombuffer(self._read(size_bytes), dtype).reshape(shape)
         except (ValueError, TypeError, KeyError, OverflowError, RecursionError) as error:

@@ -30,6 +30,7 @@ class NativeRecipe:
         self._site: object = None
         self._local: LocalTensors | None = None
         self._splits = Splits()
+        self.has_baseline = getattr(code, "BASELINE", False) is True
         missing = [name for name in _FUNCTIONS if not callable(getattr(self._code, name, None))]
         if missing:
             raise Failure(Fault.INTERFACE, f"recipe.py must define {', '.join(missing)}: see `bflnode recipe new`.")
@@ -71,7 +72,7 @@ class NativeRecipe:
             self._model.zero_grad()  # frees a model's worth of memory before the next request arrives
         assert self._local is not None, "_load sets it"
         self._local.keep(trained)
-        return trained, _numbers(metrics)
+        return trained, metric_numbers(metrics)
 
     def evaluate(self, tensors: OwnedArrays, data: Path, config: Config) -> dict[str, float]:
         """Call the recipe's `evaluate`, without gradients."""
@@ -86,7 +87,7 @@ class NativeRecipe:
             self.test_samples = 0
             with suppress(TypeError):  # a stream has no length
                 self.test_samples = _length(samples)
-            return _numbers(self._code.evaluate(self._model, samples, config))
+            return metric_numbers(self._code.evaluate(self._model, samples, config))
 
     @property
     def _is_module(self) -> bool:
@@ -101,7 +102,7 @@ class NativeRecipe:
     def _build(self, seed: int, config: Config) -> None:
         self._model = self._local = None  # frees their memory first
         seed_all(seed)
-        self._model = _with_settings(self._code.build_model, config)
+        self._model = with_settings(self._code.build_model, config)
         self._names = _exchanged_names(self._model) if self._is_module else []
 
     def _weights(self) -> Mapping[str, Any]:
@@ -148,7 +149,7 @@ class NativeRecipe:
 
         def load() -> Any:
             seed_all(0)  # a random train/test split must be the same in every process
-            return _with_settings(self._code.load_data, config, data, name)
+            return with_settings(self._code.load_data, config, data, name)
 
         # Validators must agree on the loss of a validation set, whichever models each has evaluated before.
         is_validation_set = data.parent == config.state
@@ -157,7 +158,7 @@ class NativeRecipe:
         return split
 
 
-def _with_settings(function: Any, config: Config, *arguments: object) -> Any:
+def with_settings(function: Any, config: Config, *arguments: object) -> Any:
     """Call a function that gets no `config`; with the settings, if there are any and it has such a parameter."""
     if config.settings and "settings" in inspect.signature(function).parameters:
         return function(*arguments, settings=config.settings)
@@ -183,7 +184,8 @@ def _length(samples: Any) -> int:
     return len(samples)
 
 
-def _numbers(metrics: Any) -> dict[str, float]:
+def metric_numbers(metrics: Any) -> dict[str, float]:
+    """The metrics that a recipe returned, as floats; raises `Failure`."""
     try:
         return {} if metrics is None else {str(name): float(value) for name, value in metrics.items()}
     except (AttributeError, TypeError, ValueError, RuntimeError) as error:

@@ -31,6 +31,7 @@ from .approval import open_gate
 from .data_policy import changed_policy
 
 if TYPE_CHECKING:
+    from bflnode.fl.data.manifest import ModuleSpec
     from bflnode.fl.recipes.declaration import Declaration
     from bflnode.node.config.home import Home
     from bflnode.node.data.recipes import Approval, NodeConfig, RecipeStore
@@ -78,18 +79,19 @@ def _site_options(function: Function) -> Function:
     return python(sandbox(readable(node_config_option(function))))
 
 
-@recipe.command("new", epilog=examples("bflnode recipe new my-recipe"))
+@recipe.command("new", epilog=examples("bflnode recipe new my-model --short", "bflnode recipe new my-recipe"))
 @click.argument("folder", type=OwnPath(file_okay=False))
+@click.option("--short", "is_short", is_flag=True, help="Write only a model, which bflnode trains like a built-in one.")
 @json_option
-def recipe_new(folder: Path, as_json: bool) -> None:
+def recipe_new(folder: Path, as_json: bool, is_short: bool = False) -> None:
     """Write a working PyTorch recipe to start from."""
-    from bflnode.fl.recipes.template import TEMPLATE
+    from bflnode.fl.recipes.template import SHORT_TEMPLATE, TEMPLATE
 
     path, quoted = folder / "recipe.py", shlex.quote(str(folder))
     try:
         folder.mkdir(parents=True, exist_ok=True)
         with path.open("x") as file:
-            file.write(TEMPLATE)
+            file.write(SHORT_TEMPLATE if is_short else TEMPLATE)
     except OSError as error:
         raise CommandError(f"cannot create {path}: {error.strerror}: choose another folder") from error
     steps = [("check", f"bflnode recipe check {quoted}"), ("run", f"bflnode testnet run --recipe {quoted}")]
@@ -165,6 +167,7 @@ def recipe_check(
         ("hash", report.digest),
         ("sandbox", plain.sandbox is not None),
         ("model", f"{report.parameters:,} values in {report.tensors} tensors"),
+        *_module_facts(report.module),
         ("upload", f"{size_text(report.size_bytes)} per round"),
         ("training", f"{report.samples:,} samples, {report.training_s:.1f} s per round"),
         *([("settings", values_text(tuple(report.settings.items())))] if report.settings else []),
@@ -424,6 +427,14 @@ def _uses(home: "Home", approval: "Approval") -> tuple[str, str, bool]:
 
 def _metrics_text(metrics: Mapping[str, float]) -> str:
     return ", ".join(f"{name} {value:.4g}" for name, value in metrics.items()) or "not evaluated"
+
+
+def _module_facts(module: "ModuleSpec | None") -> list[tuple[str, str]]:
+    if module is None:
+        return []
+    if not module.head:
+        return [("head", "none: bflnode trains the model with the recipe's loss")]
+    return [("head", f"{module.head[0]}, {module.classes} classes")]
 
 
 def _strategy_facts(declaration: "Declaration") -> list[tuple[str, str]]:

@@ -28,7 +28,7 @@ from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.guarantee import has_fixed_delta
 from bflnode.node.privacy.policy import PolicyError, load_policies
-from bflnode.node.privacy.preparation import missing_dataset_text
+from bflnode.node.privacy.preparation import manifest_model, missing_dataset_text
 from bflnode.node.state.actors import current_actor
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
@@ -151,9 +151,9 @@ def register(
 ) -> TaskRegister:
     """Bind a task to a dataset, reserve its cost, and release the registration.
 
-    A private task gets the noisy count, spread evenly over the classes. A recipe task has one class. An analysis gets
-    a constant, and other masked tasks get the count without its classes. The rest get the class histogram; of
-    a table, only the count and which classes occur.
+    A private task gets the noisy count, spread evenly over the classes. An analysis gets a constant, and other masked
+    tasks get the count without its classes. The rest get the class histogram; of a table or a recipe's data, only the
+    count and which classes occur.
     """
     gate.check(context, task, replace(approval_entry(gate, context, task, name), approval=approval))
     classes, profile = task.specification.classes, task.profile
@@ -163,7 +163,7 @@ def register(
     elif not profile.publishes_count:
         histogram = (1,) * classes
     elif not profile.defines_inputs:
-        histogram = (RecipeStore(gate.store.home).samples(task.specification.architecture, name),)
+        histogram = _recipe_histogram(gate, task, name)
     elif not profile.publishes_class_counts:
         histogram = uniform_histogram(gate.task_data(Event.COUNT, task, name).entry.rows, classes)
     else:
@@ -204,6 +204,30 @@ def registered_dataset(gate: Gate, context: Context, task: TaskView, old_salt: C
     if task.participant is not None and (registration is None or registration.dataset != name):
         _resume(gate, context, task, name, Approval.UNKNOWN)
     return name
+
+
+def _recipe_histogram(gate: Gate, task: TaskView, name: str) -> tuple[int, ...]:
+    """Only a recipe's own `load_data` knows its labels, so it runs here, after the gate has checked its approval."""
+    recipes, specification = RecipeStore(gate.store.home), task.specification
+    samples = recipes.samples(specification.architecture, name)
+    if not task.profile.publishes_class_counts:
+        return uniform_histogram(samples, specification.classes)
+    if task.profile.takes_imported_data:
+        counts = summary(gate.task_data(Event.COUNT, task, name).path).histogram
+    else:
+        counts = _loaded_class_counts(gate, task, name)
+    if any(counts[specification.classes :]):
+        raise DatasetError(f"dataset {name} has more classes than the task's {specification.classes}")
+    return _levelled((counts + (0,) * specification.classes)[: specification.classes])
+
+
+def _loaded_class_counts(gate: Gate, task: TaskView, name: str) -> tuple[int, ...]:
+    recipes, model = RecipeStore(gate.store.home), manifest_model(gate.store.home, task)
+    if model is None:
+        raise DatasetError("its manifest has not arrived yet: keep the node running, and try again")
+    requester = None if task.is_founding else task.requester
+    approved = recipes.installation(model.id, task.id, requester, name, model.manifest.recipe_settings)
+    return recipes.class_counts(replace(approved, data_version=gate.store.recipe_version(name)), name)
 
 
 def _levelled(histogram: tuple[int, ...]) -> tuple[int, ...]:

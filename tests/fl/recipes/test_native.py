@@ -22,6 +22,12 @@ EXAMPLES = Path(__file__).parents[3] / "examples" / "recipes"
 CONFIG = Config(1, epochs=2, batch_size=8, learning_rate=0.01, seed=3, device="cpu", state=Path(), node_config={})
 
 
+@pytest.fixture(autouse=True)
+def _own_state(tmp_path_factory, monkeypatch):
+    """`CONFIG.state` is the working directory."""
+    monkeypatch.chdir(tmp_path_factory.mktemp("state"))
+
+
 def recipe_of(**functions):
     defaults = dict.fromkeys(("load_data", "train", "evaluate"), lambda *_: None) | {"build_model": awkward_model}
     return NativeRecipe(SimpleNamespace(**defaults | functions))

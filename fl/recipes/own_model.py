@@ -1,0 +1,159 @@
+"""Calls of a recipe whose model bflnode trains. The recipe's code shares that process, so every result is checked."""
+
+import math
+from collections.abc import Callable, Mapping
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data.samples import as_float
+from bflnode.fl.scoring.evaluation import Evaluation
+from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.tensors.bundles import bundled, unbundled
+from bflnode.fl.tensors.weights import Tensors
+
+from .calls import Request, call
+from .installation import Installation, RecipeConfig
+from .learner import MAX_SAMPLES, OWN_SITE, RecipeLearner, defined_metrics, finite_tensors
+from .runner.channel import Arrays, Failure, Fault, require_like
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RoundOptions:
+    """The arguments of `train.local.regularised` and `train_tensors`; `age` is that of the moving average."""
+
+    has_prior: bool = False
+    share: float = 1.0
+    personalises: bool = False
+    age: int = 1
+    image_shifts: str = "off"
+    min_steps: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Measured:
+    """Metrics on some samples. Only a classifier's test has an `evaluation`."""
+
+    metrics: Metrics
+    samples: int
+    evaluation: Evaluation | None
+
+
+@dataclass(frozen=True, slots=True)
+class TrainedRound:
+    """The result of a round. `models` has `trained`, and with personalisation `personal` and `average`."""
+
+    models: Mapping[str, Tensors]
+    received: Measured
+    training: Measured
+    post: Measured
+
+
+def run_on_module(
+    installation: Installation,
+    function: Callable[..., object] | str,
+    config: RecipeConfig,
+    data: Path | None = None,
+    tensors: Arrays | None = None,
+    **arguments: object,
+) -> tuple[dict[str, Any], Arrays]:
+    """Run a top-level function of `bflnode.fl` in the recipe's process, and return its unchecked result.
+
+    Args:
+        installation: a recipe without `train`.
+        function: gets a `train.own_site.OwnSite`, the tensors and the arguments, and returns a JSON object and arrays.
+            As `module:name` it needs no torch in this process.
+        config: the device, the seed and the time limit.
+        data: the dataset that the site reads.
+        tensors: float32 and int64 arrays.
+        arguments: JSON values.
+
+    Raises:
+        RecipeError: the recipe or the function failed.
+    """
+    name = function if isinstance(function, str) else f"{function.__module__}:{function.__name__}"
+    request = Request(name.partition(":")[2], data, config, tensors or {}, function=name, arguments=arguments)
+    return call(installation, request, lambda response, arrays: (response, arrays))
+
+
+def train_round(
+    learner: RecipeLearner,
+    models: Mapping[str, Tensors | None],
+    data: Path,
+    config: RecipeConfig,
+    options: RoundOptions,
+) -> TrainedRound:
+    """Train from the model `start`, with the optional `before` and `average`; raises `RecipeError`."""
+    outputs = ("trained", "personal", "average") if options.personalises else ("trained",)
+
+    def parse(response: dict[str, Any], arrays: Arrays) -> TrainedRound:
+        require_like(arrays, bundled(dict.fromkeys(outputs, models["start"])), Fault.TENSORS)
+        stages = (_measured(response.get(stage)) for stage in ("received", "training", "post"))
+        return TrainedRound(unbundled(finite_tensors(arrays)), *stages)
+
+    function = f"{OWN_SITE}:train_round"
+    request = Request("train", data, config, bundled(models), function=function, arguments=asdict(options))
+    return call(learner.installation, request, parse)
+
+
+def evaluate_model(
+    learner: RecipeLearner, tensors: Tensors, data: Path, config: RecipeConfig, *, has_prior: bool = False
+) -> Measured:
+    """Evaluate on the test split, optionally with the training split's label prior; raises `RecipeError`."""
+    function = f"{OWN_SITE}:evaluate_model"
+    request = Request("evaluate", data, config, tensors, function=function, arguments={"has_prior": has_prior})
+    return call(learner.installation, request, lambda response, _: _measured(response))
+
+
+def class_counts(installation: Installation, data: Path, config: RecipeConfig) -> tuple[int, ...]:
+    """The number of training samples in each class; raises `RecipeError`."""
+
+    def parse(_: dict[str, Any], arrays: Arrays) -> tuple[int, ...]:
+        counts = tuple(arrays["counts"].ravel().tolist()) if "counts" in arrays else ()
+        if not all(map(_is_count, counts)) or not 0 < sum(counts) <= MAX_SAMPLES:
+            raise Failure(Fault.SAMPLES)
+        return counts
+
+    return call(installation, Request("count", data, config, function=f"{OWN_SITE}:count_classes"), parse)
+
+
+def prototype(
+    learner: RecipeLearner, tensors: Tensors, inputs: NDArray[Any], config: RecipeConfig
+) -> NDArray[np.float64]:
+    """The mean embedding of the inputs, which is not finite if the weights overflow; raises `RecipeError`."""
+    assert learner.spec.module is not None, "only a classifier has embeddings"
+    shape = (len(inputs), tensors[learner.spec.module.head[0]].shape[1])
+
+    def parse(_: dict[str, Any], arrays: Arrays) -> NDArray[np.float64]:
+        require_like(arrays, {"embeddings": np.empty(shape, np.float32)}, Fault.TENSORS)
+        with np.errstate(invalid="ignore"):
+            return np.asarray(arrays["embeddings"].mean(axis=0, dtype=np.float64))
+
+    sent = bundled({"model": tensors, "probe": {"inputs": inputs if inputs.dtype == np.int64 else as_float(inputs)}})
+    return call(learner.installation, Request("embed", None, config, sent, function=f"{OWN_SITE}:embed"), parse)
+
+
+def _measured(report: object) -> Measured:
+    if not isinstance(report, dict) or not _is_count(report.get("samples")):
+        raise Failure(Fault.PROTOCOL, "A report lacks its number of samples.")
+    evaluation = _evaluation(report["evaluation"]) if "evaluation" in report else None
+    return Measured(defined_metrics(report), report["samples"], evaluation)
+
+
+def _evaluation(fields: Any) -> Evaluation:
+    try:
+        found = Evaluation(**fields | {"class_accuracies": tuple(fields["class_accuracies"])})
+        optional = (one for one in (found.auc, found.baseline, *found.class_accuracies) if one is not None)
+        is_valid = all(0 <= one <= 1 for one in (found.accuracy, *optional)) and math.isfinite(found.loss)
+    except (TypeError, KeyError, OverflowError) as error:
+        raise Failure(Fault.PROTOCOL, repr(error)) from error
+    if not is_valid or not _is_count(found.samples):
+        raise Failure(Fault.METRICS, "An evaluation is out of range.")
+    return found
+
+
+def _is_count(value: object) -> bool:
+    return type(value) is int and 0 <= value <= MAX_SAMPLES

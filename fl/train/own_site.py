@@ -1,0 +1,180 @@
+"""A site's work on a user's own model: functions that `recipes.own_model.run_on_module` runs in the recipe's process.
+
+They only unpack arguments and pack results. Training is that of `local`. Importing this imports torch.
+"""
+
+from contextlib import ExitStack
+from dataclasses import asdict
+from math import nan
+from pathlib import Path
+from typing import Any, Protocol, cast
+
+import numpy as np
+import torch
+from torch import nn
+
+from bflnode.fl.data.samples import LabelledData, Shard, read_npz
+from bflnode.fl.models.architectures import MASKED_BIAS
+from bflnode.fl.models.inference import as_tensor, inference_batch, repeatable_torch, representations
+from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwork
+from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation
+from bflnode.fl.scoring.metrics import Metrics, metrics_of
+from bflnode.fl.tensors.bundles import bundled, unbundled
+from bflnode.fl.tensors.weights import Tensors, parse
+
+from .fitting import TrainingConfig
+from .interpolation import between
+from .local import clipped, learn, measure, regularised, train_tensors
+from .own_data import lazy_data, uniform_batches
+from .personal import MovingAverage
+from .prior import with_prior
+
+Response = tuple[dict[str, Any], Tensors]
+
+
+class OwnSite(Protocol):
+    """A loaded recipe and one site's data, during one call.
+
+    Attributes:
+        network: the model. `data` checks it, and sets its input shape.
+        state: a writable folder.
+        path: the dataset's file or folder.
+        config: the call's training settings, with the device that works.
+        has_evaluate: whether the recipe has its own `evaluate`.
+    """
+
+    network: OwnNetwork
+    state: Path
+    path: Path | None
+    config: TrainingConfig
+    has_evaluate: bool
+
+    def data(self, split: str) -> LabelledData:
+        """The "train" or "test" samples."""
+
+    def own_metrics(self, model: nn.Module) -> Metrics:
+        """The result of the recipe's `evaluate` on the test split."""
+
+
+def train_round(
+    site: OwnSite,
+    tensors: Tensors,
+    *,
+    has_prior: bool = False,
+    share: float = 1.0,
+    personalises: bool = False,
+    age: int = 1,
+    image_shifts: str = "off",
+    min_steps: int = 0,
+) -> Response:
+    """One round, from the bundled models `start`, `before` and `average` to `trained`, `personal` and `average`."""
+    test, train, models = site.data("test"), site.data("train"), unbundled(tensors)
+    network, start, before = site.network, models["start"], models.get("before")
+    config = regularised(
+        site.config, network, train, image_shifts=image_shifts, smooths_labels=personalises, min_steps=min_steps
+    )
+    if network.head is None:
+        return _train_with_own_loss(site, start, before or start, config, None if personalises else share)
+    result = train_tensors(
+        network,
+        start,
+        Shard(train, test),
+        config,
+        before=before,
+        has_prior=has_prior,
+        share=share,
+        personalises=personalises,
+        average=MovingAverage(models["average"], age) if "average" in models else None,
+    )
+    files = {"trained": result.model, "personal": result.personal, "average": result.average}
+    outputs = {name: parse(content, network.table) for name, content in files.items() if content}
+    received, post = _report(result.received), _report(result.post)
+    if site.has_evaluate:
+        predicting = outputs.get("personal") or between(start, outputs["trained"], share)
+        for report, weights in ((received, before or start), (post, predicting)):
+            report["metrics"] = _own_metrics(site, _loaded(site, weights), has_prior) | report["metrics"]
+    training = {"metrics": {"loss": result.losses[-1]}, "samples": len(train)}
+    return {"received": received, "training": training, "post": post}, bundled(outputs)
+
+
+def evaluate_model(site: OwnSite, tensors: Tensors, *, has_prior: bool = False) -> Response:
+    """The metrics on the test split, optionally with the label prior of the training split."""
+    test, module = site.data("test"), _loaded(site, tensors)
+    with repeatable_torch(site.config.threads):
+        metrics = _own_metrics(site, module, has_prior) if site.has_evaluate else {}
+        if site.network.head is None:
+            loss = metrics["loss"] if "loss" in metrics else mean_loss(module, test)
+            return {"metrics": metrics | {"loss": loss}, "samples": len(test)}, {}
+        report = _report(measure(with_prior(module, site.data("train").histogram()) if has_prior else module, test))
+    return report | {"metrics": metrics | report["metrics"]}, {}
+
+
+def validation_loss(site: OwnSite, tensors: Tensors, *, worst: float = MAX_SAMPLE_LOSS) -> Response:
+    """The loss on the arrays `x_test` and `y_test`, which bypass `load_data`. `worst` bounds a sample's log loss."""
+    arrays = read_npz(cast(Path, site.path), ("x_test", "y_test", "targets_test"))
+    if not {"x_test", "y_test"} <= arrays.keys():
+        raise OwnModelError("the validation set lacks x_test or y_test: save the model's inputs and labels so")
+    data = lazy_data((arrays["x_test"], arrays.get("targets_test", arrays["y_test"])), site.network)
+    module = site.network.with_tensors(tensors)
+    with repeatable_torch(threads=1):
+        loss = mean_loss(module, data) if site.network.head is None else measure(module, data, worst).loss
+    return {"metrics": {"loss": loss}}, {}
+
+
+def count_classes(site: OwnSite, _: Tensors) -> Response:
+    """The number of training samples in each class."""
+    return {}, {"counts": np.array(site.data("train").histogram(), np.int64)}
+
+
+def embed(site: OwnSite, tensors: Tensors) -> Response:
+    """The embeddings of the bundled `probe`'s `inputs` under the bundled `model`."""
+    parts = unbundled(tensors)
+    with repeatable_torch(threads=1):
+        found = representations(site.network.with_tensors(parts["model"]), cast(Any, parts["probe"]["inputs"]))
+    return {}, {"embeddings": found}
+
+
+def mean_loss(module: OwnClassifier, data: LabelledData) -> float:
+    """The user's own loss, averaged over batches whose size does not depend on the task."""
+    assert module.own_objective is not None, "a classifier has an evaluation instead"
+    device, total = next(module.parameters()).device, 0.0
+    module.eval()
+    with torch.no_grad():
+        for inputs, targets in uniform_batches(data, inference_batch(module, data.inputs)):
+            loss = module.own_objective(module, as_tensor(inputs).to(device), torch.from_numpy(targets).to(device))
+            total += loss.item() * len(inputs)
+    return total / len(data) if len(data) else nan
+
+
+def _train_with_own_loss(
+    site: OwnSite, start: Tensors, before: Tensors, config: TrainingConfig, share: float | None
+) -> Response:
+    """Without a `share` the site keeps a personalised model. `personal` needs classes, so it is the trained one."""
+    received, _ = evaluate_model(site, before)
+    data, module = site.data("train"), _loaded(site, start)
+    with repeatable_torch(config.threads):
+        losses = learn(module, data, config)
+    trained = parse(site.network.dump(module), site.network.table)
+    del module  # with its gradients, before another copy is loaded
+    post, _ = evaluate_model(site, trained if share is None else between(start, trained, share))
+    outputs = ("trained", "personal", "average") if share is None else ("trained",)
+    training = {"metrics": {"loss": losses[-1]}, "samples": len(data)}
+    return {"received": received, "training": training, "post": post}, bundled(dict.fromkeys(outputs, trained))
+
+
+def _loaded(site: OwnSite, tensors: Tensors) -> OwnClassifier:
+    return site.network.with_tensors(clipped(tensors)).to(site.config.device)
+
+
+def _own_metrics(site: OwnSite, module: OwnClassifier, has_prior: bool) -> Metrics:
+    """The recipe's `evaluate` expects its own class, so a hook adds the prior."""
+    with ExitStack() as hooks, torch.no_grad():
+        if has_prior and site.network.head is not None:
+            log_prior = with_prior(module, site.data("train").histogram()).log_prior.clamp(min=MASKED_BIAS)
+            hooks.enter_context(module.decision.register_forward_hook(lambda _, __, logits: logits + log_prior))
+        return site.own_metrics(module.eval().model)
+
+
+def _report(evaluation: Evaluation | None) -> dict[str, Any]:
+    assert evaluation is not None, "training measures before and after"
+    return {"metrics": metrics_of(evaluation), "samples": evaluation.samples, "evaluation": asdict(evaluation)}

@@ -6,7 +6,9 @@ pool, and `staking` decides when the heir is slashed.
 
 from dataclasses import replace
 
+from bflnode.consensus.chain.screen_records import ScreenContext
 from bflnode.consensus.chain.task import Exclusion, LearningRound, Phase, RoundClient, Task, TaskStatus
+from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.chain.transaction import TaskLeave
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy import valuation
@@ -129,7 +131,18 @@ def _withdraw_client(
         if heir is not None:
             patience_ms = work.task(current.slot.task).specification.deadlines.commit_ms
             left = replace(own, account=heir, committed=None, patience_ms=patience_ms)
-    return replace(current, clients=tuple(sorted((*others, left), key=lambda client: client.account)))
+    clients = tuple(sorted((*others, left), key=lambda client: client.account))
+    return replace(current, clients=clients, screen=_inherited_screen(current, account, left.account))
+
+
+def _inherited_screen(current: LearningRound, account: AccountId, heir: AccountId) -> ScreenContext | None:
+    """The screening context in the clients' new order. An heir has no previous round, so it trains without momentum."""
+    if current.screen is None or heir == account:
+        return current.screen
+    sites = {client.account: site for client, site in zip(current.clients, current.screen.sites, strict=True)}
+    sites[heir] = replace(sites.pop(account), previous_base=NO_BLOB)
+    ordered = (replace(sites[key], position=position) for position, key in enumerate(sorted(sites)))
+    return replace(current.screen, sites=tuple(ordered))
 
 
 def _reordered(client: RoundClient, withdrawn: RoundClient) -> RoundClient:

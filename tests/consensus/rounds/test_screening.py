@@ -23,6 +23,7 @@ from bflnode.node.runtime.duty_health import task_findings
 from bflnode.node.runtime.screening_health import ScreeningLog
 from bflnode.node.state.participation import task_notes
 from bflnode.storage.chain_store import ChainStore
+from tests.consensus.deciding import replace_key
 from tests.consensus.economy.contract_harness import (
     ORDER,
     TERMS,
@@ -239,3 +240,17 @@ def test_measurements_must_fit_the_round_and_the_edition():
         sent = other.sign(other.actor(other.round.aggregator), replace(body, slot=other.slot))
         assert other.refusal(sent) == (Rejection, Reason.UNSUPPORTED)
     assert unsupported_term(replace(TERMS, screen=Screen.ON), rules_of(5)) == "screen"
+
+
+def test_contexts_follow_their_clients_when_an_heir_joins_the_round():
+    harness = ordered(TERMS, FOUR, rounds=3, momentum_permille=700)
+    play(harness, (100,) * 4, (1000, 2000, 3000, 4000))
+    sites = dict(zip(FOUR, harness.round.screen.sites, strict=True))
+    assert sites[0].previous_base != NO_BLOB
+
+    heir = replace_key(harness, 0)
+
+    sites[heir] = replace(sites[0], previous_base=NO_BLOB)
+    actors = [harness.actor(client.account) for client in harness.round.clients]
+    assert actors[0] != heir
+    assert harness.round.screen.sites == tuple(replace(sites[actor], position=at) for at, actor in enumerate(actors))

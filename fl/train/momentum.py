@@ -27,7 +27,8 @@ def share_of_last_round(momentum: float, number: int) -> float:
         momentum: 0 or more; 0 is none.
         number: of the learning round, from 1.
     """
-    return momentum * min(1.0, FULL_ROUNDS / number) ** 2
+    fading = min(1.0, FULL_ROUNDS / number)
+    return momentum * (fading * fading)  # screening compares bits, and `pow` differs between C libraries
 
 
 def looked_ahead(

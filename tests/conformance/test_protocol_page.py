@@ -1,15 +1,21 @@
 """The constants and formulas of the protocol specification are the code's."""
 
 import re
+from dataclasses import asdict
 from pathlib import Path
 
 import numpy as np
+import pytest
 
+from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.rounds import clustering
+from bflnode.fl.aggregate.optimiser import Step
+from bflnode.fl.aggregate.registry import ServerOptimiser
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums import ring
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.mean import MeanOfUpdates
+from bflnode.fl.train.momentum import share_of_last_round
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "internals/protocol.md").read_text(encoding="utf-8")
 
@@ -33,3 +39,26 @@ def test_mean_of_updates_written_from_the_page_gives_the_codes_bytes() -> None:
     output = MeanOfUpdates(model, 1.25).advance(RoundStart(1, base), total).model
 
     assert b"".join(output[name].tobytes() for name in sorted(output)) == expected.tobytes()
+
+
+def test_the_page_has_a_row_for_each_rule_of_edition_6() -> None:
+    rows = PAGE.partition("| flag | rule |\n")[2].partition("\n\n")[0].splitlines()
+    listed = {flag for row in rows for flag in re.findall(r"`(\w+)`", row.split("|")[1])}
+
+    assert listed == {flag for flag, _ in asdict(rules_of(6)).items() - asdict(rules_of(5)).items()}
+
+
+@pytest.mark.parametrize("name", ["momentum", "adam", "yogi", "adagrad"])
+def test_the_tensors_of_a_moments_file_are_the_codes(name: str) -> None:
+    rows = re.findall(r"^\| `(\w+)` \| `(F32|I64)` \| `\[(P?)\]` \| (.+)", PAGE, flags=re.MULTILINE)
+    shown = [(key, kind, (18,) if size else ()) for key, kind, size, note in rows if f"absent for `{name}`" not in note]
+    step = Step(ServerOptimiser(name, 1, 0.9, 0.99, 0.001), task_model("linear/1x1x5/3", b""), {}, {})
+
+    assert shown == [(spec.name, spec.dtype.value, spec.shape) for spec in step.table.tensors]
+
+
+def test_the_momentum_share_written_from_the_page_has_the_codes_bits() -> None:
+    """glibc's `pow` first rounds a square differently in round 1,251."""
+    for number in range(1, 10_000):
+        q = min(1, 5 / number)
+        assert share_of_last_round(0.7, number) == 0.7 * (q * q), number

@@ -47,6 +47,11 @@ def format_metric(name: str, value: float | None) -> str:
     return f"{value:.0f}" if 999.95 <= abs(value) < 1e7 else f"{value:#.4g}"
 
 
-def stage_values(entry: Entry, name: str) -> list[str]:
-    """One metric, formatted, before and after local training. Nodes train no local-only baseline for a recipe."""
-    return [format_metric(name, stage_metrics(entry, stage).get(name)) for stage in ("received", "post")]
+def has_baseline_metrics(entries: Iterable[Entry]) -> bool:
+    """Whether any entry has a local-only baseline, which a recipe with its own loop has only on request."""
+    return any(stage_metrics(entry, "control") for entry in entries)
+
+
+def stage_values(entry: Entry, name: str, with_baseline: bool = False) -> list[str]:
+    """One metric, formatted: before and after local training, and optionally of the local-only baseline."""
+    return [format_metric(name, stage_metrics(entry, stage).get(name)) for stage in STAGES[: 2 + with_baseline]]

@@ -15,11 +15,11 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms, input_version, manifes
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.folder_dataset import FolderDataset, folder_dataset
-from bflnode.fl.data.manifest import ANY_VERSION, NO_PREPROCESSING, Preprocessing
+from bflnode.fl.data.manifest import ANY_VERSION, NO_PREPROCESSING, ModuleSpec, Preprocessing
 from bflnode.fl.data.samples import EXPLICIT_SPLIT, DatasetError, Shard, is_saved_shard, numbered_classes
 from bflnode.fl.images.labels import NO_LABELS, LabelOptions
 from bflnode.fl.loaders import datasets
-from bflnode.fl.models.architectures import Architecture, UnknownArchitecture
+from bflnode.fl.models.architectures import Architecture, UnknownArchitecture, architecture
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
@@ -44,6 +44,7 @@ class Learnt:
         schema: by which tables have to be encoded; `NO_BLOB` where samples are none.
         manifest: the id of its manifest, or `NO_BLOB`.
         preprocessing: its encoder, intensity range and input version; None if they are in a manifest that is not here.
+        needs_import: the task has a recipe without `load_data`, which cannot read a folder.
     """
 
     task: str
@@ -52,6 +53,7 @@ class Learnt:
     schema: BlobId = NO_BLOB
     manifest: BlobId = NO_BLOB
     preprocessing: Preprocessing | None = NO_PREPROCESSING
+    needs_import: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -101,18 +103,32 @@ def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: b
     Raises:
         HomeError: this version doesn't know its model.
     """
-    if not task_profile(specification, terms).defines_inputs:
+    profile = task_profile(specification, terms)
+    if not profile.takes_imported_data:
         return Learnt(specification.name, None, ())
+    if profile.trains_module and terms is not None and not manifest:
+        return Learnt(specification.name, None, terms.class_names, needs_import=True)
     try:
         model = task_model(specification.architecture, manifest)
     except UnknownArchitecture as error:
         raise HomeError(f"task {specification.name}: {error}; a newer version of bflnode may support it") from error
+    if model.manifest.module is not None:
+        return learnt_by_module(specification.name, model.manifest.module)
     stated = model.manifest.preprocessing.with_version(input_version(terms))
     if terms is None:
         return Learnt(specification.name, model.network, (), preprocessing=stated)
     names, blob = model.manifest.class_names or terms.class_names, manifest_id(terms)
     preprocessing = stated if manifest or blob == NO_BLOB else None
     return Learnt(specification.name, model.network, names, terms.schema, blob, preprocessing)
+
+
+def learnt_by_module(task: str, module: ModuleSpec) -> Learnt:
+    """The data requirements of a recipe without `load_data`: those of a built-in network with its shape and classes."""
+    try:
+        alike = architecture(f"linear/{'x'.join(map(str, module.input_shape))}/{module.classes}")
+    except UnknownArchitecture:  # the shape is not stated, or there are no classes
+        alike = None
+    return Learnt(task, alike, module.class_names, needs_import=True)
 
 
 def own_folder(source: Source, tasks: Sequence[Learnt]) -> FolderDataset | None:
@@ -122,10 +138,12 @@ def own_folder(source: Source, tasks: Sequence[Learnt]) -> FolderDataset | None:
         HomeError: there is no such folder, or there are tasks and none is a recipe.
     """
     kind, path = source.data or ("", None)
-    recipes = [task for task in tasks if task.model is None]
+    recipes = [task for task in tasks if task.model is None and not task.needs_import]
     is_for_recipes = bool(tasks) and len(recipes) == len(tasks)
     if path is None or not (kind == FOLDER or (is_for_recipes and kind in (IMAGES, TABLE) and path.is_dir())):
         return None
+    if tasks and not recipes and tasks[0].needs_import:
+        raise HomeError(f"the recipe of task {tasks[0].task} has no load_data for folder:{path}: give the path alone")
     if tasks and not recipes:
         raise HomeError(f"only a recipe can read folder:{path}, and task {tasks[0].task} has none: give the path alone")
     if source.class_names or source.text or source.labels != NO_LABELS or source.table.target or source.table.unit:
@@ -147,6 +165,8 @@ def load_options(source: Source, task: Learnt | None) -> datasets.LoadOptions:
     )
     if task is None:
         return options
+    if task.model is None and task.needs_import:
+        return replace(options, class_names=source.class_names or task.class_names or None)
     if task.model is None:
         if source.data is not None and source.data[0] == TABLE and not (source.table.schema or source.table.target):
             raise HomeError(f"task {task.task} has a recipe: put {source.data[1]} in a folder, and give folder:PATH")

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
+from time import monotonic
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
@@ -41,6 +42,11 @@ from .datasets import SUFFIX, recipe_input, summary
 from .recipe_sandbox import home_sandbox
 
 NodeConfig = Mapping[str, bool | int | float | str]
+
+RECOUNT_S = 120.0
+"""A node reconsiders a task every few seconds, but repeats a failed count only so often, or after a repair."""
+
+_failed_counts: dict[tuple[Installation, int], tuple[float, str]] = {}
 
 _APPROVAL = "approval.json"
 _ARCHITECTURE = re.compile(rf"{RECIPE_PREFIX}([0-9a-f]{{{ID_DIGITS}}})")
@@ -266,9 +272,15 @@ class RecipeStore:
 
     def class_counts(self, installation: Installation, dataset: str) -> tuple[int, ...]:
         """Run an approved recipe's `load_data`, and count the training samples of each class."""
+        with disk_errors(self._root, "reading a recipe's approval"):
+            attempt = installation, Path(installation.folder).with_name(_APPROVAL).stat().st_mtime_ns
+        retry_s, reason = _failed_counts.get(attempt, (0.0, ""))
+        if monotonic() < retry_s:
+            raise DatasetError(reason)
         try:
             return class_counts(installation, recipe_input(self.dataset_file(dataset)), RecipeConfig(device="cpu"))
         except RecipeError as error:
+            _failed_counts[attempt] = monotonic() + RECOUNT_S, str(error)
             raise DatasetError(str(error)) from error
         finally:
             stop_processes(installation.log)

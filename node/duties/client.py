@@ -99,12 +99,14 @@ class ClientWork(Work):
         if obstacle := training_obstacle(duty.specification, duty.terms):
             raise CannotFulfilError(f"cannot join task {duty.specification.name!r}: {obstacle}")
         await self._fetch_schema(duty.terms)
-        if task_profile(duty.specification, duty.terms).trains_module:  # counting its classes needs its settings
+        profile = task_profile(duty.specification, duty.terms)
+        runs_recipe = profile.trains_module and not profile.takes_imported_data
+        if runs_recipe:  # counting its classes needs its settings
             with trio.move_on_after(SCHEMA_PATIENCE_S), suppress(UnknownArchitecture):
                 await fetch_task_model(self._tools, duty.specification, duty.terms)
         context, task = self._task(duty.task, duty.specification, duty.terms)
         enrol = partial(register_by_node, self._gate, context, task, self._old_salt(task.id))
-        return await look_at_data(duty.specification, enrol)
+        return await look_at_data(duty.specification, enrol, may_hang=runs_recipe)
 
     async def _fetch_schema(self, terms: Terms | None) -> None:
         """A registered table needs the task's schema; if that does not arrive, the table does not fit yet."""

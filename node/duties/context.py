@@ -95,10 +95,13 @@ class Tools:
         return Gate(DatasetStore(home, self.shard, self.sets))
 
 
-async def look_at_data(specification: TaskSpecification, look: Callable[[], Seen]) -> Seen:
-    """Read the node's own files for a task, in a thread; raises `DatasetUnusableError` if they cannot be used."""
+async def look_at_data(specification: TaskSpecification, look: Callable[[], Seen], *, may_hang: bool = False) -> Seen:
+    """Read the node's own files for a task, in a thread; raises `DatasetUnusableError` if they cannot be used.
+
+    With `may_hang`, cancellation does not wait for the thread, so that a recipe cannot keep the node from stopping.
+    """
     try:
-        return await trio.to_thread.run_sync(look)
+        return await trio.to_thread.run_sync(look, abandon_on_cancel=may_hang)
     except (UnknownArchitecture, DatasetError, HomeError) as error:
         raise DatasetUnusableError(f"cannot take part in task {specification.name!r}: {error}") from error
 

@@ -76,12 +76,14 @@ def worth(journal: Sequence[JournalEntry]) -> str:
 
 
 def _recipe_summary(journal: Sequence[JournalEntry]) -> str:
-    """The course of the main metric. There is no verdict: a recipe has no local-only baseline."""
+    """The course of the main metric, and its baseline. There is no verdict: a lower value may be the better one."""
     if not (names := metric_names(journal)):
         return ""
     first, last, name = journal[0], journal[-1], names[0]
     before, after = stage_values(first, name)[0], stage_values(last, name)[1]
-    return f"Test {name}: {after} after round {last['number']}, from {before} before round {first['number']}."
+    text = f"Test {name}: {after} after round {last['number']}, from {before} before round {first['number']}."
+    alone = [metrics[name] for entry in journal if name in (metrics := stage_metrics(entry, "control"))]
+    return f"{text} Local-only baseline: {format_metric(name, alone[-1])}." if alone else text
 
 
 def score(journal: Sequence[JournalEntry]) -> str:

@@ -27,7 +27,13 @@ from bflnode.node.api.chain_types import QUEUE_ROLES
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import OPEN, JournalEntry, Task, TaskLine
 from bflnode.node.api.methods import Questions
-from bflnode.node.api.named_metrics import format_metric, has_custom_metrics, metric_names, stage_values
+from bflnode.node.api.named_metrics import (
+    format_metric,
+    has_baseline_metrics,
+    has_custom_metrics,
+    metric_names,
+    stage_values,
+)
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_names import account_label, with_names
 from bflnode.node.reports import analysis_files
@@ -111,6 +117,7 @@ class Pages:
             lstrip_blocks=True,
         )
         self._templates.filters |= {**shown.FILTERS, "said": self._said}
+        self._templates.globals.update(has_baseline_metrics=has_baseline_metrics)
         self._templates.globals.update(contribution=contribution, stage_values=stage_values, queue_roles=QUEUE_ROLES)
         self._templates.globals.update(
             selection_facts=selection_facts, pooled_chart=pooled_chart, format_metric=format_metric

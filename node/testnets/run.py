@@ -17,6 +17,7 @@ from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.fl.support.progress import Progress
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
+from bflnode.node.api.named_metrics import has_baseline_metrics, stage_metrics
 from bflnode.node.config.home import HomeError
 from bflnode.node.task_profile import TaskProfile, profile_of
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
@@ -204,7 +205,7 @@ def _wait_for_measurements(testnet: Testnet) -> None:
             return True
         if is_compared and (entry["comparison"] is None or entry["number"] < found.status["settled_rounds"]):
             return entry["number"] > found.status["settled_rounds"] and entry["loss"] is not None  # a void last round
-        return not testnet.options.control or entry["loss"] is None or entry["control_accuracy"] is not None
+        return not testnet.options.control or not stage_metrics(entry, "post") or has_baseline_metrics([entry])
 
     processes.poll(lambda: all(map(has_measured, processes.statuses(testnet))) or None, MEASURING_DEADLINE_S)
 

@@ -139,7 +139,7 @@ class ModuleRecipe:
         if split == "test" and _is_random(data):
             alert("the test samples differ between reads, so the metrics are not repeatable: augment only in training")
         if split == "train" or self.network.head is not None:  # `evaluate` may cut large test images into windows
-            self.network = self.network.checked(data.inputs[:2] if self.network.head else data.inputs[:1])
+            self.network = self.network.checked(data.inputs[: 1 if self.network.head is None else 2])
 
     def _imported(self) -> dict[str, LabelledData]:
         if self.path is None or self.path.is_dir():

@@ -3,7 +3,14 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from bflnode.node.api.named_metrics import Entry, format_metric, metric_names, stage_metrics, stage_values
+from bflnode.node.api.named_metrics import (
+    Entry,
+    format_metric,
+    has_baseline_metrics,
+    metric_names,
+    stage_metrics,
+    stage_values,
+)
 from bflnode.node.formatting import class_list as class_list
 from bflnode.node.formatting import percent
 
@@ -51,8 +58,8 @@ def metric_cell(entry: Entry | None, stage: str) -> str:
 
 
 def metric_facts(entry: Entry) -> list[tuple[str, str]]:
-    """Each metric's name, with its values before and after local training."""
+    """Each metric's name, with its values before and after local training, and its baseline's."""
+    text = "received {}, after training {}" + ", local only {}" * has_baseline_metrics([entry])
     return [
-        (printable(name), "received {}, after training {}".format(*stage_values(entry, name)))
-        for name in metric_names([entry])
+        (printable(name), text.format(*stage_values(entry, name, with_baseline=True))) for name in metric_names([entry])
     ]

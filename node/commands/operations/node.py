@@ -18,6 +18,7 @@ import click
 from bflnode.node.api.named_metrics import (
     TRAINING,
     format_metric,
+    has_baseline_metrics,
     has_custom_metrics,
     metric_names,
     stage_metrics,
@@ -571,10 +572,17 @@ def _render_journal(entries: "list[learning_types.JournalEntry]", titles: dict[s
 
 
 def _render_metrics(entries: "list[learning_types.JournalEntry]") -> None:
+    has_baseline = has_baseline_metrics(entries)
     table(
-        ["metric", "round", "attempt", "received", "post", "training"],
+        ["metric", "round", "attempt", "received", "post", *["local only"] * has_baseline, "training"],
         [
-            (name, entry["number"], entry["attempt"] + 1, *stage_values(entry, name), _training_time(entry))
+            (
+                name,
+                entry["number"],
+                entry["attempt"] + 1,
+                *stage_values(entry, name, has_baseline),
+                _training_time(entry),
+            )
             for name in metric_names(entries)
             for entry in entries
         ],

@@ -6,7 +6,7 @@ from typing import Any
 import click
 
 from bflnode.node.api.comparison_text import METRICS, main_metrics, metric_text
-from bflnode.node.api.named_metrics import metric_names, stage_values
+from bflnode.node.api.named_metrics import has_baseline_metrics, metric_names, stage_values
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.commands.console.analysis_text import show_analysis
 from bflnode.node.commands.console.comparison import print_sites
@@ -113,14 +113,15 @@ def _print_classifier_rounds(rounds: list[dict[str, Any]]) -> None:
 
 def _print_recipe_rounds(rounds: list[dict[str, Any]]) -> None:
     main = next(iter(metric_names(rounds)), "loss")
-    stages = ("received", "post")
+    has_baseline = has_baseline_metrics(rounds)
+    stages = ("received", "post", *["local only"] * has_baseline)
     table(
         (*_ROUND_HEADINGS[:-1], "cluster sizes", "metric", *stages, "seconds", "reward"),
         (
             (
                 *_round_cells(line),
                 main,
-                *stage_values(line, main),
+                *stage_values(line, main, has_baseline),
                 f"{line['seconds']:.1f}",
                 plain_tokens(line["reward"]),
             )
@@ -130,7 +131,7 @@ def _print_recipe_rounds(rounds: list[dict[str, Any]]) -> None:
     )
     click.echo("Metrics are the recipe's own, as means over nodes: received = before local training, post = after it.")
     if len(names := metric_names(rounds[-1:])) > 1:
-        table(("last round", *stages), ((name, *stage_values(rounds[-1], name)) for name in names))
+        table(("last round", *stages), ((name, *stage_values(rounds[-1], name, has_baseline)) for name in names))
 
 
 def _round_cells(line: dict[str, Any]) -> tuple[object, ...]:

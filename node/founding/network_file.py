@@ -51,7 +51,7 @@ from bflnode.node.tasks.publish import (
     read_samples,
     warn_of_unused,
 )
-from bflnode.node.tasks.recipe_task import described_model, described_start
+from bflnode.node.tasks.recipe_task import described_model, described_start, with_recipe
 from bflnode.node.tasks.schema_file import with_schema_content
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
@@ -300,7 +300,8 @@ def founding_task(
                 "founding does not run a recipe, so initial must name a model file of exactly this recipe: its author "
                 "writes one with `bflnode found --draft --recipe FOLDER`"
             )
-        return draft_recipe(settings, *start, venue=venue)
+        settings, spec = with_recipe(settings, start[0])
+        return draft_recipe(resolve_settings(settings, venue, rules), spec, start[1], venue=venue)
     return draft_with_samples(settings, folder, Samples(_probe_set(network, folder), None), venue=venue)
 
 

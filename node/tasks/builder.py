@@ -61,7 +61,7 @@ AS_ONE_MODEL: Mapping[str, Any] = {
     "shared_permille": PERMILLE,
     "clusters": 1,
 }
-"""Defaults for tables, recipes and differential privacy: one global model, weighted by samples.
+"""Defaults for tables, own training loops and differential privacy: one global model, weighted by samples.
 
 Sites with tables differ sixfold in size and have few rows. Noise hides which clients are similar, and a mean of few
 models keeps more of it. With one cluster, a hospital with unusual patients is paid like the others.
@@ -124,7 +124,7 @@ def toml_spelling(key: str, value: str) -> str:
 
 def uses_prototypes(settings: TaskSettings) -> bool:
     """Whether the similarity metric is prototypes. It is never the default for linear models, which have equal ones."""
-    if settings.similarity is not None or not settings.defines_inputs:
+    if settings.similarity is not None or not settings.has_head or (settings.needs_code_approval and settings.evaluate):
         return settings.similarity == "prototypes"
     by_rule = DEFAULTS_BY_RULE[Rule[choice_value(settings.rule)]]["similarity"]
     is_possible = settings.model_kind != "linear" or settings.probe_mode == "aggregator"
@@ -159,6 +159,7 @@ def unsupported_setting(terms: Terms | None, rules: Rules) -> str:
     keys = {name: key for key, (name, _) in TERM_FIELDS.items()}
     keys |= {"waits_for_all": "wait_for_all", "sums.method": "analysis", "optimiser": "server_optimiser"}
     keys |= {"sums.epsilon": "an analysis with an epsilon", "selection": "select"}
+    keys |= {"recipe_training": "a recipe without `train`, or with a baseline,"}
     return (keys | {"sums.plan": PLAN_SETTINGS}).get(term, term)
 
 

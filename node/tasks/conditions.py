@@ -9,11 +9,16 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from operator import attrgetter
 
+from bflnode.fl.data.manifest import ModuleSpec
+
 from .builder import OrderError, Spelling, toml_spelling
 from .task_file import DEFAULTS, TaskSettings
 
 SETTING = re.compile(r"<([a-z0-9_.]+)(?:=([^>]+))?>")
 """A setting in a template: its key, and optionally a value."""
+
+_ANY_CLASSIFIER = ModuleSpec(head=("weight",), classes=2)
+"""The kind of recipe that allows the most settings."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +101,13 @@ def without(condition: Condition) -> Condition:
 def violations(
     conflicts: Iterable[Conflict], settings: TaskSettings, spell: Spelling = toml_spelling
 ) -> Iterator[tuple[str, str]]:
-    """The key of the refused setting (empty if it is not a single one) and the message, for each conflict in order."""
+    """The key of the refused setting (empty if it is not a single one) and the message, for each conflict in order.
+
+    Until a recipe is described, only the conflicts count that it has both with and without its own training loop.
+    """
+    if settings.awaits_description:
+        classifier = settings.with_module(_ANY_CLASSIFIER)
+        conflicts = [conflict for conflict in conflicts if any(violations((conflict,), classifier))]
     for conflict in conflicts:
         setting = next((one for one in conflict.settings if one.holds(settings)), None)
         other = setting and next((one for one in conflict.others if one.holds(settings)), None)

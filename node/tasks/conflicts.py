@@ -106,8 +106,16 @@ def _shares_head_noise(settings: TaskSettings) -> bool:
     return bool(settings.shared_noise and settings.encoder)
 
 
+def _has_other_inputs(settings: TaskSettings) -> bool:
+    shape = () if settings.module is None else settings.module.input_shape
+    return bool(shape) and (len(shape) != 3 or 1 in shape[1:])
+
+
 _MIXING = tuple(name for name, strategy in STRATEGIES.items() if strategy.mixes_global_model)
 _RECIPE, _ENCODER, _EPSILON, _PROBE, _INITIAL = used("recipe", "encoder", "epsilon", "probe", "initial")
+_OWN_LOOP = Condition("<recipe>", lambda s: s.has_own_loop, "a <recipe> with its own `train`")
+_OWN_LOSS = Condition("a recipe with its own `loss`", lambda s: not (s.has_head or s.has_own_loop))
+_MODULE = Condition("a recipe without `train`", lambda s: s.module)
 _SCHEMA = Condition("<schema>", lambda s: s.columns is not None)
 _NUMERIC = Condition("a numeric target", lambda s: s.columns is not None and s.columns.numeric_target is not None)
 _MASKED = Condition("secure aggregation", lambda s: s.secure_aggregation, "<secure_aggregation>")
@@ -128,7 +136,7 @@ _SHIFTS = equals("image_shifts", "on")
 _REGULARISED = (equals("local_training", "regularised"), _SHIFTS, *used("min_steps"))
 _NO_IMAGES = (_SCHEMA, _ENCODER, Condition("an <architecture> for rows", lambda s: "/1x1x" in s.architecture))
 _NO_PRIOR = (
-    *(_EPSILON, _RECIPE, _ANALYSIS, _MASKED, _OPTIMISER, equals("solver", "newton")),
+    *(_EPSILON, _OWN_LOOP, _ANALYSIS, _MASKED, _OPTIMISER, equals("solver", "newton")),
     *(equals("rule", name) for name, strategy in STRATEGIES.items() if not strategy.has_prior),
 )
 _TERMS = Condition(
@@ -198,26 +206,32 @@ _WITHHELD = "an aggregator could cancel a round by withholding its probe"
 CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
     Scope.MODEL: (
         Conflict(
-            (_SCHEMA, *used("encoder", "intensity", "text", "target", "classes")),
+            (_SCHEMA, *used("encoder", "intensity", "text", "target")),
             (_RECIPE,),
             "a recipe reads and prepares its own data",
         ),
+        Conflict(used("classes"), (_OWN_LOOP,), "a recipe reads and prepares its own data"),
+        Conflict(
+            (*used("classes"), equals("similarity", "prototypes"), _PROBE), (_OWN_LOSS,), "its model has no classes"
+        ),
+        Conflict((_SHIFTS,), (_OWN_LOSS,), "its targets would not move with the images"),
+        Conflict((_OWN_PROBE,), (_MODULE,), "only the recipe's process reads an aggregator's data"),
         Conflict(used("settings"), (without(_RECIPE),), "", "{setting} is only for {other}: leave it out"),
         Conflict(used("architecture"), (_RECIPE,), "a recipe defines its own model"),
         Conflict((_EPSILON,), (_RECIPE,), "the node cannot enforce differential privacy in a recipe's training code"),
         Conflict(
             tuple(equals("rule", name) for name, strategy in STRATEGIES.items() if strategy.needs_class_rows),
-            (_RECIPE,),
-            "that strategy needs a built-in classifier head",
+            (_OWN_LOOP,),
+            "that strategy needs bflnode's training instead of the recipe's own loop",
         ),
         Conflict(
             (equals("similarity", "prototypes"), _PROBE, _OWN_PROBE),
-            (_RECIPE,),
-            "every validator would have to run the recipe to compute prototypes",
+            (_OWN_LOOP,),
+            "a recipe with its own loop names no classifier head from which to compute prototypes",
         ),
         Conflict(
             (replace(_SHARED, holds=lambda s: _SHARED.holds(s) and s.rule not in _MIXING),),
-            (_RECIPE,),
+            (_OWN_LOOP,),
             f"only {' or '.join(_MIXING)} mixes cluster models with the global model",
         ),
         Conflict(
@@ -503,7 +517,11 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         _needs_sites(equals("screen", "on"), MIN_SITES),
         _needs_sites(_STRICT, MIN_AGREEMENT_SITES),
         Conflict((_STRICT,), (_EPSILON,), "noise hides the direction of an update"),
-        Conflict((_SHIFTS,), _NO_IMAGES, "the model's inputs are not images"),
+        Conflict(
+            (_SHIFTS,),
+            (*_NO_IMAGES, Condition("this recipe", _has_other_inputs, "a <recipe> for other inputs")),
+            "the model's inputs are not images",
+        ),
         Conflict(_REGULARISED, _NO_PRIOR, "it is part of training with a label prior"),
         Conflict(
             (
@@ -606,7 +624,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "{setting} needs a validation set: name a file or folder in validation",
         ),
         Conflict(
-            (Condition("prototypes", needs_probe_set),),
+            (Condition("prototypes", lambda s: s.has_head and needs_probe_set(s)),),
             (without(_PROBE),),
             "",
             "prototypes need samples: name a file or folder in probe, or set <similarity=updates>",
@@ -619,6 +637,13 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "no requester keeps the validation set secret",
             "<pay=shapley> needs a requester who keeps the validation set secret, and the founding task has none: "
             "leave out <pay> and validation, and publish such a task once the network runs",
+        ),
+        Conflict(
+            (_PROTOTYPES, _PROBE),
+            (_MODULE,),
+            "validators confirm that they can run a recipe only for published tasks",
+            "the founding task cannot compare a recipe's prototypes, because {reason}: set <similarity=updates> without "
+            "probe, or publish the task once the network runs",
         ),
         Conflict(
             (_PROBE,),
@@ -727,6 +752,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_manifests": tuple(
         replace(one, advice=", or publish the task after `bflnode chain upgrade`") for one in _MANIFEST
     ),
+    "has_own_models": (_MODULE,),
     "has_tables": (replace(_EPSILON, label="differential privacy", title="<epsilon>"), _SCHEMA),
     "has_sums": (*used("secure_aggregation"), _ANALYSIS, replace(equals("solver", "newton"), label="Newton's method")),
     "waits_for_approvals": used("times.approval"),
@@ -793,6 +819,8 @@ class MissingRule:
         edition = next(one for one in range(1, LATEST_EDITION + 1) if getattr(rules_of(one), self.flag))
         architecture = {"has_trees": "linear", "has_splines": "linear", "has_convnet": "cnn"}.get(self.flag)
         remedy = f'use "{architecture}"' if architecture else "leave it out"
+        if self.flag == "has_own_models":
+            remedy = "give the recipe its own `train`"
         return f"{self.setting} needs edition {edition}: {remedy}, or see `bflnode chain upgrade status`"
 
 

@@ -35,12 +35,12 @@ from bflnode.node.keys.sealing import seal
 
 from .assembly import assemble, resolve_settings, task_inputs
 from .builder import OrderError, Spelling, fit_on_chain, needs_probe_set, toml_spelling
-from .conflicts import unused_settings
+from .conflicts import check_settings, unused_settings
 from .declared import declared_settings, explaining
 from .evaluation import with_evaluated_model
 from .initial_model import initial_model
 from .inputs import classifier_manifest, load_options, open_dataset, preprocessing_of
-from .recipe_task import RECIPE_HASH, RecipeSite, recipe_validation, start_recipe
+from .recipe_task import RECIPE_HASH, RecipeSite, recipe_validation, start_recipe, with_recipe
 from .schema_file import with_inline_schema
 from .task_file import TaskSettings
 from .venues import PUBLISHED, Venue
@@ -127,10 +127,11 @@ def build_draft(
     if order.needs_code_approval:
         validation = recipe_validation(order, folder)
         start = start_recipe(order, folder, site or RecipeSite())
+        order, spec = with_recipe(order, start.spec)
         declared = declared_settings(start.declaration, order)
         with explaining(declared):
             order = resolve_settings(order.model_copy(update=declared.settings), PUBLISHED, rules)
-            task = draft_recipe(order, start.spec, start.weights, validation, venue=venue)
+            task = draft_recipe(order, spec, start.weights, validation, venue=venue)
         return replace(task, warnings=(*start.warnings, *declared.notes))
     samples = read_samples(order, folder, progress, input_version)
     return draft_with_samples(
@@ -177,6 +178,9 @@ def draft_recipe(
     order: TaskSettings, recipe: RecipeSpec, initial: bytes, validation: bytes = b"", *, venue: Venue = PUBLISHED
 ) -> Draft:
     """Like `build_draft`, for the checked settings of a recipe that has been described."""
+    if order.awaits_description:
+        order, recipe = with_recipe(order, recipe)
+        check_settings(order)
     return _draft(order, RecipeModel(recipe, recipe.table), (initial, b"", validation), venue)
 
 

@@ -122,7 +122,7 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
     has_other_settings = bool(described) and _initial_settings(folder / expanded(settings.initial)) != values
     if described and (is_hash or not has_other_settings):
         is_unknown = bool(is_hash or is_flower(code)) and not any(map(settings.is_given, AGGREGATION_KEYS))
-        is_unknown = is_unknown and not settings.evaluate  # which aggregates nothing
+        is_unknown = is_unknown and described[0].module is None and not settings.evaluate  # which aggregates nothing
         return RecipeStart(*described, Declaration(notes=(_NOT_RUN,) * is_unknown + (_UNCHECKED,) * has_other_settings))
     if is_hash:
         raise OrderError("recipe is a hash, and initial is not a model of that recipe: name the recipe's folder")
@@ -148,6 +148,26 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
         "that its classes and inputs are this recipe's."
     )
     return RecipeStart(spec, _checked(weights, spec, path), declaration, (warning,))
+
+
+def with_recipe(settings: TaskSettings, spec: RecipeSpec) -> tuple[TaskSettings, RecipeSpec]:
+    """The settings for a described recipe, to be resolved again, and the description with the task's class names.
+
+    Raises:
+        OrderError: `classes` does not fit the model.
+    """
+    module = spec.module
+    if module is None or not module.classes:
+        return settings.with_module(module), spec
+    names = settings.classes or module.class_names
+    if len(names) not in (0, module.classes):
+        raise OrderError(
+            f"the recipe's model has {module.classes} classes, but {len(names)} are named: correct classes"
+        )
+    if module.class_names not in ((), names):
+        raise OrderError(f"the recipe's model has the classes {', '.join(module.class_names)}: leave out classes")
+    module = replace(module, class_names=names)
+    return settings.model_copy(update={"classes": names}).with_module(module), replace(spec, module=module)
 
 
 def described_model(spec: RecipeSpec, weights: bytes) -> bytes:

@@ -39,7 +39,7 @@ from bflnode.consensus.chain.terms import MAX_CENTRES, MAX_EPSILON_MILLI, NO_BLO
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_SUPPLY, TOKEN
 from bflnode.fl.aggregate.registry import COMBINATIONS, SERVER_OPTIMISERS, STRATEGIES, ServerOptimiser
-from bflnode.fl.data.manifest import MAX_NAME, Preprocessing
+from bflnode.fl.data.manifest import MAX_NAME, ModuleSpec, Preprocessing
 from bflnode.fl.data.recipe_settings import setting_values
 from bflnode.fl.formulas.plan import MAX_ANALYSES, MAX_IMPUTATIONS
 from bflnode.fl.models.architectures import MAX_CLASSES
@@ -231,7 +231,7 @@ FOR_ENCODERS: Mapping[str, object] = {"architecture": "linear", "rounds": 10}
 """Defaults with an encoder."""
 
 FOR_RECIPES: Mapping[str, object] = {"architecture": "", "rule": "paa", "rounds": 10}
-"""Defaults with a recipe: PAA with one cluster is FedAvg."""
+"""Defaults with a recipe: PAA with one cluster is FedAvg. See `TaskSettings.with_module` for those without a loop."""
 
 FOR_TREES: Mapping[str, object] = {"rounds": DEFAULT_TREES + 1, "epsilon": 0, "secure_aggregation": True}
 """Defaults for boosted trees, which come before `FOR_TABLES`."""
@@ -433,6 +433,36 @@ class TaskSettings(Section):
 
     _has_random_intercepts: bool = PrivateAttr(False)
 
+    _module: ModuleSpec | None = PrivateAttr(None)
+    _is_described: bool = PrivateAttr(False)
+
+    @property
+    def module(self) -> ModuleSpec | None:
+        """The recipe's model, once `with_module` has shown that bflnode trains it."""
+        return self._module
+
+    @property
+    def awaits_description(self) -> bool:
+        """Whether the task has a recipe whose kind is still unknown."""
+        return bool(self.recipe) and not self._is_described
+
+    @property
+    def has_own_loop(self) -> bool:
+        """Whether a recipe trains the model itself, which is assumed until it is described."""
+        return bool(self.recipe) and self._module is None
+
+    @property
+    def has_head(self) -> bool:
+        """Whether the model has a classifier head that bflnode knows."""
+        return not self.recipe or (self._module is not None and bool(self._module.head))
+
+    def with_module(self, module: ModuleSpec | None) -> Self:
+        """The settings for a described recipe. If bflnode trains its model, it gets the default strategy."""
+        keeps_rule = self.is_given("rule") or self.secure_aggregation or self.server_optimiser or self.evaluate
+        copy = self.model_copy(update={} if module is None or keeps_rule else {"rule": DEFAULTS.rule})
+        copy._module, copy._is_described = module, True
+        return copy
+
     @property
     def has_random_intercepts(self) -> bool:
         """Whether `site_effects` was given as "random". That field keeps its released type, and is then true."""
@@ -521,7 +551,9 @@ class TaskSettings(Section):
     @property
     def prefers_one_model(self) -> bool:
         """Whether aggregation defaults to one global model instead of clusters; see `builder.AS_ONE_MODEL`."""
-        reasons = (self.epsilon, self.recipe, self.secure_aggregation, self.server_optimiser)
+        reasons = (self.epsilon, self.has_own_loop, self.secure_aggregation, self.server_optimiser)
+        if self.recipe and self.evaluate:
+            return True
         return self.columns is not None or any(reasons)
 
     @property

@@ -80,7 +80,7 @@ from bflnode.node.tasks.publish import (
     samples_for,
     warn_of_unused,
 )
-from bflnode.node.tasks.recipe_task import recipe_validation
+from bflnode.node.tasks.recipe_task import recipe_validation, with_recipe
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import TESTNET, Venue
 from bflnode.storage.blob_store import BlobStore
@@ -295,9 +295,10 @@ def _load_data(
         if needed["validation"] and not validation:
             validation = pack_arrays({"x": held.validation.inputs, "y": held.validation.labels})
         app, declared = start_with_dataset(settings, options, shards[0], is_given)
+        settings, spec = with_recipe(settings, app.spec)
         with explaining(declared, flag_spelling):
             settings = checked_settings(settings.model_copy(update=declared.settings), options.edition)
-        return _Data(shards, test, settings, RecipeModel(app.spec, app.spec.table), app.weights, b"", validation)
+        return _Data(shards, test, settings, RecipeModel(spec, spec.table), app.weights, b"", validation)
     own = samples_for(settings, Path(), network, names)
     probe = own.probe if own.probe and needs_probe_set(settings) else held.probe
     return _Data(

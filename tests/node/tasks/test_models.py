@@ -150,8 +150,8 @@ def test_a_recipe_starts_from_weights_that_have_its_tensors():
     ("settings", "reason"),
     [
         ({"recipe": "code", "epsilon": 2}, "cannot enforce differential privacy"),
-        ({"recipe": "code", "rule": "prior-rows"}, "needs a built-in classifier head"),
-        ({"recipe": "code", "similarity": "prototypes"}, "every validator would have to run the recipe"),
+        ({"recipe": "code", "rule": "prior-rows"}, "needs bflnode's training"),
+        ({"recipe": "code", "similarity": "prototypes"}, "names no classifier head"),
         ({"recipe": "code", "encoder": "minilm"}, "encoder cannot be used with recipe"),
         ({"recipe": "code", "schema": SCHEMA}, "schema cannot be used with recipe"),
         ({"recipe": "code", "architecture": "mlp"}, "defines its own model"),
@@ -167,6 +167,7 @@ def test_a_recipe_starts_from_weights_that_have_its_tensors():
     ],
 )
 def test_unsupported_combinations_are_refused_with_the_reason(settings, reason):
+    tiny_recipe(Path("code"))
     with pytest.raises(HomeError, match=reason):
         drafted(**settings)
 

@@ -12,7 +12,7 @@ from dataclasses import replace
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.chain.task import MAX_PLACES, LearningRound, Phase, Task
-from bflnode.consensus.chain.terms import Election
+from bflnode.consensus.chain.terms import Election, is_compared_by_recipe
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.reputation import POINT, standing
@@ -65,6 +65,8 @@ def draw_places(work: Workspace, task: Task, *, without: AccountId | None = None
         without: who gets no place.
     """
     members = tuple(entry for entry in current_validators(work.view).validators if entry.account != without)
+    if is_compared_by_recipe(task.specification, task.terms):  # the others may be unable to compute prototypes
+        members = tuple(entry for entry in members if entry.account in task.accepted) or members
     validators, beacon = ValidatorSet(members), task_beacon(work.view, task)
     ended = work.ended_committees.get(task.id, ()) if work.rules.runs_concurrently else work.ended_committee
     earlier = ended if work.rules.draws_line_by_scale else None

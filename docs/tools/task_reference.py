@@ -86,7 +86,7 @@ def _feature_rows() -> Iterator[list[str]]:
 def _is_accepted(values: Mapping[str, Any]) -> bool:
     settings = parse_settings({"name": "example", "reward": 1, **values})
     try:
-        resolve_settings(settings, PUBLISHED, rules_of(LATEST_EDITION))
+        resolve_settings(settings.with_module(None), PUBLISHED, rules_of(LATEST_EDITION))
     except OrderError:
         return False
     return True

@@ -4,7 +4,7 @@ Here belong choosing the probe by rule, the sample files in which probes travel,
 chain. Clustering that matrix is consensus code. torch is imported only when prototypes are computed.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 
@@ -228,22 +228,41 @@ def unsettled_pairs(
     """
     from bflnode.fl.models.inference import may_overflow, repeatable_torch
 
-    generator = np.random.default_rng(seed)
-    before = matrix.astype(np.int64)
     with repeatable_torch(threads=1):
         is_huge = np.array([may_overflow(architecture.load(model), inputs) for model in models], dtype=np.bool_)
-    unsettled: NDArray[np.bool_] = is_huge[:, np.newaxis] | is_huge[np.newaxis, :]
+    first, second = np.triu_indices(len(models), k=1)
+
+    def prototype_of(model: bytes) -> Prototypes:
+        return prototypes(architecture, [model], inputs)
+
+    moved = moved_pairs(architecture.table, models, prototype_of, matrix=matrix, tolerance=tolerance, seed=seed)
+    return np.asarray(moved | is_huge[first] | is_huge[second], dtype=np.bool_)
+
+
+def moved_pairs(
+    table: TensorTable,
+    models: Sequence[bytes | memoryview],
+    prototype_of: Callable[[bytes], Prototypes],
+    *,
+    matrix: CorrelationMatrix,
+    tolerance: int,
+    seed: int,
+) -> NDArray[np.bool_]:
+    """The perturbation test of `unsettled_pairs`, for any function from a model to its prototype (1, code length)."""
+    generator = np.random.default_rng(seed)
+    before = matrix.astype(np.int64)
+    unsettled = np.zeros(matrix.shape, dtype=np.bool_)
     for _ in range(PERTURBATIONS):
-        values = [prototypes(architecture, [_perturbed(architecture, model, generator)], inputs) for model in models]
+        values = [prototype_of(_perturbed(table, model, generator)) for model in models]
         moved = np.abs(correlation_matrix(np.concatenate(values)) - before)
         unsettled |= moved > max(tolerance // 2, 1)
     return unsettled[np.triu_indices(len(models), k=1)]
 
 
-def _perturbed(architecture: Architecture, model: bytes | memoryview, generator: np.random.Generator) -> bytes:
+def _perturbed(table: TensorTable, model: bytes | memoryview, generator: np.random.Generator) -> bytes:
     """A model whose floats are each moved by about `PERTURBATION` of them."""
     tensors: dict[str, Tensor] = {}
-    for name, tensor in parse(model, architecture.table).items():
+    for name, tensor in parse(model, table).items():
         if tensor.dtype == np.float32:
             factors = 1.0 + PERTURBATION * generator.standard_normal(tensor.shape)
             tensors[name] = rounded(tensor * factors)

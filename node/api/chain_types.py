@@ -486,6 +486,7 @@ class Reexecution(TypedDict):
     missing: Sequence[str]
     losses: int
     recomputed: int
+    not_recomputed: NotRequired[Sequence[str]]
 
 
 class SkippedRounds(TypedDict):

@@ -4,11 +4,12 @@ The task's `RoundScheme` says what is computed and compared; `verify` walks over
 """
 
 import tempfile
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from math import inf
 from pathlib import Path
+from typing import TypeVar
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import Aggregation, SettledClient, SettledRound
@@ -19,20 +20,28 @@ from bflnode.consensus.economy.contribution import TOLERANCE, Coalition, agree, 
 from bflnode.consensus.economy.valuation import players
 from bflnode.consensus.rounds.screening import context_for, measured_positions
 from bflnode.consensus.store.task_tables import Valuation
-from bflnode.fl.models.task_model import task_model
-from bflnode.node.task_profile import task_profile
-from bflnode.node.workers.coalition_jobs import UnusableError, coalitions_job, open_samples, round_files
+from bflnode.fl.models.task_model import TaskModel, manifest_bytes, task_model
+from bflnode.fl.recipes import RecipeError
+from bflnode.node.task_profile import defines_inputs
+from bflnode.node.workers.coalition_jobs import UnusableError, coalitions_job, open_validation, round_files
 from bflnode.node.workers.round_schemes import Paths, RoundInputs, RoundScheme, round_scheme, wrong_measurement
 from bflnode.node.workers.worker_protocol import (
+    CoalitionsJob,
     CoalitionsResult,
     Job,
+    MatrixJob,
     MatrixResult,
+    RecipeRun,
     Result,
     ScreenResult,
     UnsettledResult,
 )
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import CorruptBlobError, MissingError, from_os_error
+
+from .recipes import NotRecomputedError
+
+_ModelJob = TypeVar("_ModelJob", MatrixJob, CoalitionsJob)
 
 
 class Check(StrEnum):
@@ -99,6 +108,36 @@ class _Audit:
     specification: TaskSpecification
     blobs: BlobStore
     manifest: BlobId = field(default=NO_BLOB, kw_only=True)
+    find_recipe: Callable[[TaskModel], RecipeRun] | None = field(default=None, kw_only=True)
+
+    @property
+    def _runs_recipe(self) -> bool:
+        return not defines_inputs(self.specification.architecture)
+
+    def _model(self) -> TaskModel:
+        """The task's model; raises `NotRecomputedError` without a recipe's manifest."""
+        if not self._runs_recipe:
+            return task_model(self.specification.architecture)
+        if self._find([self.manifest])[1]:
+            raise NotRecomputedError("the task's manifest is no longer stored")
+        try:
+            return task_model(self.specification.architecture, self.blobs.get(self.manifest))
+        except ValueError as error:
+            raise self._found(Check.MODEL, "format", self._name(), "a valid manifest", str(error)) from error
+
+    def _with_code(self, job: _ModelJob) -> _ModelJob:
+        """The job with the recipe that it needs, if any; raises `NotRecomputedError`."""
+        if not self._runs_recipe:
+            return job
+        if self.find_recipe is None:
+            raise NotRecomputedError("this audit runs no recipe")
+        model = self._model()
+        return replace(job, manifest=manifest_bytes(model), recipe=self.find_recipe(model))
+
+    @property
+    def _caveat(self) -> str:
+        """An addition to a value that a recipe computed."""
+        return " (with this machine's libraries, which the recipe's hash does not cover)" if self._runs_recipe else ""
 
     def _name(self) -> str:
         """What is executed again, for people."""
@@ -125,6 +164,8 @@ class _Audit:
 
         try:
             return run_job(job, lambda _fraction, _note: None, threads=1)
+        except RecipeError as error:
+            raise NotRecomputedError(str(error)) from error
         except ValueError as error:
             raise self._found(
                 Check.MODEL, "format", self._name(), "models that can be aggregated", str(error)
@@ -149,6 +190,7 @@ class AggregationAudit(_Audit):
 
         Raises:
             FaultError: the first fault.
+            NotRecomputedError: the outputs are right, but the prototypes need a recipe that cannot run.
         """
         inputs = self._inputs()
         paths, missing = self._find([*inputs.updates, *self.scheme.input_files(inputs)])
@@ -212,6 +254,7 @@ class AggregationAudit(_Audit):
         scheme, claim, place = self.scheme, self.aggregation, Path(paths[inputs.updates[0]])
         if (job := scheme.similarity_job(inputs, paths)) is None:
             return
+        job = self._with_code(job) if isinstance(job, MatrixJob) else job
         result, exempt = self._run(job, place), b""
         assert isinstance(result, MatrixResult), result
         if exemption := scheme.exemption_job(job, result.triangle, claim):
@@ -222,6 +265,7 @@ class AggregationAudit(_Audit):
             names = " and ".join(account_text(self._clients()[at].account) for at in (wrong.first, wrong.second))
             subject = f"{self._name()}, similarity of {names}"
             expected = f"{wrong.computed} within {self.specification.tolerance}, in units of 1e-4"
+            expected += self._caveat if isinstance(job, MatrixJob) else ""
             raise self._found(Check.MATRIX, "level-3", subject, expected, str(wrong.claimed))
 
     def _check_published(self, path: Path) -> None:
@@ -254,13 +298,14 @@ class ValueAudit(_Audit):
     def run(self) -> int:
         """Find the losses again of all learning rounds whose models are here; returns how many.
 
-        An audit runs no recipe, so it recomputes none of a recipe task.
+        Without `find_recipe`, it recomputes none of a recipe task.
 
         Raises:
             FaultError: the first that is wrong.
+            NotRecomputedError: the losses need a recipe that cannot run.
         """
         sealed, missing = self._find([self.specification.validation_set])
-        if missing or not task_profile(self.specification, self.terms).defines_inputs:
+        if missing or (self._runs_recipe and self.find_recipe is None):
             return 0
         with tempfile.TemporaryDirectory(prefix="bflnode-verify-") as folder:
             data = Path(folder) / "validation.safetensors"
@@ -276,9 +321,7 @@ class ValueAudit(_Audit):
         """Write the opened validation set, if it can be used; no losses must have been found just where it can't."""
         assert self.valuation.key is not None, "without a key there is no value"
         try:
-            samples = open_samples(
-                sealed.read_bytes(), self.valuation.key, task_model(self.specification.architecture).network
-            )
+            samples = open_validation(sealed.read_bytes(), self.valuation.key, self._model())
         except UnusableError as error:
             if self.valuation.losses:
                 raise self._found(Check.VALUE, "samples", self._name(), "no losses", str(error)) from error
@@ -295,11 +338,11 @@ class ValueAudit(_Audit):
         if missing or self._find(scheme.method_files)[1]:
             return 0
         job = coalitions_job(self.specification, self.rounds, wanted, paths, data, time_s=inf, sums=scheme.sum_task())
-        result = self._run(job, data)
+        result = self._run(self._with_code(job), data)
         assert isinstance(result, CoalitionsResult), result
         for (coalition, loss), computed in zip(claimed, result.losses, strict=True):
             if not agree(packed([loss]), packed([computed])):
-                expected = f"{computed} micro-nats, within {TOLERANCE}"
+                expected = f"{computed} micro-nats, within {TOLERANCE}{self._caveat}"
                 raise self._found(
                     Check.VALUE, "loss", f"{self._name()}, {self._coalition(coalition)}", expected, str(loss)
                 )

@@ -9,13 +9,15 @@ What belongs here: the walk. The rules are `ledger`'s, and models are compared i
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack
 from dataclasses import asdict, dataclass, field
-from typing import cast
+from functools import partial
+from typing import Any, cast
 
 from bflnode.consensus.chain.block import Block, BlockCommit, Header
 from bflnode.consensus.chain.finality import verify_final
-from bflnode.consensus.chain.task import Task
-from bflnode.consensus.chain.terms import LOSS_BYTES
+from bflnode.consensus.chain.task import Aggregation, SettledRound, Task
+from bflnode.consensus.chain.terms import LOSS_BYTES, manifest_id
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
@@ -23,14 +25,16 @@ from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.ledger import Execution, genesis_state, validate_block
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, all_tasks, current_validators
-from bflnode.consensus.store.task_tables import VALUATIONS, Stage
+from bflnode.consensus.store.task_tables import VALUATIONS, Stage, Valuation
 from bflnode.consensus.store.tree import Changes, StateReader, StateTree
 from bflnode.node.api import chain_types
+from bflnode.node.config.home import Home
 from bflnode.node.workers.round_schemes import round_scheme
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore, MissingError
 
+from .recipes import AuditRecipes, NotRecomputedError
 from .reexecution import AggregationAudit, ChainFault, Check, FaultError, ValueAudit, fault_at
 
 Progress = Callable[[int, int], None]
@@ -52,6 +56,7 @@ class TaskReexecution:
         missing: ids, hexadecimal, of the models and probes of the last incomplete learning round that aren't here.
         losses: that the task was valued by.
         recomputed: of these, how many were found again.
+        not_recomputed: the checks that were skipped because the task's recipe cannot run here, each with its reason.
     """
 
     task: str
@@ -61,6 +66,7 @@ class TaskReexecution:
     missing: tuple[str, ...]
     losses: int = 0
     recomputed: int = 0
+    not_recomputed: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +119,7 @@ def verify_chain(
     progress: Progress | None = None,
     start: StateTree | None = None,
     watch: Watch | None = None,
+    home: Home | None = None,
 ) -> Verification:
     """Verify a chain from its genesis, or from the snapshot that it starts from, up to the first fault.
 
@@ -123,6 +130,7 @@ def verify_chain(
         progress: told after each block.
         start: the state after the store's base, the caller's no longer (see `snapshots.base_state`); None: genesis.
         watch: sees each block's state, and first that of the start.
+        home: its recipes that are approved for validation recompute prototypes and losses; None runs no recipe.
 
     Raises:
         StorageError: the disk is at fault (contents that are wrong are a fault of the chain, and reported).
@@ -131,7 +139,8 @@ def verify_chain(
         cause = f"the chain starts from a snapshot at height {store.base}, and its state is not available"
         raise MissingError(store.path, cause, "Verify the chain of a node that has all blocks")
     skipped = tuple(_settled_rounds(start)) if reexecute and start is not None else ()
-    walk = _Walk(store, blobs if reexecute else None, start, watch)
+    stack = ExitStack()
+    walk = _Walk(store, blobs if reexecute else None, start, watch, AuditRecipes(home, len(store.genesis.tasks), stack))
     fault = None
     try:
         for height in walk.blocks():
@@ -142,6 +151,8 @@ def verify_chain(
     except CorruptStore as error:
         height = min(walk.verified + 1, walk.tip)
         fault = ChainFault(height, Check.STORED, "readable", str(error.path), "canonical records", error.cause)
+    finally:
+        stack.close()
     return Verification(
         chain_id=store.genesis.chain_id.hex(),
         tip=walk.tip,
@@ -167,9 +178,11 @@ class _Rounds:
     missing: dict[int, tuple[BlobId, ...]] = field(default_factory=dict)
     losses: int = 0
     recomputed: int = 0
+    without_prototypes: set[int] = field(default_factory=set)
+    obstacles: dict[str, str] = field(default_factory=dict)
 
     def report(self, task: Hash) -> TaskReexecution:
-        incomplete = [number for number, blobs in self.missing.items() if blobs]
+        incomplete = [number for number, blobs in self.missing.items() if blobs or number in self.without_prototypes]
         complete_tail = [number for number in self.missing if not incomplete or number > incomplete[-1]]
         return TaskReexecution(
             task=task.hex(),
@@ -179,6 +192,7 @@ class _Rounds:
             missing=tuple(blob.hex() for blob in self.missing[incomplete[-1]]) if incomplete else (),
             losses=self.losses,
             recomputed=self.recomputed,
+            not_recomputed=tuple(f"{check}: {reason}" for check, reason in self.obstacles.items()),
         )
 
 
@@ -186,7 +200,12 @@ class _Walk:
     """The state of a verification: how far it is, and the ledger's state there."""
 
     def __init__(
-        self, store: ChainStore, blobs: BlobStore | None, start: StateTree | None, watch: Watch | None
+        self,
+        store: ChainStore,
+        blobs: BlobStore | None,
+        start: StateTree | None,
+        watch: Watch | None,
+        recipes: AuditRecipes,
     ) -> None:
         self.tip = store.tip().height
         self.verified = store.base
@@ -195,6 +214,7 @@ class _Walk:
         self._store = store
         self._blobs = blobs
         self._watch = watch
+        self._recipes = recipes
         self._tree: StateTree = genesis_state(store.genesis) if start is None else start
         self._parent: Header | None = store.header(store.base) if store.base else None
 
@@ -295,20 +315,38 @@ class _Walk:
                 assert settled is not None, "the block has written it"
                 if settled.aggregation is None:
                     continue
-                task = self._task(settled.slot.task)
-                scheme = round_scheme(task.specification, task.terms, blobs)
-                audit = AggregationAudit(height, task.specification, blobs, settled, settled.aggregation, scheme)
-                self._rounds_of(settled.slot.task).missing[settled.slot.number] = audit.run()
+                self._check_round(blobs, height, settled, settled.aggregation)
             elif key.startswith(VALUATIONS.prefix):
                 valuation = VALUATIONS.get(self._tree, key[len(VALUATIONS.prefix) :])
                 assert valuation is not None, "the block has written it"
                 if valuation.stage is Stage.DONE and valuation.value is not None:
-                    task = self._task(valuation.task)
-                    check = ValueAudit(
-                        height, task.specification, blobs, valuation, valued_rounds(self._tree, task), task.terms
-                    )
-                    found = self._rounds_of(task.id)
-                    found.losses, found.recomputed = len(valuation.losses) // LOSS_BYTES, check.run()
+                    self._check_losses(blobs, height, valuation)
+
+    def _check_round(self, blobs: BlobStore, height: int, settled: SettledRound, aggregation: Aggregation) -> None:
+        task, number = self._task(settled.slot.task), settled.slot.number
+        scheme = round_scheme(task.specification, task.terms, blobs)
+        audit = AggregationAudit(height, task.specification, blobs, settled, aggregation, scheme, **self._code(task))
+        try:
+            missing = audit.run()
+        except NotRecomputedError as error:
+            missing, found = (), self._rounds_of(task.id)
+            found.without_prototypes.add(number)
+            found.obstacles["prototypes (the output models match)"] = str(error)
+        self._rounds_of(task.id).missing[number] = missing
+
+    def _check_losses(self, blobs: BlobStore, height: int, valuation: Valuation) -> None:
+        task = self._task(valuation.task)
+        rounds, found = valued_rounds(self._tree, task), self._rounds_of(task.id)
+        audit = ValueAudit(height, task.specification, blobs, valuation, rounds, task.terms, **self._code(task))
+        try:
+            found.recomputed = audit.run()
+        except NotRecomputedError as error:
+            found.obstacles["losses"] = str(error)
+        found.losses = len(valuation.losses) // LOSS_BYTES
+
+    def _code(self, task: Task) -> dict[str, Any]:
+        """The arguments by which an audit finds a task's recipe."""
+        return {"manifest": manifest_id(task.terms), "find_recipe": partial(self._recipes.run_for, task)}
 
     def _task(self, task: Hash) -> Task:
         record = TASKS.get(self._tree, task)

@@ -18,15 +18,18 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.duties import AcceptTask
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.models.architectures import Architecture
-from bflnode.fl.models.task_model import TaskModel
+from bflnode.fl.models.task_model import TaskModel, manifest_bytes
+from bflnode.fl.recipes.module_samples import module_samples
 from bflnode.fl.tensors.weights import check_weights
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.data.task_dependencies import validation_obstacle
 from bflnode.node.task_profile import task_profile
+from bflnode.node.workers.trainer import JobError
+from bflnode.node.workers.worker_protocol import MatrixJob, PublicProbe
 from bflnode.storage.blob_store import BlobStore
 
 from .context import Tools
-from .errors import CannotFulfilError
+from .errors import CannotFulfilError, DatasetUnusableError
 from .models import approved_recipe, check_model, fetch_method, fetch_task_model
 
 
@@ -48,14 +51,30 @@ class Acceptance:
         try:
             model = await fetch_task_model(self._tools, specification, duty.terms)
             check_model(specification, duty.terms, model)
-            if task_profile(specification, duty.terms).valuation_needs_approval:
+            profile = task_profile(specification, duty.terms)
+            if profile.valuation_needs_approval or profile.aggregation_needs_approval:
                 await approved_recipe(self._tools, duty.task, model)
             await self._fetch(duty)
             await fetch_method(self._tools, specification, duty.terms)
             await trio.to_thread.run_sync(check_files, self._tools.blobs, specification, model)
+            if profile.aggregation_needs_approval:
+                await self._try_prototypes(duty, model)
         except (ValueError, Rejection) as error:
             raise CannotFulfilError(f"task {specification.name!r} is not accepted: {error}") from error
         return TaskAccept(duty.task)
+
+    async def _try_prototypes(self, duty: AcceptTask, model: TaskModel) -> None:
+        """Run the recipe on the probe set: a validator that accepts may become the task's aggregator."""
+        tools, specification = self._tools, duty.specification
+        initial = await trio.to_thread.run_sync(tools.blobs.path, specification.initial_model)
+        probe_set = await trio.to_thread.run_sync(tools.blobs.path, specification.probe_set)
+        probe = PublicProbe(str(probe_set), duty.task, specification.psi)
+        approved = await approved_recipe(tools, duty.task, model)
+        job = MatrixJob(model.id, (str(initial),), probe, manifest=manifest_bytes(model), recipe=approved)
+        try:
+            await tools.trainer.run(job)
+        except JobError as error:
+            raise DatasetUnusableError(f"task {specification.name!r} is not accepted: {error.explanation}") from error
 
     async def _fetch(self, duty: AcceptTask) -> None:
         specification = duty.specification
@@ -86,7 +105,11 @@ def check_files(blobs: BlobStore, specification: TaskSpecification, model: Archi
     """
     with blobs.opened(specification.initial_model) as data:
         check_weights(data, model.table)
-    if specification.probe_set != NO_BLOB:
+    if specification.probe_set == NO_BLOB:
+        return
+    if not isinstance(model, Architecture) and model.manifest.module is not None:
+        module_samples(blobs.get(specification.probe_set), model.manifest.module)
+    else:
         network = model if isinstance(model, Architecture) else model.network
         parse_samples(blobs.get(specification.probe_set), SampleLimits(network.input_shape, model.classes))
 

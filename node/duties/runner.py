@@ -418,6 +418,9 @@ class DutyRunner:
     def _may_decline(self, duty: Duty) -> bool:
         """Whether a duty is only an offer: a task that does not suit this node must not make it unhealthy."""
         task = task_of(duty)
+        if isinstance(duty, AttestTo) and task_profile(duty.specification, duty.terms).aggregation_needs_approval:
+            record = TASKS.get(self._chain.tree, duty.slot.task)
+            return record is not None and self._key.account not in record.accepted
         if task is None or not isinstance(duty, (Register, PostProbe)):
             return isinstance(duty, AcceptTask)
         try:

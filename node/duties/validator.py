@@ -6,6 +6,7 @@ The task's `RoundScheme` says what is checked, computed and compared. This modul
 import logging
 from collections.abc import Callable, Hashable
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 import trio
@@ -28,10 +29,11 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.aggregation import clustered
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
+from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.owner.enrolment import registered_dataset, usable_datasets
-from bflnode.node.task_profile import task_profile
+from bflnode.node.task_profile import profile_of, task_profile
 from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.round_schemes import (
     INVALID_UPDATE,
@@ -46,13 +48,14 @@ from bflnode.node.workers.round_schemes import (
 )
 from bflnode.node.workers.trainer import JobError
 from bflnode.node.workers.worker_protocol import (
+    MatrixJob,
     OwnProbeJob,
     RefusalReason,
 )
 from bflnode.storage.errors import MissingError, QuotaError
 
 from .context import Tools, Work, look_at_data
-from .models import fetch_method, fetch_update_check
+from .models import approved_recipe, fetch_method, fetch_task_model, fetch_update_check
 from .precomputation import Computed, Precomputations
 
 _log = logging.getLogger(__name__)
@@ -244,7 +247,7 @@ class ValidatorWork(Work):
         await self._fetch_probe(scheme, inputs)
         has_inputs()
         inputs = await self._screen(scheme, inputs)
-        job = await self._similarity_job(scheme, inputs)
+        job = await self._similarity_job(duty, scheme, inputs)
         triangle, labels = b"", (0,) * len(duty.models)
         if job is not None:
             triangle = (await self._tools.trainer.run(job)).triangle
@@ -299,9 +302,7 @@ class ValidatorWork(Work):
         try:
             if aggregation.opening is not None:
                 await self._fetch_samples(aggregation, duty.deadline_ms)
-            misjudged = await self._misjudged(
-                scheme, inputs, aggregation, None if known is None else known.body.triangle
-            )
+            misjudged = await self._misjudged(duty, scheme, inputs, None if known is None else known.body.triangle)
         except (trio.TooSlowError, Rejection):
             return Fault.PROBE_UNAVAILABLE, set()
         except JobError as error:
@@ -312,14 +313,15 @@ class ValidatorWork(Work):
         return Fault.MATRIX_MISMATCH if misjudged else Fault.NONE, misjudged
 
     async def _misjudged(
-        self, scheme: RoundScheme, inputs: RoundInputs, claim: Aggregation, ours: bytes | None
+        self, duty: AttestTo, scheme: RoundScheme, inputs: RoundInputs, ours: bytes | None
     ) -> set[int]:
         """Positions of both clients of each wrong similarity: one number cannot tell which of them was misjudged."""
-        job = await self._similarity_job(scheme, inputs)
+        job = await self._similarity_job(duty, scheme, inputs)
         if job is None:
             return set()
         if ours is None:
             ours = (await self._tools.trainer.run(job)).triangle
+        claim = duty.aggregation
         exemption = scheme.exemption_job(job, ours, claim)
         exempt = b"" if exemption is None else (await self._tools.trainer.run(exemption)).entries
         return {at for wrong in scheme.wrong_similarities(ours, claim, exempt) for at in (wrong.first, wrong.second)}
@@ -348,12 +350,21 @@ class ValidatorWork(Work):
             await self._tools.exchange.fetch(blob, max_bytes=MAX_SAMPLES_BYTES)
         return probes
 
-    async def _similarity_job(self, scheme: RoundScheme, inputs: RoundInputs) -> SimilarityJob | None:
-        """Fetch the probe, if there is one, and plan the comparison of the clients."""
+    async def _similarity_job(
+        self, duty: Aggregate | AttestTo, scheme: RoundScheme, inputs: RoundInputs
+    ) -> SimilarityJob | None:
+        """Fetch the probe, if there is one, and plan the comparison of the clients.
+
+        Raises:
+            DatasetUnusableError: prototypes need a recipe that the owner has not approved, so this node abstains.
+        """
         probes = await self._fetch_probe(scheme, inputs)
-        return await trio.to_thread.run_sync(
-            lambda: scheme.similarity_job(inputs, self._paths(scheme, inputs, *probes))
-        )
+        job = await trio.to_thread.run_sync(lambda: scheme.similarity_job(inputs, self._paths(scheme, inputs, *probes)))
+        if not isinstance(job, MatrixJob) or not profile_of(duty).aggregation_needs_approval:
+            return job
+        model = await fetch_task_model(self._tools, duty.specification, duty.terms)
+        approved = await approved_recipe(self._tools, duty.slot.task, model)
+        return replace(job, manifest=manifest_bytes(model), recipe=approved)
 
     async def _outputs(
         self, scheme: RoundScheme, inputs: RoundInputs, triangle: bytes, labels: tuple[int, ...], purpose: str

@@ -378,7 +378,7 @@ class HomeReader(Reader):
         from bflnode.storage.snapshot_store import SnapshotStore
 
         start = base_state(self._store, SnapshotStore(self._home.snapshots))
-        return verify_chain(self._store, self._blobs, reexecute=reexecute, start=start).to_json()
+        return verify_chain(self._store, self._blobs, reexecute=reexecute, start=start, home=self._home).to_json()
 
     def audit(self, progress: Progress) -> Audit:
         """Find the payouts again here."""

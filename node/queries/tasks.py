@@ -46,6 +46,11 @@ RECIPE_APPROVAL = (
     "names any, to approve the recipe with `bflnode recipe add FOLDER --validate`"
 )
 
+PROTOTYPE_APPROVAL = (
+    "prototypes need validators with more than two thirds of the stake to approve the recipe with "
+    "`bflnode recipe add FOLDER --validate`"
+)
+
 
 def rounds_ended(state: StateReader, task: Task) -> int:
     """Learning rounds that were settled: a task's `round` is the one that runs or comes next, or its last when done."""
@@ -137,9 +142,11 @@ def status_reason(state: StateReader, task: Task) -> str:
     """Why a task waits for validators or has expired without their acceptance; empty in all other cases."""
     if task.terms is None:
         return ""
-    needs_approval = profile_of(task).valuation_needs_approval
+    profile = profile_of(task)
+    needs_approval = profile.valuation_needs_approval or profile.aggregation_needs_approval
+    approval = RECIPE_APPROVAL if profile.valuation_needs_approval else PROTOTYPE_APPROVAL
     if task.status is TaskStatus.PROPOSED:
-        return RECIPE_APPROVAL if needs_approval else ""
+        return approval if needs_approval else ""
     if not _has_expired_unaccepted(state, task):
         return ""
     refund = f"the escrow of {plain_tokens(task.specification.rounds * task.specification.reward)} tokens was refunded"
@@ -147,7 +154,7 @@ def status_reason(state: StateReader, task: Task) -> str:
         lacking = (
             "no computing centre" if is_accepted(current_validators(state), task.accepted) else "too few validators"
         )
-        return f"{lacking} approved the recipe in time, and {refund}; {RECIPE_APPROVAL}"
+        return f"{lacking} approved the recipe in time, and {refund}; {approval}"
     return f"too few validators accepted the task in time, and {refund}"
 
 

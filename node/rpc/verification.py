@@ -31,6 +31,9 @@ def verify_node(node: Node, *, reexecute: bool) -> chain_types.Verification:
 
         with node.snapshots.holding_blocks():
             start = base_state(node.chain.store, node.snapshots.store)
-            return verify_chain(node.chain.store, blobs, reexecute=reexecute, progress=progress, start=start).to_json()
+            found = verify_chain(
+                node.chain.store, blobs, reexecute=reexecute, progress=progress, start=start, home=node.home
+            )
+            return found.to_json()
     finally:
         shutil.rmtree(folder, ignore_errors=True)

@@ -17,7 +17,7 @@ from .task_file import DEFAULTS, TaskSettings
 SETTING = re.compile(r"<([a-z0-9_.]+)(?:=([^>]+))?>")
 """A setting in a template: its key, and optionally a value."""
 
-_ANY_CLASSIFIER = ModuleSpec(head=("weight",), classes=2)
+ANY_CLASSIFIER = ModuleSpec(head=("weight",), classes=2)
 """The kind of recipe that allows the most settings."""
 
 
@@ -106,7 +106,7 @@ def violations(
     Until a recipe is described, only the conflicts count that it has both with and without its own training loop.
     """
     if settings.awaits_description:
-        classifier = settings.with_module(_ANY_CLASSIFIER)
+        classifier = settings.with_module(ANY_CLASSIFIER)
         conflicts = [conflict for conflict in conflicts if any(violations((conflict,), classifier))]
     for conflict in conflicts:
         setting = next((one for one in conflict.settings if one.holds(settings)), None)

@@ -642,8 +642,8 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             (_PROTOTYPES, _PROBE),
             (_MODULE,),
             "validators confirm that they can run a recipe only for published tasks",
-            "the founding task cannot compare a recipe's prototypes, because {reason}: set <similarity=updates> without "
-            "probe, or publish the task once the network runs",
+            "the founding task cannot compare a recipe's prototypes, because {reason}: set <similarity=updates> "
+            "without probe, or publish the task once the network runs",
         ),
         Conflict(
             (_PROBE,),
@@ -734,7 +734,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         Conflict((_NUMERIC,), (ALWAYS,), _ONLY_GRADIENTS, NUMERIC_TARGET),
         Conflict(
             (_SHAPLEY,),
-            (_RECIPE,),
+            (_OWN_LOOP,),
             "Shapley pay for a recipe needs nodes that have approved it",
             "{reason}" + _USE_TESTNET,
         ),

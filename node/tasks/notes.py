@@ -5,7 +5,14 @@ from collections.abc import Iterator
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.sum_terms import FIRST_VERSION, METHOD_RULES, Method
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_analysis, is_valued_by_recipe, sums_of
+from bflnode.consensus.chain.terms import (
+    NO_BLOB,
+    Terms,
+    is_analysis,
+    is_compared_by_recipe,
+    is_valued_by_recipe,
+    sums_of,
+)
 from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
 from bflnode.node.config.settings import Tasks
 from bflnode.node.formatting import duration
@@ -172,7 +179,8 @@ def task_notes(specification: TaskSpecification, terms: Terms | None, manifest: 
             "Probe and validation samples are published as embeddings. Embeddings can be inverted to recover much of "
             "the text or image: use only samples that all members may see."
         )
-    if manifest.recipe is not None and is_valued_by_recipe(specification, terms):
+    needs_validators = is_valued_by_recipe(specification, terms) or is_compared_by_recipe(specification, terms)
+    if manifest.recipe is not None and needs_validators:
         centre = " and one of its computing centres" if terms and terms.centres else ""
         yield (
             f"The task is accepted only if validators with more than two thirds of the stake{centre} have run "

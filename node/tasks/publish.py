@@ -25,6 +25,8 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import ALL_NAMES, Architecture, UnknownArchitecture, architecture
 from bflnode.fl.models.forest import DEFAULT_DEPTH, TREES
 from bflnode.fl.models.task_model import RecipeModel, TaskModel, manifest_bytes, task_model
+from bflnode.fl.recipes.module_samples import module_samples, pack_samples, paired_arrays
+from bflnode.fl.recipes.validation import pack_validation, validation_arrays
 from bflnode.fl.serving.warm_start import ModelInterface
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.schemas.schema import Schema
@@ -40,7 +42,16 @@ from .declared import declared_settings, explaining
 from .evaluation import with_evaluated_model
 from .initial_model import initial_model
 from .inputs import classifier_manifest, load_options, open_dataset, preprocessing_of
-from .recipe_task import RECIPE_HASH, RecipeSite, recipe_validation, start_recipe, with_recipe
+from .recipe_task import (
+    RECIPE_HASH,
+    SEAL_BYTES,
+    RecipeSite,
+    recipe_errors,
+    recipe_validation,
+    start_recipe,
+    try_samples,
+    with_recipe,
+)
 from .schema_file import with_inline_schema
 from .task_file import TaskSettings
 from .venues import PUBLISHED, Venue
@@ -125,13 +136,15 @@ def build_draft(
     warn_of_unused(order)
     venue = replace(PUBLISHED, validators=validators)
     if order.needs_code_approval:
-        validation = recipe_validation(order, folder)
         start = start_recipe(order, folder, site or RecipeSite())
         order, spec = with_recipe(order, start.spec)
         declared = declared_settings(start.declaration, order)
         with explaining(declared):
             order = resolve_settings(order.model_copy(update=declared.settings), PUBLISHED, rules)
-            task = draft_recipe(order, spec, start.weights, validation, venue=venue)
+        probe, validation = recipe_samples(order, folder, spec, progress, input_version)
+        try_samples(order, folder, site or RecipeSite(), start, {"probe": probe, "validation": validation})
+        with explaining(declared):
+            task = draft_recipe(order, spec, start.weights, validation, venue=venue, probe=probe)
         return replace(task, warnings=(*start.warnings, *declared.notes))
     samples = read_samples(order, folder, progress, input_version)
     return draft_with_samples(
@@ -175,13 +188,56 @@ def draft_with_samples(
 
 
 def draft_recipe(
-    order: TaskSettings, recipe: RecipeSpec, initial: bytes, validation: bytes = b"", *, venue: Venue = PUBLISHED
+    order: TaskSettings,
+    recipe: RecipeSpec,
+    initial: bytes,
+    validation: bytes = b"",
+    *,
+    venue: Venue = PUBLISHED,
+    probe: bytes = b"",
 ) -> Draft:
     """Like `build_draft`, for the checked settings of a recipe that has been described."""
     if order.awaits_description:
         order, recipe = with_recipe(order, recipe)
         check_settings(order)
-    return _draft(order, RecipeModel(recipe, recipe.table), (initial, b"", validation), venue)
+    return _draft(order, RecipeModel(recipe, recipe.table), (initial, probe, validation), venue)
+
+
+def recipe_samples(
+    settings: TaskSettings,
+    folder: Path,
+    spec: RecipeSpec,
+    progress: Progress = silent,
+    input_version: int = ANY_VERSION,
+) -> tuple[bytes, bytes]:
+    """A recipe's probe set and unsealed validation set; each is empty if the task has none. Raises `OrderError`."""
+    if (module := spec.module) is None:
+        return b"", recipe_validation(settings, folder)
+    settings = settings if needs_probe_set(settings) else settings.model_copy(update={"probe": ""})
+    imported = Samples(None, None)
+    if module.classes and not module.loads_data:  # read as the sites import their datasets
+        shape = "x".join(map(str, module.input_shape))
+        stand_in = f"linear/{shape}/{module.classes}" if len(module.input_shape) == 3 else ""
+        imported = read_samples(settings.model_copy(update={"architecture": stand_in}), folder, progress, input_version)
+
+    def packed(key: str, data: LabelledData | None) -> bytes:
+        if not (source := getattr(settings, key)):
+            return b""
+        with recipe_errors(f"{key}: "):
+            if data is None:
+                arrays = validation_arrays(pack_validation(folder / expanded(source.removeprefix("npz:"))))
+                content = pack_samples(*paired_arrays(arrays))
+            else:
+                content = pack_samples(data.inputs, data.labels)
+            module_samples(content, module)
+        return content
+
+    probe, validation = packed("probe", imported.probe), packed("validation", imported.validation)
+    if len(probe) + len(validation) + SEAL_BYTES > MAX_SAMPLE_FILES_BYTES:
+        raise OrderError(
+            f"validators accept {MAX_SAMPLE_FILES_BYTES >> 20} MiB of probe and validation samples: give fewer"
+        )
+    return probe, validation
 
 
 def _draft(settings: TaskSettings, model: TaskModel, files: tuple[bytes, bytes, bytes], venue: Venue) -> Draft:

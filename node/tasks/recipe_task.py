@@ -19,9 +19,10 @@ from bflnode.fl.models.model_file import ModelDescription, ModelFileError, descr
 from bflnode.fl.recipes import RecipeConfig, RecipeError
 from bflnode.fl.recipes.declaration import Declaration, declare
 from bflnode.fl.recipes.folder import is_flower, recipe_digest
-from bflnode.fl.recipes.learner import describe, trial
+from bflnode.fl.recipes.installation import Installation
+from bflnode.fl.recipes.learner import describe, recipe_learner, trial
 from bflnode.fl.recipes.settings import resolve_settings
-from bflnode.fl.recipes.validation import pack_validation
+from bflnode.fl.recipes.validation import pack_validation, unpack_validation
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, parse, serialize
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
@@ -129,9 +130,7 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
     with recipe_errors():
         resolve_settings(code, values)
         _log.warning("running the recipe %s (%s) to build its model", code, recipe_digest(code)[:12])
-        install = trial if site.home is None else RecipeStore(site.home).trial
-        with install(code, site.python or None, site.node_config) as plain:
-            installation = replace(plain, settings=json.dumps(dict(values)))
+        with _installed(code, site, values) as installation:
             config = RecipeConfig(seed=settings.seed, device="cpu")
             spec, tensors = describe(installation, config, site.data)
             declaration = declare(installation, config, site.data)
@@ -148,6 +147,36 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
         "that its classes and inputs are this recipe's."
     )
     return RecipeStart(spec, _checked(weights, spec, path), declaration, (warning,))
+
+
+def try_samples(
+    settings: TaskSettings, folder: Path, site: RecipeSite, start: RecipeStart, files: Mapping[str, bytes]
+) -> None:
+    """Run a model that bflnode trains on the task's sample files, by setting, if its code is at hand.
+
+    Validators see the validation set only after training, when it is too late to correct it.
+
+    Raises:
+        OrderError: the model fails on them.
+    """
+    if start.spec.module is None or RECIPE_HASH.fullmatch(settings.recipe) or not any(files.values()):
+        return
+    tensors = parse(start.weights, start.spec.table)
+    with (
+        recipe_errors(f"check the samples in {' and '.join(filter(files.get, files))}: "),
+        _installed(folder / expanded(settings.recipe), site, start.spec.settings) as installation,
+    ):
+        for content in filter(None, files.values()):
+            path = unpack_validation(content, Path(installation.state))
+            if recipe_learner(installation, start.spec).loss(tensors, path, RecipeConfig(device="cpu")) < 0:
+                raise OrderError("contribution evaluation needs a loss of at least 0: add a constant to the recipe's")
+
+
+@contextmanager
+def _installed(code: Path, site: RecipeSite, values: Values) -> Iterator[Installation]:
+    install = trial if site.home is None else RecipeStore(site.home).trial
+    with install(code, site.python or None, site.node_config) as plain:
+        yield replace(plain, settings=json.dumps(dict(values)))
 
 
 def with_recipe(settings: TaskSettings, spec: RecipeSpec) -> tuple[TaskSettings, RecipeSpec]:

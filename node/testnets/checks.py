@@ -30,6 +30,7 @@ from bflnode.consensus.store.task_tables import VALUATIONS, Stage
 from bflnode.consensus.store.tree import StateReader, StateTree
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.audit.verify import verify_chain
+from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Storage
 from bflnode.node.state.journal import Journal
 from bflnode.node.task_profile import profile_of
@@ -67,6 +68,7 @@ class StoppedNode:
     store: ChainStore
     blobs: BlobStore
     journal: Journal
+    home: Home | None = None
 
 
 class _AllModels(BlobStore):
@@ -231,7 +233,7 @@ class CommonChain:
     def _check_chain(self) -> Check:
         title = "the chain re-executes from genesis to the same roots, clusters, models and payouts"
         models = _AllModels(self.first.blobs, [node.blobs for node in self.nodes])
-        found = verify_chain(self.reference, models, reexecute=True)
+        found = verify_chain(self.reference, models, reexecute=True, home=self.first.home)
         if found.fault is not None:
             fault = found.fault
             where = f"block {fault.height}, {fault.check}/{fault.rule}, {fault.subject}"

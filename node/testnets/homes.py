@@ -43,11 +43,12 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, Hash
 from bflnode.fl.aggregate import prototypes
 from bflnode.fl.data import partition
-from bflnode.fl.data.manifest import FIRST_VERSION, LATEST_VERSION
+from bflnode.fl.data.manifest import FIRST_VERSION, LATEST_VERSION, RecipeSpec
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, without_empty_numbers
 from bflnode.fl.loaders import datasets
 from bflnode.fl.loaders.options import TEST_SHARE
 from bflnode.fl.models.task_model import RecipeModel, TaskModel, task_model
+from bflnode.fl.recipes.module_samples import pack_samples
 from bflnode.fl.recipes.validation import pack_arrays
 from bflnode.fl.simulation import population
 from bflnode.fl.support.progress import Progress, silent
@@ -63,7 +64,7 @@ from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.privacy.owner.setup import consent_to_sums, give_named_consents
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.assembly import assemble, check_for_venue, task_inputs
-from bflnode.node.tasks.builder import MOST_PARTICIPANTS, manifest_setting, needs_probe_set
+from bflnode.node.tasks.builder import MOST_PARTICIPANTS, OrderError, manifest_setting, needs_probe_set
 from bflnode.node.tasks.declared import explaining
 from bflnode.node.tasks.initial_model import ImageInputs, initial_image_inputs
 from bflnode.node.tasks.inputs import (
@@ -77,10 +78,11 @@ from bflnode.node.tasks.publish import (
     complete_architecture,
     fixed_input_shape,
     initial_weights,
+    recipe_samples,
     samples_for,
     warn_of_unused,
 )
-from bflnode.node.tasks.recipe_task import recipe_validation, with_recipe
+from bflnode.node.tasks.recipe_task import with_recipe
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import TESTNET, Venue
 from bflnode.storage.blob_store import BlobStore
@@ -291,14 +293,15 @@ def _load_data(
     needed, names = _needed(settings, options.edition), whole.train.class_names
     test = Shard(held.global_test, held.global_test, preprocessing=whole.preprocessing)
     if network is None:
-        validation = recipe_validation(settings, Path())
-        if needed["validation"] and not validation:
-            validation = pack_arrays({"x": held.validation.inputs, "y": held.validation.labels})
         app, declared = start_with_dataset(settings, options, shards[0], is_given)
         settings, spec = with_recipe(settings, app.spec)
         with explaining(declared, flag_spelling):
             settings = checked_settings(settings.model_copy(update=declared.settings), options.edition)
-        return _Data(shards, test, settings, RecipeModel(spec, spec.table), app.weights, b"", validation)
+        if needs_probe_set(settings) and not needed["probe"]:  # known only now that the recipe is described
+            shards, held = _partition(whole, options, settings)
+            test = replace(test, train=held.global_test, test=held.global_test)
+        files = _recipe_samples(settings, spec, held)
+        return _Data(shards, test, settings, RecipeModel(spec, spec.table), app.weights, *files)
     own = samples_for(settings, Path(), network, names)
     probe = own.probe if own.probe and needs_probe_set(settings) else held.probe
     return _Data(
@@ -310,6 +313,27 @@ def _load_data(
         _sample_file(probe) if needed["probe"] else b"",
         _sample_file(own.validation or held.validation) if needed["validation"] else b"",
     )
+
+
+def _recipe_samples(settings: TaskSettings, spec: RecipeSpec, held: partition.HeldOut) -> tuple[bytes, bytes]:
+    """A recipe's probe set and validation set: those that the settings name, or else held-out samples."""
+
+    def packed(key: str, data: LabelledData) -> bytes:
+        if spec.module is None:
+            return pack_arrays({"x": data.inputs, "y": data.labels})
+        if spec.module.loads_data:
+            raise OrderError(
+                f"{key} samples bypass the recipe's load_data: save the model's inputs as x and the labels as y, and "
+                f"give {flag_spelling(key, 'FILE.npz')}"
+            )
+        return pack_samples(data.inputs, data.labels if data.targets is None else data.targets)
+
+    probe, validation = recipe_samples(settings, Path(), spec)
+    if needs_probe_set(settings) and not probe:
+        probe = packed("probe", held.probe)
+    if settings.pay == "shapley" and not validation:
+        validation = packed("validation", held.validation)
+    return probe, validation
 
 
 def _read_dataset(

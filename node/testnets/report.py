@@ -209,7 +209,7 @@ def _open(home: Home, stack: ExitStack) -> StoppedNode:
         raise InUseError(home.root, f"this home is in use by {error.holder}", remedy, error.holder) from error
     account = home.load_account()
     store = stack.enter_context(open_store(home))
-    return StoppedNode(home.root.name, account, store, BlobStore(home.blobs), Journal(home.rounds))
+    return StoppedNode(home.root.name, account, store, BlobStore(home.blobs), Journal(home.rounds), home)
 
 
 class _Reporter:

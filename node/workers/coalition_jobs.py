@@ -15,6 +15,7 @@ from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.task_model import TaskModel
+from bflnode.fl.recipes.module_samples import module_samples
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.node.keys.sealing import open_sealed
@@ -47,6 +48,8 @@ def open_validation(sealed: bytes, key: Hash, model: TaskModel) -> bytes:
     try:
         opened = open_sealed(sealed, key)
         check_validation_set(opened, model)
+        if model.manifest.module is not None:
+            module_samples(opened, model.manifest.module)
     except ValueError as error:
         raise UnusableError(str(error)) from error
     return opened

@@ -5,10 +5,12 @@ input is a ValueError or OSError whose message names the file. The process aroun
 """
 
 import secrets
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, assert_never
+
+import numpy as np
 
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.task import held_classes
@@ -22,7 +24,7 @@ from bflnode.fl.models.task_model import TaskModel, compressed_format, task_mode
 from bflnode.fl.tensors.arithmetic import moved
 from bflnode.fl.tensors.compression import compress, residual_table
 from bflnode.fl.tensors.parts import Part, parts
-from bflnode.fl.tensors.weights import Tensor
+from bflnode.fl.tensors.weights import Tensor, parse
 
 from .job_files import (
     combined_model,
@@ -80,6 +82,7 @@ from .worker_protocol import (
 )
 
 if TYPE_CHECKING:
+    from bflnode.fl.aggregate.prototypes import Prototypes
     from bflnode.fl.scoring.decision_rule import Prediction
 
 
@@ -251,21 +254,44 @@ def _holds(bitmap: bytes, chosen: TaskModel) -> list[bool]:
 def _matrix(job: MatrixJob) -> MatrixResult:
     from bflnode.fl.aggregate.prototypes import correlation_matrix, prototypes, upper_triangle
 
-    chosen = task_model(job.architecture_id)
-    inputs = _probe_inputs(job.probe, chosen)
-    values = prototypes(chosen.network, _ModelFiles(job, chosen), inputs)
+    chosen = task_model(job.architecture_id, job.manifest)
+    models = _ModelFiles(job, chosen)
+    if chosen.manifest.module is None:
+        values = prototypes(chosen.network, models, _probe_inputs(job.probe, chosen))
+    else:
+        values = np.concatenate(list(map(_recipe_prototype(job, chosen), models)))
     return MatrixResult(upper_triangle(correlation_matrix(values)))
 
 
 def _unsettled(job: UnsettledJob) -> UnsettledResult:
-    from bflnode.fl.aggregate.prototypes import matrix_of_triangle, unsettled_pairs
+    from bflnode.fl.aggregate.prototypes import matrix_of_triangle, moved_pairs, unsettled_pairs
 
-    chosen = task_model(job.matrix.architecture_id)
-    inputs = _probe_inputs(job.matrix.probe, chosen)
+    chosen = task_model(job.matrix.architecture_id, job.matrix.manifest)
     matrix, seed = matrix_of_triangle(job.triangle, len(job.matrix.model_paths)), secrets.randbits(128)
     models = _ModelFiles(job.matrix, chosen)
-    pairs = unsettled_pairs(chosen.network, models, inputs, matrix=matrix, tolerance=job.tolerance, seed=seed)
+    if chosen.manifest.module is None:
+        inputs = _probe_inputs(job.matrix.probe, chosen)
+        pairs = unsettled_pairs(chosen.network, models, inputs, matrix=matrix, tolerance=job.tolerance, seed=seed)
+    else:
+        prototype_of = _recipe_prototype(job.matrix, chosen)
+        pairs = moved_pairs(chosen.table, models, prototype_of, matrix=matrix, tolerance=job.tolerance, seed=seed)
     return UnsettledResult(pairs.tobytes())
+
+
+def _recipe_prototype(job: MatrixJob, chosen: TaskModel) -> "Callable[[bytes | memoryview], Prototypes]":
+    """The function that computes one model's prototype on the job's probe, in the recipe's process."""
+    from bflnode.fl.aggregate.prototypes import choose_probe
+    from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner
+    from bflnode.fl.recipes.module_samples import module_samples
+    from bflnode.fl.recipes.own_model import prototype
+
+    run, spec, probe = job.recipe, chosen.manifest.recipe, job.probe
+    if run is None or spec is None or spec.module is None or not isinstance(probe, PublicProbe):
+        raise ValueError(f"prototypes of {chosen.label} need its approved code and a public probe set")
+    inputs, labels = module_samples(Path(probe.probe_set_path).read_bytes(), spec.module)
+    drawn = inputs[choose_probe(probe.seed, labels, probe.psi).indices]
+    learner, config = recipe_learner(run.installation, spec), RecipeConfig(device="cpu", timeout_s=run.timeout_s)
+    return lambda model: np.array([prototype(learner, parse(model, chosen.table), drawn, config)], dtype=np.float64)
 
 
 def _probe_inputs(probe: PublicProbe | ProbeSamples, chosen: TaskModel) -> Inputs:

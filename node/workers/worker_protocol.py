@@ -368,6 +368,8 @@ class MatrixJob:
     probe: PublicProbe | ProbeSamples
     base_paths: tuple[str, ...] = ()
     clips: tuple[Clip, ...] = ()
+    manifest: bytes = field(default=b"", repr=False)
+    recipe: RecipeRun | None = None
 
 
 @dataclass(frozen=True, slots=True)

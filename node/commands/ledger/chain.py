@@ -89,8 +89,9 @@ def chain_verify(home: "Home", as_json: bool, reexecute: bool) -> None:
 
     Checks hashes, signatures, commits, Merkle roots and payouts from the genesis on. With --reexecute every aggregation
     is recomputed too: output models must match bit for bit, and similarities within the task's tolerance. If the node
-    is running, it does the verification, and fetches the models that it lacks from its peers. Reports the first fault
-    with exit code 4.
+    is running, it does the verification, and fetches the models that it lacks from its peers. A recipe's prototypes
+    and losses are recomputed only if this home has approved it with --validate. Reports the first fault with exit code
+    4.
     """
     with reading(home) as reader:
         answer, is_running = reader.verify(reexecute=reexecute), reader.is_running
@@ -134,6 +135,8 @@ def _render_verification(answer: "chain_types.Verification", tasks: dict[str, st
         paragraph(line)
         if task["losses"]:
             paragraph(f"task {title(task['task'])}: {task['recomputed']} of {task['losses']} losses recomputed")
+        for skipped_check in task.get("not_recomputed", ()):
+            paragraph(f"task {title(task['task'])}: did not recompute its {skipped_check}")
     if answer["is_valid"]:
         click.echo("the chain is valid")
 

@@ -88,7 +88,8 @@ class FedRod(Method):
     def aggregate(self, gathered: Gathered) -> Given:
         """A step from what was given to the mean of what was sent."""
         mean = gathered.combined([0] * len(gathered.sent))[0]
-        return same_for_all(gathered, stepped(gathered.sent[0].received, mean, self.server_step))
+        statistics = gathered.architecture.roles.statistics
+        return same_for_all(gathered, stepped(gathered.sent[0].received, mean, self.server_step, statistics))
 
     def personal_model(self, local: Local) -> nn.Module:
         """The generic part received, with the own head if its classes are expected."""

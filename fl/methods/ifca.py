@@ -5,11 +5,14 @@ from dataclasses import dataclass
 import numpy as np
 from torch import nn
 
+from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.architectures import Architecture
-from bflnode.fl.models.networks import get_tensors
+from bflnode.fl.models.networks import Classifier, get_tensors
+from bflnode.fl.models.own_network import OwnClassifier
 from bflnode.fl.tensors.weights import Tensor, Tensors
 from bflnode.fl.train.fitting import Fit, Work
 from bflnode.fl.train.local import measure
+from bflnode.fl.train.own_site import mean_loss
 
 from .method import NOTHING, Gathered, Given, Local, Method, MethodError, Update, merged, prefixed, stripped
 
@@ -36,11 +39,12 @@ class Ifca(Method):
         if self.clusters < 1:
             raise MethodError(f"clusters is {self.clusters}: give at least 1")
 
-    def start(self, architecture: Architecture, initial: Tensors, seed: int) -> Tensors:  # noqa: ARG002 - the interface
+    def start(self, architecture: Architecture, initial: Tensors, seed: int) -> Tensors:
         """All models; the first one is the task's initial model."""
         generator = np.random.default_rng(seed)
+        statistics = {name: initial[name] for name in architecture.roles.statistics}  # a variance must stay positive
         others = (
-            prefixed(_prefix(number), {name: self._drawn(tensor, generator) for name, tensor in initial.items()})
+            prefixed(_prefix(number), {name: self._drawn(one, generator) for name, one in initial.items()} | statistics)
             for number in range(1, self.clusters)
         )
         return merged(prefixed(_prefix(0), initial), *others)
@@ -66,13 +70,18 @@ class Ifca(Method):
 
     def _choose(self, local: Local) -> int:
         models = (local.classifier(stripped(_prefix(number), local.received)) for number in range(self.clusters))
-        return int(np.argmin([measure(model, local.shard.train).loss for model in models]))
+        return int(np.argmin([_loss(model, local.shard.train) for model in models]))
 
     def _drawn(self, tensor: Tensor, generator: np.random.Generator) -> Tensor:
         if tensor.dtype != np.float32:
             return tensor
         noise = generator.standard_normal(tensor.shape) * float(tensor.std()) * self.spread
         return np.asarray(tensor + noise, dtype=np.float32)
+
+
+def _loss(model: Classifier, data: LabelledData) -> float:
+    has_own_loss = model.own_objective is not None
+    return mean_loss(model, data) if has_own_loss and isinstance(model, OwnClassifier) else measure(model, data).loss
 
 
 def _prefix(number: int) -> str:

@@ -20,7 +20,8 @@ def starting_weights(local: Local, momentum: float) -> Tensors:
     """The weights that local training starts from."""
     if not (momentum and was_in_previous_round(local)):
         return local.received
-    return looked_ahead(local.received, local.kept, share_of_last_round(momentum, local.round))
+    share = share_of_last_round(momentum, local.round)
+    return looked_ahead(local.received, local.kept, share, local.architecture.roles.statistics)
 
 
 def client_state(local: Local, momentum: float, extra: Tensors = NOTHING) -> Tensors:

@@ -23,8 +23,9 @@ from bflnode.fl.aggregate.prototypes import CorrelationMatrix
 from bflnode.fl.aggregate.robust import RobustRule
 from bflnode.fl.aggregate.strategies import AggregationRule, Contribution, outputs
 from bflnode.fl.data.samples import LabelledData, Shard
-from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.models.architectures import OWN, Architecture
 from bflnode.fl.models.networks import Classifier, get_tensors, load_classifier
+from bflnode.fl.models.roles import TensorRoles
 from bflnode.fl.tensors.weights import Tensor, Tensors
 from bflnode.fl.train.augmentation import SHIFT_MODES
 from bflnode.fl.train.fitting import TrainingConfig, Work, together
@@ -148,6 +149,7 @@ class Gathered:
             Contribution(sent=sent.tensors, received=sent.received, holds=[count > 0 for count in sent.histogram])
             for sent in self.sent
         ]
+        rule = replace(rule, roles=rule.roles or own_roles(self.architecture))
         return dict(outputs(rule, contributions, labels))
 
     def combined(self, labels: Sequence[int]) -> dict[int, dict[str, Tensor]]:
@@ -260,6 +262,11 @@ class FedAvg(Method):
             local.config, local.architecture, data, image_shifts=self.image_shifts, smooths_labels=False
         )
         return super().work(replace(local, config=config))
+
+
+def own_roles(architecture: Architecture) -> TensorRoles | None:
+    """The roles in a user's module; None for a built-in network, whose tensors' names tell them."""
+    return architecture.roles if architecture.name == OWN else None
 
 
 def check_choice(setting: str, value: str, choices: Sequence[str]) -> None:

@@ -7,7 +7,7 @@ from torch import nn
 from torch.func import functional_call
 
 from bflnode.fl.models.networks import Classifier, get_tensors
-from bflnode.fl.train.fitting import Fit, Near, Work, fit
+from bflnode.fl.train.fitting import Fit, Near, Work, cross_entropy, fit
 
 from .method import Local, Method, MethodError, Update, prefixed, stripped
 
@@ -63,6 +63,7 @@ class Mixture(nn.Module):
         self.own = own
         self.shared = shared
         self.share = share
+        self.own_objective = own.own_objective
 
     def forward(self, inputs: torch.Tensor) -> torch.Tensor:
         """Logits (batch, classes); gradients go into the own model alone."""
@@ -100,8 +101,7 @@ class Apfl(Method):
 
         def objective(module: nn.Module, inputs: torch.Tensor, labels: torch.Tensor) -> torch.Tensor:
             assert isinstance(module, Mixture)
-            own = nn.functional.cross_entropy(module(inputs), labels)
-            return own + nn.functional.cross_entropy(module.shared(inputs), labels)
+            return cross_entropy(module, inputs, labels) + cross_entropy(module.shared, inputs, labels)
 
         losses = fit(mixture, local.shard.train, local.config, objective)
         kept = prefixed(OWN, get_tensors(mixture.own))

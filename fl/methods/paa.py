@@ -12,7 +12,7 @@ from bflnode.fl.tensors.weights import serialize
 from bflnode.fl.train.fitting import Work
 
 from .look_ahead import client_state, starting_weights
-from .method import Gathered, Given, Local, Method, MethodError, Update, by_cluster
+from .method import Gathered, Given, Local, Method, MethodError, Update, by_cluster, own_roles
 
 PROTOTYPES, UPDATES = SIMILARITIES = ("prototypes", "updates")
 """The similarity metrics for clustering clients."""
@@ -30,7 +30,8 @@ def correlations(gathered: Gathered, similarity: str) -> CorrelationMatrix:
         return gathered.matrix
     if similarity == PROTOTYPES:
         return similarities(gathered)
-    return update_correlations([sent.tensors for sent in gathered.sent], [sent.received for sent in gathered.sent])
+    trained, received = [sent.tensors for sent in gathered.sent], [sent.received for sent in gathered.sent]
+    return update_correlations(trained, received, own_roles(gathered.architecture))
 
 
 def check_similarity(similarity: str) -> None:

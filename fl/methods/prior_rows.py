@@ -17,7 +17,7 @@ from bflnode.fl.aggregate.updates import sharing_by_evidence
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.augmentation import SHIFT_MODES
-from bflnode.fl.train.fitting import Work
+from bflnode.fl.train.fitting import TrainingConfig, Work
 from bflnode.fl.train.interpolation import INTERPOLATION, MEMORY, between
 from bflnode.fl.train.local import learning, regularised
 from bflnode.fl.train.personal import MovingAverage, personalise
@@ -133,6 +133,8 @@ class PriorRows(Method):
             smooths_labels=not is_plain,
             min_steps=self.min_steps,
         )
+        if not local.architecture.roles.class_rows:
+            return (yield from self._work_without_classes(local, start, config))
         model = self._with_prior(local, start)
         losses = yield from learning(model, data, config)
         sent = get_tensors(model.classifier)
@@ -146,6 +148,20 @@ class PriorRows(Method):
             model=self._predicting(model),
             loss=losses[-1],
             start=self._predicting(self._with_prior(local, start)),
+        )
+
+    def _work_without_classes(self, local: Local, start: Tensors, config: TrainingConfig) -> Work[Update]:
+        """A user's model with its own loss has no prior, and its personalised model is the trained one."""
+        model = local.classifier(start)
+        losses = yield from learning(model, local.shard.train, config)
+        sent = get_tensors(model)
+        remembers = self.memory and not self._keeps_personal_model
+        return Update(
+            sent=sent,
+            kept=client_state(local, self.momentum, prefixed(SENT, sent) if remembers else NOTHING),
+            model=model,
+            loss=losses[-1],
+            start=model if self._keeps_personal_model else local.classifier(start),
         )
 
     def aggregate(self, gathered: Gathered) -> Given:
@@ -170,9 +186,10 @@ class PriorRows(Method):
         """Between what was received and what it sent last, with the own prior; the former if it expects all classes."""
         if self.expects != "own":
             return self.general_model(local)
-        if self._keeps_personal_model or not (self.memory and was_in_previous_round(local)):
-            return self._with_prior(local, local.received)
-        return self._with_prior(local, between(local.received, stripped(SENT, local.kept), self.memory))
+        tensors = local.received
+        if not self._keeps_personal_model and self.memory and was_in_previous_round(local):
+            tensors = between(tensors, stripped(SENT, local.kept), self.memory)
+        return self._with_prior(local, tensors) if local.architecture.roles.class_rows else local.classifier(tensors)
 
     def general_model(self, local: Local) -> nn.Module:
         """What was received: no prior, since nobody knows that of everybody's data."""

@@ -18,7 +18,7 @@ from torch import nn
 from bflnode.fl.data.manifest import is_recipe
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.methods.method import Local, Method, MethodError, Update
-from bflnode.fl.models.architectures import DENSE, architecture
+from bflnode.fl.models.architectures import DENSE, Architecture, architecture
 from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.models.networks import interpolated
 from bflnode.fl.scoring.evaluation import Evaluation
@@ -129,9 +129,7 @@ class Player:
         with repeatable_torch(1):
             same: dict[bytes, _Received] = {}
             clients = [self._prepare(job, same) for job in jobs]
-            started = perf_counter()
-            updates = _train(jobs, [client.local for client in clients])
-            seconds = (perf_counter() - started) / len(jobs)
+            updates, seconds = self._timed_training(jobs, [client.local for client in clients])
             trained = [
                 _after(client.before if update.start is None else update.start, update.model, job)
                 for job, client, update in zip(jobs, clients, updates, strict=True)
@@ -140,23 +138,37 @@ class Player:
             received, post = measured[: len(jobs)], measured[len(jobs) :]
             return [self._result(*own, seconds) for own in zip(jobs, clients, updates, received, post, strict=True)]
 
+    def _architecture(self, job: ClientJob, /) -> Architecture:
+        return architecture(job.architecture_id)
+
+    def _seed(self, _job: ClientJob, /) -> None:
+        """Seed the global generators before training; built-in networks use none."""
+
+    def _timed_training(self, jobs: Sequence[ClientJob], clients: Sequence[Local]) -> tuple[list[Update], float]:
+        """The updates, and each client's share of the seconds."""
+        self._seed(jobs[0])
+        started = perf_counter()
+        return _train(jobs, clients), (perf_counter() - started) / len(jobs)
+
+    def _local(self, job: ClientJob, received: Tensors) -> Local:
+        return Local(
+            client=job.owners[0],
+            round=job.round,
+            rounds=job.rounds,
+            architecture=self._architecture(job),
+            shard=self._population.shard(job.owners),
+            config=job.config,
+            received=received,
+            kept=read_tensors(job.kept),
+        )
+
     def _prepare(self, job: ClientJob, same: "dict[bytes, _Received]") -> "_Prepared":
         try:
             received = same.setdefault(job.received, _Received())
             received.tensors = received.tensors or read_tensors(job.received)
-            shard = self._population.shard(job.owners)
+            local = self._local(job, received.tensors)
             is_own = len(job.owners) == 1 and job.measured == job.owners
-            tests = (shard.test,) if is_own else tuple(map(self._population.test, job.measured))
-            local = Local(
-                client=job.owners[0],
-                round=job.round,
-                rounds=job.rounds,
-                architecture=architecture(job.architecture_id),
-                shard=shard,
-                config=job.config,
-                received=received.tensors,
-                kept=read_tensors(job.kept),
-            )
+            tests = (local.shard.test,) if is_own else tuple(map(self._population.test, job.measured))
             before = received.model or job.method.personal_model(local)
             if type(job.method).personal_model is Method.personal_model:  # nothing of the client's own
                 received.model = before

@@ -94,7 +94,10 @@ class TrainingConfig:
 
 
 def cross_entropy(module: nn.Module, inputs: torch.Tensor, labels: torch.Tensor) -> torch.Tensor:
-    """The mean cross entropy of a module's logits: what FedAvg's clients minimise."""
+    """The mean cross entropy of a module's logits, which FedAvg's clients minimise; or else its recipe's own loss."""
+    own: Objective | None = getattr(module, "own_objective", None)
+    if own is not None:
+        return own(module, inputs, labels)
     return nn.functional.cross_entropy(module(inputs), labels)
 
 

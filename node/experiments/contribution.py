@@ -1,6 +1,7 @@
 """Contribution evaluation in an experiment, with the jobs that a computing centre runs."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from math import inf
 
 from bflnode.consensus.chain.specification import TaskSpecification
@@ -9,13 +10,20 @@ from bflnode.consensus.economy.contribution import Coalition, coalitions, is_com
 from bflnode.consensus.economy.valuation import players
 from bflnode.node.workers.coalition_jobs import all_files, coalitions_job
 from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import CoalitionsResult
+from bflnode.node.workers.worker_protocol import CoalitionsResult, RecipeRun
 
 from .file import ExperimentError
 from .store import RunFolder
 
 
-def coalition_losses(folder: RunFolder, specification: TaskSpecification, rounds: Sequence[SettledRound]) -> bytes:
+def coalition_losses(
+    folder: RunFolder,
+    specification: TaskSpecification,
+    rounds: Sequence[SettledRound],
+    *,
+    manifest: bytes = b"",
+    recipe: RecipeRun | None = None,
+) -> bytes:
     """All coalition losses that the ledger requires. The folder holds the rounds' models and the validation set.
 
     Raises:
@@ -31,7 +39,7 @@ def coalition_losses(folder: RunFolder, specification: TaskSpecification, rounds
             batch = [coalition for coalition in missing if coalition.round == missing[0].round]
             job = coalitions_job(specification, rounds, batch, paths, data, time_s=inf)
             try:
-                result = run_job(job, lambda *_: None, threads=1)
+                result = run_job(replace(job, manifest=manifest, recipe=recipe), lambda *_: None, threads=1)
             except (OSError, ValueError) as error:
                 raise ExperimentError(f"cannot evaluate contributions ({error}): {folder.remedy}") from error
             assert isinstance(result, CoalitionsResult)

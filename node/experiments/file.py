@@ -16,12 +16,13 @@ from typing import Annotated, Any, Literal, Self
 import tomli_w
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, model_validator
 
-from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.genesis import MAX_GENESIS_ACCOUNTS
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_SUPPLY, TOKEN
 from bflnode.fl.aggregate.registry import STRATEGIES
-from bflnode.node.config.home import HomeError
+from bflnode.fl.recipes.in_process import defined_names
+from bflnode.node.config.home import HomeError, expanded
 from bflnode.node.config.toml_file import Section, TomlFileError, parse_table, parse_toml, read_bytes, shown
 from bflnode.node.tasks import task_file
 from bflnode.node.tasks.builder import uses_prototypes
@@ -37,7 +38,7 @@ from bflnode.node.tasks.task_file import (
 )
 from bflnode.node.tasks.venues import EXPERIMENT
 
-from .task import TASK_EDITION, expand_task
+from .task import TASK_EDITION, expand_task, with_recipe_kind
 
 MAX_RUNS = 1000
 """Runs of one experiment: more are a mistake in a list."""
@@ -66,6 +67,9 @@ SITES = "sites"
 
 RECIPE_METHODS = ("fedavg", "paa", "local")
 """The methods that need only a model's tensors."""
+
+METHODS_WITH_CLASSES = ("fedproto", "fedhkd", "label-clusters", "fedper", "fedrep", "fedrod")
+"""The methods that need labels or a classifier head, which a recipe with its own `loss` lacks."""
 
 _NOT_FOR_RECIPES = {
     CENTRALISED: "a recipe reads one dataset at a time (for that baseline, run fedavg with clients = 1)",
@@ -203,6 +207,8 @@ class Experiment(Section):
     """The values that become black and white in images of more than 8 bits."""
     recipe: str = ""
     """The folder of the model and training code."""
+    recipe_kind: Literal["loop", "classifier", "loss"] = "loop"
+    """Whether the recipe defines `train`, neither that nor `loss`, or `loss`; by default read from its source."""
     python: str = ""
     """The recipe's interpreter; by default the one that runs bflnode."""
     evaluate_every: Annotated[int, Field(ge=1)] = 5
@@ -235,7 +241,7 @@ class Experiment(Section):
     @property
     def task_settings(self) -> TaskSettings:
         """The settings in `[task]`, or the defaults if there is no such table."""
-        return DEFAULTS if self.task is None else parse_settings(self.task)
+        return DEFAULTS if self.task is None else with_recipe_kind(parse_settings(self.task), self.recipe_kind)
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
@@ -268,7 +274,8 @@ class Experiment(Section):
     @property
     def model(self) -> TaskSettings:
         """Task settings with the model of all methods, for the consequences of its kind."""
-        return DEFAULTS.model_copy(update={"recipe": self.recipe, "encoder": self.encoder})
+        settings = DEFAULTS.model_copy(update={"recipe": self.recipe, "encoder": self.encoder})
+        return with_recipe_kind(settings, self.recipe_kind)
 
     @property
     def has_sites(self) -> bool:
@@ -281,6 +288,8 @@ class Experiment(Section):
         return (0.0,) if self.has_sites else self.alphas
 
     def _input_conflicts(self) -> Iterator[str]:
+        if self.recipe_kind != "loop":
+            yield "recipe_kind describes a recipe: name the recipe, or leave it out"
         if self.python:
             yield "python is the interpreter of a recipe: name the recipe, or leave it out"
         if self.intensity and self.intensity[0] >= self.intensity[1]:
@@ -303,9 +312,25 @@ class Experiment(Section):
     def _recipe_conflicts(self) -> Iterator[str]:
         own = {key: getattr(self, key) for key in ("encoder", "intensity", "architecture")}
         own |= {f"data.{key}": getattr(self.data, key) for key in ("text", "target", "site", "cuts")}
-        own |= {"training.optimiser": "optimiser" in self.training.model_fields_set}
+        own |= {"training.optimiser": self.model.has_own_loop and "optimiser" in self.training.model_fields_set}
         for key in filter(own.get, own):
             yield f"{key} cannot be used with a recipe, which defines its inputs, model and optimiser: leave it out"
+        yield from self._loop_conflicts() if self.model.has_own_loop else self._module_conflicts()
+
+    def _module_conflicts(self) -> Iterator[str]:
+        if self.python:
+            yield "a recipe without train runs in bflnode's process: install its packages there, and leave out python"
+        if not rules_of(self.edition).has_own_models:
+            yield f"edition {self.edition} does not support a recipe without train: leave out edition"
+        for entry in self.methods:
+            if entry.name == "private":
+                yield f"private cannot run a recipe, because {_NOT_FOR_RECIPES['private']}: leave it out"
+            if not self.model.has_head and entry.name in METHODS_WITH_CLASSES:
+                yield f"{entry.name} needs classes, and the recipe has its own loss: leave that method out"
+            if not self.model.has_head and entry.settings.get("similarity", "updates") != "updates":
+                yield f'{entry.title}: a recipe with its own loss has no prototypes: use similarity = "updates"'
+
+    def _loop_conflicts(self) -> Iterator[str]:
         for entry in self.methods:
             if entry.name not in RECIPE_METHODS:
                 reason = _NOT_FOR_RECIPES.get(
@@ -381,7 +406,8 @@ def _with_model_defaults(document: Mapping[str, Any]) -> dict[str, Any]:
         values["training"] = {**task_file.ENCODER_TRAINING, **training}
     has_linear_head = values.get("encoder") and not str(values.get("architecture")).startswith("mlp")
     model = {"rule": "paa", "architecture": "linear" if has_linear_head else "", "recipe": values.get("recipe")}
-    if not uses_prototypes(DEFAULTS.model_copy(update=model)) and isinstance(methods, list):
+    settings = with_recipe_kind(DEFAULTS.model_copy(update=model), values.get("recipe_kind"))
+    if not uses_prototypes(settings) and isinstance(methods, list):
         values["methods"] = [
             {"similarity": "updates", **entry} if isinstance(entry, Mapping) and entry.get("name") == "paa" else entry
             for entry in methods
@@ -434,9 +460,26 @@ def read_experiment(path: Path, overrides: Mapping[str, str] | None = None) -> t
     return parse_experiment(content, path), content
 
 
-def parse_experiment(content: bytes, path: Path) -> Experiment:
-    """Read an experiment from the bytes of its file; `path` is for messages. Raises as `read_experiment`."""
+def parse_experiment(content: bytes, path: Path, recipe_kind: str = "") -> Experiment:
+    """Read an experiment from the bytes of the file at `path`; a stored one knows its `recipe_kind`.
+
+    Raises:
+        ExperimentError: as for `read_experiment`.
+    """
     try:
+        table = parse_table(content, path, "experiment")
+        if (kind := recipe_kind or _recipe_kind(table, path.parent)) != "loop":
+            content = tomli_w.dumps({"recipe_kind": kind, **table}).encode()
         return parse_toml(Experiment, content, path, "experiment")
     except TomlFileError as error:
         raise ExperimentError(str(error)) from error
+
+
+def _recipe_kind(table: Mapping[str, Any], folder: Path) -> str:
+    """Reading an experiment runs no code, so the names in the recipe's source decide. A run checks the result."""
+    flat = task_file.flatten(table)
+    place = flat.get("recipe", flat.get("task.recipe"))
+    names = defined_names(folder / expanded(place)) if place and isinstance(place, str) else frozenset()
+    if "train" in names or "build_model" not in names:
+        return "loop"
+    return "loss" if "loss" in names else "classifier"

@@ -246,12 +246,15 @@ def _actor_resources(workers: int, gpus: int) -> dict[str, float]:
 
 def _player_for(cohort: "Cohort") -> "Player | RecipePlayer":
     from bflnode.fl.simulation.client_round import Player
+    from bflnode.fl.simulation.module_round import ModulePlayer, ModulePopulation
     from bflnode.fl.simulation.population import Population
     from bflnode.fl.simulation.recipe_round import RecipeCohort, RecipePlayer
 
+    if isinstance(cohort, ModulePopulation):
+        return ModulePlayer(cohort)
     if isinstance(cohort, RecipeCohort):
         return RecipePlayer(cohort)
-    assert isinstance(cohort, Population), "there are two kinds of cohort"
+    assert isinstance(cohort, Population), "there is no other kind of cohort"
     return Player(cohort)
 
 

@@ -38,7 +38,7 @@ _log = logging.getLogger(__name__)
 RECIPE_LOG = "recipe.log"
 
 
-def _site_datasets(folder: ExperimentFolder, scratch: Path) -> tuple[Path, ...]:
+def site_datasets(folder: ExperimentFolder, scratch: Path) -> tuple[Path, ...]:
     """The sites' datasets as a testnet gives them to a recipe: each an .npz or an unparsed folder."""
     from bflnode.node.founding.sites import recipe_sites
 
@@ -69,10 +69,13 @@ def recipe_cohort(
                 samples = tuple(map(data.sample_count, clients))
                 global_test = _saved(Path(scratch, "global.npz"), Shard(data.held.global_test, data.held.global_test))
             else:
-                datasets, global_test = _site_datasets(folder, Path(scratch)), None
+                datasets, global_test = site_datasets(folder, Path(scratch)), None
                 counting = (replace(installations[client], state=f"{scratch}/count-{client}") for client in clients)
                 samples = tuple(count_samples(own, path, config) for own, path in zip(counting, datasets, strict=True))
             spec, tensors = describe(installations[0], config, datasets[0])
+            if spec.module is not None:
+                kind = "classifier" if spec.module.head else "loss"
+                raise ExperimentError(f'the recipe has no train, which its source hides: set recipe_kind = "{kind}"')
             declaration = declare(installations[0], config, datasets[0])
             _note_strategy(declaration)
             if is_nvflare(Path(installation.folder)):

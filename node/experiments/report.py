@@ -120,7 +120,7 @@ def _section(folder: ExperimentFolder, results: Sequence[RoundResult], plots: It
 
 def _reported(experiment: Experiment, results: Sequence[RoundResult]) -> Sequence[str]:
     """The keys of the values that get a table and a plot: the accuracies, or a recipe's named metrics."""
-    if experiment.model.defines_inputs:
+    if experiment.model.has_head:
         return METRICS
     return list(dict.fromkeys(key for result in results for key in result.values if "/" in key))
 
@@ -134,7 +134,7 @@ def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
     experiment, metadata = folder.experiment, folder.metadata()
     sampled = f", {experiment.sample} per round" if experiment.sample else ""
     used = ", ".join(f"{name} {number}" for name, number in metadata.get("packages", {}).items())
-    optimiser = "the recipe's optimiser" if experiment.model.needs_code_approval else experiment.training.optimiser
+    optimiser = "the recipe's optimiser" if experiment.model.has_own_loop else experiment.training.optimiser
     parts = [
         f"Dataset {experiment.data.kind}, {experiment.clients} clients{sampled}, {experiment.rounds} rounds of "
         f"{experiment.training.epochs} local epochs ({optimiser}, learning rate "

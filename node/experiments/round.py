@@ -30,6 +30,7 @@ from bflnode.node.tasks.builder import TaskInputs, uses_prototypes
 from bflnode.node.tasks.publish import complete_architecture
 from bflnode.node.tasks.task_file import DEFAULTS, MICRO, MILLI
 from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
+from bflnode.node.workers.worker_protocol import RecipeRun
 
 from .chain import NO_BLOB, ChainSetup, FinalPayout, Offer, Outcome, Registration, VirtualChain
 from .compression import Residuals, compressed_updates
@@ -215,12 +216,15 @@ class Simulation(ABC):
         trained = self._put_all([entry.tensors for entry in sent.values()])
         return tuple(sorted({*self._state.retained, *trained, *map(self._received_id, sent)}))
 
-    def _pay_contributions(self, chain: VirtualChain) -> list[FinalPayout]:
+    def _pay_contributions(self, chain: VirtualChain, approved: RecipeRun | None = None, /) -> list[FinalPayout]:
         from .contribution import coalition_losses
 
         specification = chain.task.specification
         self._folder.put_model(specification.validation_set.hex(), self._validation)
-        return chain.pay_contributions(partial(coalition_losses, self._folder, specification))
+        losses = partial(
+            coalition_losses, self._folder, specification, manifest=manifest_bytes(self._model), recipe=approved
+        )
+        return chain.pay_contributions(losses)
 
     @property
     def _combination(self) -> RobustRule:

@@ -107,9 +107,9 @@ def run_experiment(
         ExperimentError: data, methods, training or the ledger refuse, and the message names the run; or another process
             is running it.
     """
-    with _locked(folder.path):
+    with _locked(folder.path), ExitStack() as resources:
         try:
-            _run_all(folder, workers, on_progress, on_reading)
+            _run_all(folder, workers, on_progress, on_reading, resources)
         finally:
             combine_tables(folder)
 
@@ -119,6 +119,7 @@ def _run_all(
     workers: Workers,
     on_progress: Callable[[Progress], None],
     on_reading: ReadingProgress,
+    resources: ExitStack,
 ) -> None:
     experiment = folder.experiment
     todo = [plan for plan in folder.plans if _round_of(folder, plan) < experiment.rounds]
@@ -129,7 +130,10 @@ def _run_all(
     if experiment.model.needs_code_approval and workers.ray_address is not None:
         raise ExperimentError("a recipe is never sent to other machines: use --jobs without --ray")
     with _refusals(experiment.name), device_setting(lambda: experiment.training.device):
-        make_cohort = _read_cohorts(folder, on_reading, will_fork=workers.count > 1 and workers.ray_address is None)
+        if experiment.model.module is not None:
+            make_cohort = _module_cohorts(folder, on_reading, resources)
+        else:
+            make_cohort = _read_cohorts(folder, on_reading, will_fork=workers.count > 1 and workers.ray_address is None)
     folder.save_metadata(machine=platform.machine(), python=platform.python_version(), packages=_versions())
     clock = _Clock(sum(experiment.rounds - _round_of(folder, plan) for plan in todo))
     for (alpha, seed), group in _by_data(todo):
@@ -160,10 +164,7 @@ def _read_cohorts(
     if experiment.encoder:
         folder.pin("encoder", resolve_encoder(experiment.encoder, folder.source).digest)
     if experiment.model.needs_code_approval:
-        recipe = folder.source / expanded(experiment.recipe)
-        if folder.path.resolve().is_relative_to(recipe.resolve()):
-            raise ExperimentError(f"results inside {recipe} would change the recipe's hash: choose a folder with -o")
-        folder.pin("recipe", digest := recipe_digest(recipe))
+        digest = _pin_recipe(folder)
         if experiment.has_sites:
             return partial(recipe_cohort, folder, digest, data=None)
 
@@ -180,11 +181,40 @@ def _read_cohorts(
     return lambda options: nullcontext(population(options))
 
 
+def _pin_recipe(folder: ExperimentFolder) -> str:
+    recipe = folder.source / expanded(folder.experiment.recipe)
+    if folder.path.resolve().is_relative_to(recipe.resolve()):
+        raise ExperimentError(f"results inside {recipe} would change the recipe's hash: choose a folder with -o")
+    folder.pin("recipe", digest := recipe_digest(recipe))
+    return digest
+
+
+def _module_cohorts(
+    folder: ExperimentFolder, progress: ReadingProgress, resources: ExitStack
+) -> "Callable[[PopulationOptions], AbstractContextManager[Population | RecipeCohort]]":
+    """Like `_read_cohorts` for a recipe without `train`, which stays imported until `resources` closes."""
+    from .module_run import loaded_module, module_population, with_input_shape
+
+    digest = _pin_recipe(folder)
+    module = resources.enter_context(loaded_module(folder, digest))
+    sized, partition = with_input_shape(folder, module), None
+    if not folder.experiment.has_sites:
+        partition = partial(make_population, read_data(sized, progress))
+    elif not module.loads_data:
+        partition = partial(population_of_sites, read_sites(sized, progress))
+    return partial(module_population, folder, digest, module, partition)
+
+
 def _make_run(
     folder: ExperimentFolder, plan: RunPlan, method: "Method", cohort: "Population | RecipeCohort", pool: Pool
 ) -> Simulation:
+    from bflnode.fl.simulation.module_round import ModulePopulation
+
+    from .module_run import ModuleRun
     from .recipe_run import RecipeRun
 
+    if isinstance(cohort, ModulePopulation):
+        return ModuleRun(folder, plan, method, cohort, pool)
     if isinstance(cohort, Population):
         return Run(folder, plan, method, cohort, pool)
     return RecipeRun(folder, plan, method, cohort, pool)
@@ -326,6 +356,7 @@ def _refusals(name: str, method: "Method | None" = None) -> Iterator[None]:
     """Name the run in what its data, method or training refuses, and in whatever a method of another package raises."""
     from bflnode.fl.methods.method import MethodError
     from bflnode.fl.methods.registry import BUILT_IN, failure
+    from bflnode.fl.models.own_network import OwnModelError
     from bflnode.fl.train.fitting import TrainingError
 
     refusals = (
@@ -339,6 +370,7 @@ def _refusals(name: str, method: "Method | None" = None) -> Iterator[None]:
         OrderError,
         RecipeError,
         ManifestError,
+        OwnModelError,
     )
     try:
         yield

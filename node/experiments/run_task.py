@@ -46,7 +46,7 @@ def min_steps(experiment: Experiment, entry: MethodEntry) -> int:
     settings = TaskSettings.model_construct(
         architecture=experiment.architecture,
         encoder=experiment.encoder,
-        recipe=experiment.recipe,
+        recipe=experiment.recipe if experiment.model.has_own_loop else "",
         training=Training.model_construct(**given),
         local_training="plain" if is_plain else None,
     )

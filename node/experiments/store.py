@@ -343,6 +343,7 @@ def make_folder(path: Path, file: Path, experiment: Experiment, content: bytes) 
             "name": experiment.name,
             "edition": experiment.edition,
             "source": str(source),
+            **({} if experiment.model.module is None else {"recipe_kind": experiment.recipe_kind}),
             "experiment_sha256": hashlib.sha256(content).hexdigest(),
         }
         write_durably(path / "experiment.json", (json.dumps(facts, indent=2) + "\n").encode())
@@ -379,7 +380,8 @@ def open_folder(path: Path) -> ExperimentFolder:
     edition = metadata.get("edition", TASK_EDITION)
     if type(edition) is not int or not TASK_EDITION <= edition <= LATEST_EDITION:
         raise ExperimentError(f"{path} has an edition that this version does not know: update bflnode")
-    experiment = parse_experiment(content, file).model_copy(update={"edition": edition})
+    kind = str(metadata.get("recipe_kind", "loop"))
+    experiment = parse_experiment(content, file, kind).model_copy(update={"edition": edition})
     return ExperimentFolder(path, experiment, Path(str(metadata.get("source", "."))))
 
 

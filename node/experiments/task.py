@@ -8,9 +8,10 @@ from typing import Any
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.aggregate.registry import STRATEGIES
+from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.node.tasks.assembly import check_for_venue
 from bflnode.node.tasks.builder import OrderError, aggregation_fields
-from bflnode.node.tasks.conditions import refuse
+from bflnode.node.tasks.conditions import ANY_CLASSIFIER, refuse
 from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import (
     TaskSettings,
@@ -48,6 +49,12 @@ EXPERIMENT_KEYS: Mapping[str, str] = {
 """An experiment's own spelling of the task settings that it has outside `[task]`."""
 
 
+def with_recipe_kind(settings: TaskSettings, kind: object) -> TaskSettings:
+    """The settings for a value of `Experiment.recipe_kind`, which stands in for the recipe's description."""
+    modules = {"classifier": ANY_CLASSIFIER, "loss": ModuleSpec()}
+    return settings.with_module(modules.get(str(kind))) if settings.needs_code_approval else settings
+
+
 def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, Any]:
     """An experiment's document with `[task]` completed, its shared settings in place, and its method first.
 
@@ -64,7 +71,7 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
         {} if "schema" in given else {"architecture": ""}
     )
     table = merge_settings(base | nest(inherited), document["task"])
-    settings = parse_settings(table)
+    settings = with_recipe_kind(parse_settings(table), document.get("recipe_kind"))
     refuse(EXPERIMENT.unsupported, settings)
     if settings.columns is not None and outer.get("data.kind") != "sites":
         raise OrderError('a schema describes the sites\' tables: set data.kind = "sites", or leave it out')

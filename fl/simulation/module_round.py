@@ -1,0 +1,194 @@
+"""Simulated clients of a recipe without `train`. Its module runs in this process, so that every method can train it."""
+
+import tempfile
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from math import isfinite, nan
+from pathlib import Path
+from types import ModuleType
+from typing import Any, cast
+
+import numpy as np
+import torch
+from torch import nn
+from torch.utils.data import ConcatDataset, Dataset
+
+from bflnode.fl.data.manifest import RecipeSpec
+from bflnode.fl.data.samples import DatasetError, Inputs, LabelledData, Shard
+from bflnode.fl.methods.method import Local, MethodError
+from bflnode.fl.models.inference import repeatable_torch
+from bflnode.fl.models.networks import interpolated
+from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwork
+from bflnode.fl.recipes.in_process import running
+from bflnode.fl.recipes.runner.adapter import Config, seed_all
+from bflnode.fl.recipes.runner.native import metric_numbers, with_settings
+from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.train.fitting import TrainingError
+from bflnode.fl.train.interpolation import share_of_training
+from bflnode.fl.train.own_data import LazyData, LazyInputs, as_dataset, imported_data, lazy_data
+from bflnode.fl.train.own_site import mean_loss
+
+from .client_round import ClientJob, ClientResult, Player, read_tensors
+from .population import Population
+
+EXPLAINED_ERRORS = (DatasetError, MethodError, OwnModelError, TrainingError, torch.cuda.OutOfMemoryError)
+"""These need no hint that they come from a recipe."""
+
+
+@dataclass(frozen=True)
+class LoadedModule:
+    """An imported recipe with the task's values for its settings, and its network."""
+
+    code: ModuleType
+    settings: Mapping[str, Any]
+    network: OwnNetwork
+    _labelled: dict[tuple[Path, str], LazyData] = field(default_factory=dict)
+
+    @property
+    def loads_data(self) -> bool:
+        """Whether the recipe has `load_data`."""
+        return callable(getattr(self.code, "load_data", None))
+
+    def dataset(self, path: Path, split: str) -> Any:
+        """A new result of `load_data`: a kept one could have a random state that depends on the worker."""
+        seed_all(0)
+        config = Config(0, 0, 0, 0.0, 0, "cpu", path, {}, settings=dict(self.settings))
+        with running(self.code, *EXPLAINED_ERRORS):
+            return with_settings(self.code.load_data, config, path, split)
+
+    def labelled(self, path: Path, split: str) -> LazyData:
+        """A dataset's split with its labels, which are collected only once."""
+        if (path, split) not in self._labelled:
+            with running(self.code, *EXPLAINED_ERRORS):
+                self._labelled[path, split] = lazy_data(self.dataset(path, split), self.network)
+        return self._labelled[path, split]
+
+    def read(self, paths: Sequence[Path], split: str) -> LabelledData:
+        """One split of several datasets together."""
+        parts = [self.labelled(path, split) for path in paths]
+        inputs = LazyInputs(ConcatDataset([_Pairs(self.dataset(path, split)) for path in paths]))
+        return LazyData(cast(Inputs, inputs), np.concatenate([part.labels for part in parts]), parts[0].class_names)
+
+
+class _Pairs(Dataset[Any]):
+    """Any result of `load_data` as a plain dataset of pairs."""
+
+    def __init__(self, dataset: Any) -> None:
+        self._inputs = LazyInputs(dataset)
+
+    def __len__(self) -> int:
+        return len(self._inputs)
+
+    def __getitem__(self, index: int) -> Any:
+        return self._inputs.pair(index)
+
+
+@dataclass(frozen=True, kw_only=True)
+class ModulePopulation(Population):
+    """Clients that train a user's module.
+
+    Attributes:
+        module: the recipe.
+        spec: its description.
+        datasets: each client's file or folder, if the recipe has `load_data`. They replace `assignments`.
+    """
+
+    module: LoadedModule
+    spec: RecipeSpec
+    datasets: tuple[Path, ...] = ()
+
+    def sample_count(self, client: int) -> int:
+        """A client's number of training samples."""
+        return sum(self.histogram(client))
+
+    def shard(self, clients: Sequence[int]) -> Shard:
+        """The data of one client, or of several together."""
+        if self.datasets:
+            paths = [self.datasets[client] for client in clients]
+            return unchecked_shard(self.module.read(paths, "train"), self.module.read(paths, "test"))
+        shard, network = super().shard(clients), self.module.network
+        return Shard(imported_data(shard.train, network), imported_data(shard.test, network))
+
+    def test(self, client: int) -> LabelledData:
+        """A client's test data."""
+        return self.module.read([self.datasets[client]], "test") if self.datasets else super().test(client)
+
+    def histogram(self, client: int) -> tuple[int, ...]:
+        """The class counts that a client registers; one count for a model without classes."""
+        train = self.module.labelled(self.datasets[client], "train") if self.datasets else self.shard((client,)).train
+        return (len(train),) if self.module.network.head is None else train.histogram()
+
+
+def unchecked_shard(train: LabelledData, test: LabelledData) -> Shard:
+    """A shard whose splits may differ in shape, as training patches and whole test images do."""
+    shard = Shard(train, train)
+    object.__setattr__(shard, "test", test)
+    return shard
+
+
+class ModulePlayer(Player):
+    """Plays rounds with a user's module. With its own loss, named metrics replace the accuracies."""
+
+    _population: ModulePopulation
+
+    def play_all(self, jobs: Sequence[ClientJob]) -> list[ClientResult]:
+        """Play the jobs in turn; also raises `RecipeError`."""
+        module, play = self._population.module, super().play_all
+        with running(module.code, *EXPLAINED_ERRORS), repeatable_torch(1):
+            return [self._play_with_loss(job) if module.network.head is None else play([job])[0] for job in jobs]
+
+    def _architecture(self, _job: ClientJob, /) -> OwnNetwork:
+        return self._population.module.network
+
+    def _seed(self, job: ClientJob, /) -> None:
+        seed_all(job.config.seed)
+
+    def _play_with_loss(self, job: ClientJob) -> ClientResult:
+        local = self._local(job, read_tensors(job.received))
+        before = job.method.personal_model(local)
+        received = self._metrics(before, job, local)
+        (update,), seconds = self._timed_training([job], [local])
+        start = before if update.start is None else update.start
+        after = interpolated(start, update.model, share_of_training(job.method.interpolation, job.round))
+        metrics = {"received": received, "training": {"loss": update.loss}, "post": self._metrics(after, job, local)}
+        if job.measures_global:
+            general = cast(OwnClassifier, job.method.general_model(local))
+            metrics["global"] = {"loss": mean_loss(general, self._population.held.global_test)}
+        sent, kept = self._travelling(job, update)
+        return ClientResult(
+            sent=sent,
+            kept=kept,
+            samples=len(local.shard.train),
+            histogram=(len(local.shard.train),),
+            received_accuracies=(nan,) * len(job.measured),
+            post_accuracies=(nan,) * len(job.measured),
+            global_accuracy=None,
+            loss=update.loss,
+            seconds=seconds,
+            device=str(next(update.model.parameters()).device),
+            metrics=metrics,
+        )
+
+    def _metrics(self, model: nn.Module, job: ClientJob, local: Local) -> Metrics:
+        """The finite means over the measured clients, of which only the centralised baseline has several."""
+        found = [self._client_metrics(model, replace(local, client=client)) for client in job.measured]
+        means = {name: float(np.mean([one.get(name, nan) for one in found])) for name in found[0]}
+        return {name: value for name, value in means.items() if isfinite(value)}
+
+    def _client_metrics(self, model: nn.Module, local: Local) -> Metrics:
+        population, module, metrics = self._population, self._population.module, {}
+        test, own = population.test(local.client), local.config
+        if callable(evaluate := getattr(module.code, "evaluate", None)):
+            samples = (
+                module.dataset(population.datasets[local.client], "test") if module.loads_data else as_dataset(test)
+            )
+            device = next(model.eval().parameters()).device.type
+            with tempfile.TemporaryDirectory(prefix="bflnode-state-") as state, torch.no_grad():
+                config = Config(
+                    *(local.round, own.epochs, own.batch_size, own.learning_rate, own.seed, device, Path(state), {}),
+                    rounds=local.rounds,
+                    settings=dict(module.settings),
+                )
+                seed_all(own.seed)
+                metrics = metric_numbers(evaluate(getattr(model, "model", model), samples, config))
+        return metrics if "loss" in metrics else {"loss": mean_loss(cast(OwnClassifier, model), test), **metrics}

@@ -1,0 +1,181 @@
+"""Runs with a recipe that has no `train`: its module takes the place of a built-in network. Imports torch."""
+
+import json
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+
+from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec
+from bflnode.fl.data.partition import HeldOut, subset
+from bflnode.fl.data.recipe_settings import setting_values
+from bflnode.fl.data.samples import LabelledData, Shard, save_shard
+from bflnode.fl.methods.method import Method
+from bflnode.fl.models.own_network import own_network
+from bflnode.fl.models.task_model import RecipeModel, manifest_bytes
+from bflnode.fl.recipes.folder import recipe_name
+from bflnode.fl.recipes.in_process import imported_recipe, running
+from bflnode.fl.recipes.learner import trial
+from bflnode.fl.recipes.module_samples import module_samples, pack_samples
+from bflnode.fl.recipes.runner.adapter import seed_all
+from bflnode.fl.recipes.settings import resolve_settings
+from bflnode.fl.simulation.module_round import EXPLAINED_ERRORS, LoadedModule, ModulePopulation, unchecked_shard
+from bflnode.fl.simulation.population import Population, PopulationOptions
+from bflnode.fl.train.own_data import LazyData, imported_data
+from bflnode.node.config.home import expanded
+from bflnode.node.task_profile import recipe_training
+from bflnode.node.tasks.publish import MOST_PROBE_SAMPLES, MOST_VALIDATION_SAMPLES, recipe_samples
+from bflnode.node.tasks.recipe_task import with_recipe
+from bflnode.node.workers.worker_protocol import RecipeRun
+
+from .chain import ChainSetup, FinalPayout, VirtualChain
+from .classifier_run import Run
+from .file import ExperimentError, RunPlan
+from .pool import Pool
+from .recipe_run import site_datasets
+from .round import Simulation, model_id
+from .run_task import with_task_defaults
+from .store import ExperimentFolder
+
+Partition = Callable[[PopulationOptions], Population]
+
+
+@contextmanager
+def loaded_module(folder: ExperimentFolder, digest: str) -> Iterator[LoadedModule]:
+    """Import the experiment's recipe, which must have this hash, and build its network."""
+    experiment = folder.experiment
+    path = folder.source / expanded(experiment.recipe)
+    settings = resolve_settings(path, setting_values(experiment.task_settings.settings))
+    seed_all(0)
+    with imported_recipe(path, digest) as code:
+        has_loop, has_loss = (callable(getattr(code, name, None)) for name in ("train", "loss"))
+        kind = "loop" if has_loop else "loss" if has_loss else "classifier"
+        if kind != experiment.recipe_kind:
+            raise ExperimentError(f'the recipe is not of the kind that its source suggests: set recipe_kind = "{kind}"')
+        with running(code, *EXPLAINED_ERRORS):
+            network = own_network(code, settings)
+        yield LoadedModule(code, settings, network)
+
+
+def with_input_shape(folder: ExperimentFolder, module: LoadedModule) -> ExperimentFolder:
+    """The folder for reading the dataset: a stand-in architecture resizes images to the recipe's `INPUT_SHAPE`."""
+    network = module.network
+    if module.loads_data or len(network.input_shape) != 3 or network.head is None:
+        return folder
+    stand_in = f"linear/{'x'.join(map(str, network.input_shape))}/{network.classes}"
+    return replace(folder, experiment=folder.experiment.model_copy(update={"architecture": stand_in}))
+
+
+@contextmanager
+def module_population(
+    folder: ExperimentFolder, digest: str, module: LoadedModule, partition: Partition | None, options: PopulationOptions
+) -> Iterator[ModulePopulation]:
+    """The clients, with temporary files. Without a partition they are sites whose data only the recipe reads."""
+    with tempfile.TemporaryDirectory(prefix="bflnode-experiment-") as scratch:
+        data = None if partition is None else partition(options)
+        if data is None:
+            datasets = tuple(path.absolute() for path in site_datasets(folder, Path(scratch)))
+        else:
+            datasets = _client_files(data, Path(scratch)) if module.loads_data else ()
+        module = LoadedModule(module.code, module.settings, module.network)  # forgets the labels of earlier files
+        with running(module.code, *EXPLAINED_ERRORS):
+            held = _held_out(module, data, datasets, Path(scratch))
+            module = replace(module, network=module.network.checked(held.rest.train.inputs[:2]))
+        spec = _description(folder, digest, module)
+        assignments = () if data is None else data.assignments
+        yield ModulePopulation(options, held, assignments, module=module, spec=spec, datasets=datasets)
+
+
+def _client_files(data: Population, scratch: Path) -> tuple[Path, ...]:
+    paths = tuple(scratch / f"{client}.npz" for client in range(data.options.clients))
+    for client, path in enumerate(paths):
+        save_shard(path, data.shard((client,)))
+    return paths
+
+
+def _held_out(module: LoadedModule, data: Population | None, datasets: tuple[Path, ...], scratch: Path) -> HeldOut:
+    """The held-out samples as the model takes them. Sites hold nothing out, as in `population_of_sites`."""
+
+    def converted(name: str, samples: LabelledData) -> LabelledData:
+        if not datasets:
+            return imported_data(samples, module.network)
+        save_shard(scratch / f"{name}.npz", Shard(samples, samples))
+        return module.read([scratch / f"{name}.npz"], "test")
+
+    if data is not None and not datasets:
+        rest = data.held.rest
+    else:
+        rest = unchecked_shard(module.read(datasets, "train"), module.read(datasets, "test"))
+    if data is None:
+        probe, validation, test = rest.train, rest.test, rest.test
+    else:
+        probe, validation, test = (
+            converted(key, getattr(data.held, key)) for key in ("probe", "validation", "global_test")
+        )
+    if datasets:  # prototypes need fixed inputs, and a model without a head needs none
+        probe = subset(probe, 1 if module.network.head is None else min(len(probe), MOST_PROBE_SAMPLES), 0)
+    return HeldOut(probe, validation, test, rest)
+
+
+def _description(folder: ExperimentFolder, digest: str, module: LoadedModule) -> RecipeSpec:
+    network, settings = module.network, folder.experiment.task_settings
+    spec = RecipeSpec(
+        name=recipe_name(folder.source / expanded(folder.experiment.recipe)),
+        digest=digest,
+        tensors=network.table.tensors,
+        statistics=tuple(sorted(network.roles.statistics)),
+        settings=setting_values(settings.settings),
+        module=ModuleSpec(
+            head=network.head_tensors,
+            classes=0 if network.head is None else network.classes,
+            class_names=network.class_names,
+            input_shape=() if network.head is None else network.input_shape,
+            loads_data=module.loads_data,
+        ),
+    )
+    return with_recipe(settings, spec)[1]
+
+
+class ModuleRun(Run):
+    """One run of a user's module: any method on one population."""
+
+    def __init__(
+        self, folder: ExperimentFolder, plan: RunPlan, method: Method, population: ModulePopulation, pool: Pool
+    ) -> None:
+        module, spec = population.module, population.spec
+        assert spec.module is not None, "bflnode trains this recipe"
+        self._population, self._architecture = population, module.network
+        self._code = folder.source / expanded(folder.experiment.recipe)
+        method = with_task_defaults(method, folder.experiment, plan.entry, is_tabular=False)
+        Simulation.__init__(self, folder, plan, method, population, pool, RecipeModel(spec, spec.table))
+        probe, validation = recipe_samples(self._settings, folder.source, spec)
+        self._probe = population.held.probe
+        if probe:
+            self._probe = LazyData(*module_samples(probe, spec.module), self._probe.class_names)
+        with running(module.code, *EXPLAINED_ERRORS):
+            self._initial = module.network.initial_weights(plan.seed)
+            if self._task is not None and self._task.pay == "shapley":
+                self._validation = validation or self._held_validation()
+        self._open()
+
+    def _held_validation(self) -> bytes:
+        held = self._population.held
+        data = held.global_test if self._experiment.has_sites else held.validation
+        chosen = np.random.default_rng(self._plan.seed).permutation(len(data))[:MOST_VALIDATION_SAMPLES]
+        return pack_samples(*data.batch(np.sort(chosen)))
+
+    def _chain_setup(self) -> ChainSetup:
+        setup = Simulation._chain_setup(self)
+        inputs = replace(setup.inputs, probe_set=model_id(pack_samples(self._probe.inputs, self._probe.labels)))
+        if setup.keeps_default_terms:  # the screen depends on these terms
+            manifest, training = model_id(manifest_bytes(self._model)), recipe_training(self._model.manifest.recipe)
+            inputs = replace(inputs, manifest=manifest, recipe_training=training)
+        return replace(setup, inputs=inputs)
+
+    def _pay_contributions(self, chain: VirtualChain, _approved: RecipeRun | None = None, /) -> list[FinalPayout]:
+        with trial(self._code) as installation:
+            settings = json.dumps(dict(self._model.manifest.recipe_settings))
+            return super()._pay_contributions(chain, RecipeRun(replace(installation, settings=settings)))

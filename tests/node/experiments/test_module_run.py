@@ -1,0 +1,127 @@
+"""Experiments with a recipe that leaves the training to bflnode."""
+
+import shutil
+
+import pytest
+
+from bflnode.fl.data.partition import Spread, iid, shards_of
+from bflnode.fl.loaders.datasets import load_digits, save_shard
+from bflnode.fl.methods.registry import methods
+from bflnode.node.experiments.file import METHODS_WITH_CLASSES, ExperimentError
+from bflnode.node.experiments.report import write_report
+from bflnode.node.experiments.results import read_table
+from bflnode.node.experiments.run import Workers, run_experiment
+from bflnode.node.experiments.store import describe, open_folder
+from tests.fl.recipes.modules import CLASSIFIER, SEGMENTER, SIGNALS, module_recipe
+from tests.node.experiments.test_recipe_run import interrupt, make, run
+
+SMALL = {"data": {"samples": 240}, "clients": 3, "training": {"epochs": 4, "learning_rate": 0.03}}
+METHODS = sorted(methods().keys() - {"private"})
+
+COPY_OF_MLP = """
+import torch
+from torch import nn
+from bflnode.fl.models.architectures import architecture
+
+def build_model():
+    network = architecture("mlp/1x8x8/10")
+    model = network.load(network.initial_weights(1))
+    return nn.Sequential(nn.Flatten(), model.representation.hidden, nn.ReLU(), model.decision)
+"""
+
+
+def last_rounds(folder):
+    report = write_report([open_folder(folder.path)], folder.path, with_plots=False)
+    return {row["method"]: row for row in report["experiments"][0]["last_round"]}
+
+
+def entries(names):
+    return [{"name": name} for name in names]
+
+
+@pytest.mark.slow
+def test_with_every_method_a_renamed_copy_of_a_built_in_network_has_its_results(tmp_path):
+    module_recipe(tmp_path / "recipe", COPY_OF_MLP)
+    drawn_by_name = {"ifca"}
+    settings = SMALL | {
+        "methods": entries(sorted({*METHODS} - drawn_by_name)),
+        "task": {"clusters": 2},
+        "alphas": [0.1],
+    }
+    own, built_in = (run(make(tmp_path, name or "plain", **settings, recipe=name and "recipe")) for name in ("own", ""))
+
+    ours, theirs = (read_table(folder, "clients.csv", dict) for folder in (own, built_in))
+    for column, tolerance in (("loss", 0.01), ("post", 0.02), ("received", 0.02), ("cluster", 0)):
+        found, expected = (
+            {(row["method"], row["round"], row["client"]): float(row[column] or -1) for row in rows}
+            for rows in (ours, theirs)
+        )
+        assert found == pytest.approx(expected, abs=tolerance), column
+    assert read_table(own, "payouts.csv", lambda row: row["gross"]) != []
+
+
+@pytest.mark.slow
+def test_every_method_learns_from_the_recipes_own_dataset_and_reports_without_the_code(tmp_path):
+    module_recipe(tmp_path / "recipe", SIGNALS)
+    folder = run(make(tmp_path, **SMALL, methods=entries(METHODS)))
+    shutil.rmtree(tmp_path / "recipe")
+
+    assert sorted(name for name, row in last_rounds(folder).items() if row["post"]["mean"] > 0.4) == METHODS
+
+
+@pytest.mark.slow
+def test_every_method_without_classes_minimises_the_recipes_own_loss(tmp_path):
+    module_recipe(tmp_path / "recipe", SEGMENTER)
+    names = [name for name in METHODS if name not in METHODS_WITH_CLASSES]
+    last = last_rounds(run(make(tmp_path, **SMALL, methods=entries(names), task={"pay": "shapley"})))
+
+    assert sorted(name for name, row in last.items() if row["post/overlap"]["mean"] > 0.8) == [*names, "task"]
+
+
+@pytest.mark.slow
+def test_dropout_depends_neither_on_workers_nor_on_interruptions_and_a_faulty_client_is_screened(tmp_path):
+    module_recipe(tmp_path / "recipe")
+    attack = {"name": "scale", "share": 0.25, "strength": 100}
+    whole, stopped = (make(tmp_path, name, methods=entries(["prior-rows"]), attack=attack) for name in "ab")
+    with pytest.raises(KeyboardInterrupt):
+        run_experiment(stopped, Workers(), interrupt)
+
+    resumed = run(open_folder(stopped.path), jobs=2)
+    assert describe(resumed)["runs"][0]["head"] == describe(run(whole))["runs"][0]["head"]
+    assert sum(row["gross"] == "0" for row in read_table(whole, "payouts.csv", dict)) == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("source", "file"), [(SIGNALS, "{}/data.npz"), (CLASSIFIER, "{}.npz")], ids=["own", "imported"]
+)
+def test_sites_keep_their_own_data(tmp_path, source, file):
+    module_recipe(tmp_path / "recipe", source)
+    digits = load_digits()
+    for site, shard in zip("ab", shards_of(digits, iid(digits, Spread(clients=8, seed=1))), strict=False):
+        (path := tmp_path / "sites" / file.format(site)).parent.mkdir(parents=True, exist_ok=True)
+        save_shard(path, shard)
+    settings = SMALL | {"clients": 2, "data": {"kind": "sites", "path": "sites"}}
+    last = last_rounds(run(make(tmp_path, **settings, methods=entries(["paa", "centralised"]))))
+
+    assert min(row["post"]["mean"] for row in last.values()) > 0.6
+
+
+@pytest.mark.parametrize(
+    ("source", "settings", "reason"),
+    [
+        (CLASSIFIER, {"methods": entries(["private"])}, "differential privacy cannot be enforced"),
+        (CLASSIFIER, {"python": "python3"}, "runs in bflnode's process"),
+        (CLASSIFIER, {"edition": 5}, "edition 5 does not support"),
+        (SEGMENTER, {"methods": entries(["fedper"])}, "fedper needs classes"),
+        (SEGMENTER, {"recipe_kind": "classifier"}, 'set recipe_kind = "loss"'),
+        (CLASSIFIER.replace("64", "65"), {}, "the model fails on torch.float32 inputs"),
+        (CLASSIFIER.replace("10", "5"), {}, "the head has 5 outputs"),
+        (CLASSIFIER.replace("ReLU", "Relu"), {}, r"failed in recipe.py, line 6 \(AttributeError"),
+    ],
+    ids=lambda value: value if isinstance(value, str) and "\n" not in value else "",
+)
+def test_a_run_that_cannot_work_is_refused_with_the_cause(tmp_path, source, settings, reason):
+    module_recipe(tmp_path / "recipe", source)
+    with pytest.raises(ExperimentError, match=reason):
+        run(make(tmp_path, **settings))

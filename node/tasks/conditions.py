@@ -28,7 +28,7 @@ class Condition:
     Attributes:
         label: its name in messages.
         holds: the test.
-        title: its name in the reference, if `label` does not do.
+        title: ignored; released programs may pass it.
         advice: a further remedy, appended to the messages about it.
         is_absence: whether it holds in the absence of what `label` names.
     """
@@ -51,7 +51,7 @@ class Conflict:
     Attributes:
         settings: the refused settings.
         others: the conditions under which they are refused.
-        reason: a clause, which the reference shows too.
+        reason: a clause that explains the refusal.
         message: the error, with cause and next step. It may use `{setting}`, `{other}` and `{reason}`.
     """
 

@@ -113,19 +113,19 @@ def _has_other_inputs(settings: TaskSettings) -> bool:
 
 _MIXING = tuple(name for name, strategy in STRATEGIES.items() if strategy.mixes_global_model)
 _RECIPE, _ENCODER, _EPSILON, _PROBE, _INITIAL = used("recipe", "encoder", "epsilon", "probe", "initial")
-_OWN_LOOP = Condition("<recipe>", lambda s: s.has_own_loop, "a <recipe> with its own `train`")
+_OWN_LOOP = Condition("<recipe>", lambda s: s.has_own_loop)
 _OWN_LOSS = Condition("a recipe with its own `loss`", lambda s: not (s.has_head or s.has_own_loop))
 _MODULE = Condition("a recipe without `train`", lambda s: s.module)
 _SCHEMA = Condition("<schema>", lambda s: s.columns is not None)
 _NUMERIC = Condition("a numeric target", lambda s: s.columns is not None and s.columns.numeric_target is not None)
-_MASKED = Condition("secure aggregation", lambda s: s.secure_aggregation, "<secure_aggregation>")
-_ANALYSIS = Condition("<analysis={s.analysis}>", lambda s: s.analysis, "<analysis>")
-_STATISTICS = replace(_ANALYSIS, holds=lambda s: s.analysis in analyses_with("columns"), title="<analysis> of tables")
-_COMPRESSION = Condition("<compression={s.compression}>", lambda s: s.compression != "none", "<compression>")
-_ROBUST = Condition("<combination={s.combination}>", lambda s: s.combination != "mean", "robust aggregation")
-_SHARED = Condition("<shared>", lambda s: s.shared not in (None, 1), "<shared> below 1")
-_OWN_PROBE = Condition("<probe_mode>", lambda s: s.probe_mode != "public", "<probe_mode=aggregator>")
-_PROTOTYPES = Condition("<similarity=prototypes>", uses_prototypes, "prototypes")
+_MASKED = Condition("secure aggregation", lambda s: s.secure_aggregation)
+_ANALYSIS = Condition("<analysis={s.analysis}>", lambda s: s.analysis)
+_STATISTICS = replace(_ANALYSIS, holds=lambda s: s.analysis in analyses_with("columns"))
+_COMPRESSION = Condition("<compression={s.compression}>", lambda s: s.compression != "none")
+_ROBUST = Condition("<combination={s.combination}>", lambda s: s.combination != "mean")
+_SHARED = Condition("<shared>", lambda s: s.shared not in (None, 1))
+_OWN_PROBE = Condition("<probe_mode>", lambda s: s.probe_mode != "public")
+_PROTOTYPES = Condition("<similarity=prototypes>", uses_prototypes)
 _OPTIMISER = Condition("<server_optimiser>", lambda s: s.server_optimiser)
 _SELECT, _EVALUATE = used("select", "evaluate")
 _SCORING = Condition("<evaluate> with <select>", lambda s: s.evaluate and s.select)
@@ -139,16 +139,10 @@ _NO_PRIOR = (
     *(_EPSILON, _OWN_LOOP, _ANALYSIS, _MASKED, _OPTIMISER, equals("solver", "newton")),
     *(equals("rule", name) for name, strategy in STRATEGIES.items() if not strategy.has_prior),
 )
-_TERMS = Condition(
-    "--pay, --election or classes", lambda s: optional_terms(s) is not None, "other <pay> or <election>, <classes>"
-)
+_TERMS = Condition("--pay, --election or classes", lambda s: optional_terms(s) is not None)
 _MANIFEST = (
     *used("recipe", "encoder", "intensity"),
-    Condition(
-        "long, non-ASCII or over 100 class names",
-        lambda s: not fit_on_chain(s.classes),
-        "<classes> beyond 100 ASCII names of 40 characters",
-    ),
+    Condition("long, non-ASCII or over 100 class names", lambda s: not fit_on_chain(s.classes)),
 )
 
 _SPLINES = Condition("<architecture=splines>", lambda s: s.model_kind == SPLINES)
@@ -156,34 +150,26 @@ _TREES = Condition("<architecture=trees>", lambda s: s.grows_trees)
 _NEEDS_NEWTON = (
     replace(_SPLINES, holds=lambda s: s.model_kind == SPLINES and not s.evaluate),
     equals("solver", "newton"),
-    Condition(
-        "<shared_noise>",
-        lambda s: s.shared_noise and not _shares_head_noise(s),
-        "<shared_noise> (except for an <encoder>)",
-    ),
+    Condition("<shared_noise>", lambda s: s.shared_noise and not _shares_head_noise(s)),
     replace(_NUMERIC, advice=", or draft classes with --cut"),
 )
 _NEEDS_CLASS_MEANS = (
     equals("solver", "class-means"),
-    Condition("<shared_noise>", _shares_head_noise, "<shared_noise> for an <encoder>"),
+    Condition("<shared_noise>", _shares_head_noise),
 )
 _BEYOND_LINEAR = (
-    Condition(
-        "<architecture={s.architecture}>",
-        lambda s: s.model_kind not in ("linear", SPLINES),
-        "a non-linear <architecture>",
-    ),
+    Condition("<architecture={s.architecture}>", lambda s: s.model_kind not in ("linear", SPLINES)),
     _INITIAL,
 )
 _GRADIENT_SETTINGS = (
     equals("solver", "gradient"),
     _COMPRESSION,
-    *(replace(one, title="<training>") for one in given(*(f"training.{key}" for key in Training.model_fields))),
+    *given(*(f"training.{key}" for key in Training.model_fields)),
     *given("server_step", "momentum", "weighting"),
     _OPTIMISER,
 )
 _SINGLE_UPDATES: tuple[tuple[Condition, str], ...] = (
-    (Condition("<clusters>", lambda s: s.clusters not in (None, 1), "several <clusters>"), "clustering"),
+    (Condition("<clusters>", lambda s: s.clusters not in (None, 1)), "clustering"),
     *((one, "clustering") for one in (_SHARED, chosen("similarity", "prototypes"), _PROBE, _OWN_PROBE)),
     (chosen("election", "cacc"), "electing cluster centroids"),
     *((chosen("rule", name), strategy.technique) for name, strategy in STRATEGIES.items() if name != "paa"),
@@ -199,7 +185,6 @@ _NO_EFFECT = "{setting} has no effect without {other}: set that, or leave it out
 _USE_SITES = ": name their folder with --sites"
 _LINKS = Condition("<links>", lambda s: s.links.model_fields_set)
 _USE_TESTNET = ": leave it out, or use `bflnode testnet run`"
-_TOO_MANY = f"more than {MAX_COHORT} sites"
 _ONLY_GRADIENTS = "experiments simulate only unmasked gradient steps"
 _WITHHELD = "an aggregator could cancel a round by withholding its probe"
 
@@ -338,7 +323,6 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
                 Condition(
                     "<select={s.select}>",
                     lambda s: s.select and s.select not in (NUMERIC_METRICS if _NUMERIC.holds(s) else CLASS_METRICS),
-                    "another <select> than a built-in metric",
                 ),
             ),
             (without(_RECIPE),),
@@ -347,13 +331,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             f"{', '.join(NUMERIC_METRICS)} for a numeric target",
         ),
         Conflict(
-            (
-                Condition(
-                    "<select={s.select}>",
-                    lambda s: s.select and s.select not in DIRECTIONS and not s.evaluate,
-                    "a recipe's own metric in <select>",
-                ),
-            ),
+            (Condition("<select={s.select}>", lambda s: s.select and s.select not in DIRECTIONS and not s.evaluate),),
             (without(*given("direction")),),
             "",
             "{setting} needs a direction: add <direction=max> if higher is better, or else <direction=min>",
@@ -368,7 +346,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
         _only_for_analyses(used("report_times"), "report_times"),
         Conflict(
-            (replace(_ANALYSIS, holds=lambda s: s.analysis not in (None, *PRIVATE_ANALYSES), title="a regression"),),
+            (replace(_ANALYSIS, holds=lambda s: s.analysis not in (None, *PRIVATE_ANALYSES)),),
             (_EPSILON,),
             "noise would invalidate its standard errors",
             "{setting} uses exact sums, since {reason}: leave out {other}",
@@ -376,7 +354,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         Conflict(used("report_times"), (_EPSILON,), "a private analysis has no survival curves"),
         Conflict(
             (equals("analysis", "evaluate"),),
-            (without(replace(_INITIAL, title="<evaluate>")),),
+            (without(_INITIAL),),
             "",
             "{setting} needs a model: name a finished task or a model file in <evaluate>",
         ),
@@ -424,7 +402,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         *(
             Conflict(
                 (_MASKED,),
-                (Condition(label, holds, "fewer than <colluders> + 2 sites"),),
+                (Condition(label, holds),),
                 "a site's update would follow from the sum",
                 "secure aggregation needs at least {s.min_cohort} sites (colluders + 2), or a site's update follows "
                 "from the sum, but {other}: raise it",
@@ -439,8 +417,8 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         Conflict(
             (_MASKED,),
             (
-                Condition("{s.max_participants}", lambda s: (s.max_participants or 0) > MAX_COHORT, _TOO_MANY),
-                Condition("{s.participants}", lambda s: (s.max_participants or s.participants) > MAX_COHORT, _TOO_MANY),
+                Condition("{s.max_participants}", lambda s: (s.max_participants or 0) > MAX_COHORT),
+                Condition("{s.participants}", lambda s: (s.max_participants or s.participants) > MAX_COHORT),
             ),
             "",
             f"secure aggregation takes at most {MAX_COHORT} participants, not {{other}}: allow fewer",
@@ -497,11 +475,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         Conflict(
             _NEEDS_CLASS_MEANS,
             (
-                Condition(
-                    "<rounds>",
-                    lambda s: s.is_given("rounds") and s.rounds != CLASS_MEANS_ROUNDS,
-                    f"<rounds> other than {CLASS_MEANS_ROUNDS}",
-                ),
+                Condition("<rounds>", lambda s: s.is_given("rounds") and s.rounds != CLASS_MEANS_ROUNDS),
                 *_BEYOND_LINEAR,
                 *_GRADIENT_SETTINGS,
                 *(setting for setting, _ in _SINGLE_UPDATES),
@@ -519,13 +493,13 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         Conflict((_STRICT,), (_EPSILON,), "noise hides the direction of an update"),
         Conflict(
             (_SHIFTS,),
-            (*_NO_IMAGES, Condition("this recipe", _has_other_inputs, "a <recipe> for other inputs")),
+            (*_NO_IMAGES, Condition("this recipe", _has_other_inputs)),
             "the model's inputs are not images",
         ),
         Conflict(_REGULARISED, _NO_PRIOR, "it is part of training with a label prior"),
         Conflict(
             (
-                Condition("<clusters>", lambda s: s.clusters not in (None, 1), "several <clusters>"),
+                Condition("<clusters>", lambda s: s.clusters not in (None, 1)),
                 *(equals("rule", name) for name in STRATEGIES if name != "paa"),
             ),
             (_OPTIMISER,),
@@ -753,18 +727,14 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
         replace(one, advice=", or publish the task after `bflnode chain upgrade`") for one in _MANIFEST
     ),
     "has_own_models": (_MODULE,),
-    "has_tables": (replace(_EPSILON, label="differential privacy", title="<epsilon>"), _SCHEMA),
+    "has_tables": (replace(_EPSILON, label="differential privacy"), _SCHEMA),
     "has_sums": (*used("secure_aggregation"), _ANALYSIS, replace(equals("solver", "newton"), label="Newton's method")),
     "waits_for_approvals": used("times.approval"),
     "skips_leavers": used("wait_for_all"),
     "has_compression": (replace(_COMPRESSION, label="<compression>"),),
-    "has_plans": (
-        Condition(PLAN_SETTINGS, lambda s: s.has_plan, "<formula>, <analyses> and the other keys of a plan"),
-    ),
+    "has_plans": (Condition(PLAN_SETTINGS, lambda s: s.has_plan),),
     "has_poisson": (equals("analysis", "poisson"),),
-    "has_private_analyses": (
-        Condition("an analysis with an epsilon", lambda s: s.epsilon and not s.has_model, "<analysis> with <epsilon>"),
-    ),
+    "has_private_analyses": (Condition("an analysis with an epsilon", lambda s: s.epsilon and not s.has_model),),
     "has_analysis_versions": used("report_times"),
     "has_server_optimisers": (_OPTIMISER,),
     "has_trees": (_TREES,),

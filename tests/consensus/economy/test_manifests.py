@@ -2,11 +2,16 @@
 
 from dataclasses import replace
 
+import pytest
+
+from bflnode.consensus.chain.specification import Similarity
 from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.terms import Election, RecipeTraining
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.duties import AcceptTask, duties
+from bflnode.consensus.store.tables import round_of
 from bflnode.fl.data.manifest import recipe_architecture
 from tests.consensus.economy.contract_harness import (
     ORDER,
@@ -22,6 +27,7 @@ from tests.consensus.economy.contract_harness import (
 from tests.consensus.setups import DEADLINES
 
 MANIFEST, RECIPE = BlobId(bytes(range(32))), recipe_architecture("a" * 64)
+MODULE_TERMS = replace(TERMS, manifest=MANIFEST, recipe_training=RecipeTraining.MODULE)
 
 
 def proposed(centres=(), architecture=RECIPE):
@@ -70,3 +76,21 @@ def test_centres_with_the_recipe_act_first():
     harness.block(*value_answers(harness))
     centres = valuation_of(harness).centres
     assert (centres[0], centres[-1]) == (harness.keys[1].account, harness.keys[3].account)
+
+
+@pytest.mark.parametrize(
+    ("edition", "architecture", "reason"), [(5, RECIPE, Reason.UNSUPPORTED), (6, ORDER.architecture, Reason.MALFORMED)]
+)
+def test_a_module_needs_edition_6_and_a_recipe(edition, architecture, reason):
+    harness, body = network(edition=edition), TaskPublish(replace(ORDER, architecture=architecture), MODULE_TERMS)
+    assert harness.refusal(harness.sign(REQUESTER, body, nonce=harness.nonce(REQUESTER)))[1] is reason
+
+
+@pytest.mark.parametrize(("similarity", "aggregators"), [(Similarity.PROTOTYPES, 3), (Similarity.UPDATES, 4)])
+def test_a_modules_prototypes_are_left_to_the_validators_that_accepted(similarity, aggregators):
+    harness = network(edition=6)
+    harness.registers = False
+    publish(harness, replace(MODULE_TERMS, election=Election.RACE), architecture=RECIPE, similarity=similarity)
+    accept(harness, 0, 1, 2)
+    harness.block(*(harness.register(actor, task=harness.task_id) for actor in (0, 1, 2)))
+    assert {*round_of(harness.tree, harness.task_id).places} == {key.account for key in harness.keys[:aggregators]}

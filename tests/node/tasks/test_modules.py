@@ -1,0 +1,140 @@
+"""Publishing and founding a task whose recipe leaves the training to bflnode. A model file describes the recipe."""
+
+from dataclasses import replace
+from operator import attrgetter
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.specification import Rule, Similarity
+from bflnode.consensus.chain.terms import RecipeTraining, Screen, screen_of, terms_in_force
+from bflnode.fl.data.manifest import ManifestError, ModuleSpec, RecipeSpec, TaskManifest
+from bflnode.fl.recipes.module_samples import module_samples
+from bflnode.fl.tensors.weights import serialize, table_of
+from bflnode.node.config.home import HomeError
+from bflnode.node.duties.models import check_model
+from bflnode.node.founding.network_file import NetworkFile, founding_task
+from bflnode.node.tasks.conflicts import missing_rule
+from bflnode.node.tasks.publish import build_draft
+from bflnode.node.tasks.recipe_task import described_model
+from bflnode.node.tasks.task_file import parse_settings
+
+RULES = rules_of(LATEST_EDITION)
+TENSORS = {"out.bias": np.zeros(3, np.float32), "out.weight": np.ones((3, 4), np.float32)}
+LOOP = RecipeSpec(name="own", digest="a" * 64, tensors=table_of(TENSORS).tensors)
+CLASSIFIER = ModuleSpec(head=("out.weight", "out.bias"), classes=3, input_shape=(4,), loads_data=True)
+OWN_LOSS = ModuleSpec(loads_data=True)
+
+aggregation = attrgetter("rule", "clusters", "weighting", "similarity", "step_permille", "momentum_permille")
+
+
+@pytest.fixture(autouse=True)
+def _own_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    np.savez("samples.npz", x=np.ones((6, 4), np.int32), y=np.arange(6) % 3)
+
+
+def described(module):
+    Path("start").write_bytes(described_model(replace(LOOP, module=module), serialize(TENSORS)))
+    return {"recipe": LOOP.digest, "initial": "start"}
+
+
+def published(**settings):
+    return build_draft(parse_settings({"name": "task", "reward": 1, **settings}), Path(), RULES)
+
+
+def founded(**settings):
+    return founding_task(NetworkFile(name="task", founders=("a", "b", "c"), **settings), Path(), RULES, 3)
+
+
+def behaviour(draft):
+    task, terms = draft.body.specification, terms_in_force(draft.body.terms, RULES)
+    return aggregation(task), screen_of(task, terms), terms.min_steps, terms.local_training, terms.election
+
+
+@pytest.mark.parametrize("entry", [published, founded])
+@pytest.mark.parametrize("module", [CLASSIFIER, OWN_LOSS])
+@pytest.mark.parametrize(
+    "settings",
+    [{}, {"secure_aggregation": True}, {"server_optimiser": "adam"}, {"combination": "median"}, {"shared": 0.5}],
+)
+def test_a_module_has_the_defaults_of_a_built_in_network(entry, module, settings):
+    own = entry(**described(module), **settings)
+
+    assert behaviour(own) == behaviour(entry(architecture="cnn/1x8x8/3", **settings))
+    assert own.warnings == ()
+    check_model(own.body.specification, own.body.terms, own.model)
+
+
+def test_a_recipe_with_its_own_loop_keeps_unscreened_fedavg_and_its_released_manifest():
+    draft = published(**described(None))
+
+    (rule, clusters, *_), screen, *_ = behaviour(draft)
+    assert (rule, clusters, screen) == (Rule.PAA, 1, Screen.OFF)
+    assert draft.manifest.decode() == (
+        f'{{"recipe":{{"digest":"{LOOP.digest}","name":"own","statistics":[],'
+        '"tensors":[["out.bias","F32",[3]],["out.weight","F32",[3,4]]]}}'
+    )
+
+
+def test_the_manifest_gives_validators_head_and_classes_and_must_agree_with_the_terms():
+    draft = published(**described(CLASSIFIER), classes=["a", "b", "c"])
+
+    assert (draft.model.roles.class_rows, draft.model.manifest.module.class_names) == ({*TENSORS}, ("a", "b", "c"))
+    assert "needs edition 6: give the recipe its own `train`" in missing_rule(draft.settings, rules_of(5)).obstacle
+    with pytest.raises(ValueError, match="differ on how the recipe is trained"):
+        check_model(
+            draft.body.specification, replace(draft.body.terms, recipe_training=RecipeTraining.LOOP), draft.model
+        )
+
+
+@pytest.mark.parametrize(
+    ("valid", "invalid"),
+    [
+        ('"classes":3', '"classes":4'),
+        ('"classes":3', '"classes":3.0'),
+        ('"head":["out.weight","out.bias"]', '"head":["out.bias"]'),
+        ('"head":["out.weight","out.bias"]', '"head":["other"]'),
+        ('"head":["out.weight","out.bias"]', '"head":[]'),
+        ('"class_names":[]', '"class_names":["a"]'),
+        ('"input_shape":[4]', '"input_shape":[0]'),
+        ('"loads_data":true', '"loads_data":1'),
+    ],
+)
+def test_an_inconsistent_description_is_refused(valid, invalid):
+    text = TaskManifest(recipe=replace(LOOP, module=CLASSIFIER)).to_bytes().decode()
+    with pytest.raises(ManifestError):
+        TaskManifest.from_bytes(text.replace(valid, invalid).encode())
+
+
+def test_paa_compares_prototypes_of_any_inputs_but_not_in_the_founding_task():
+    settings = described(CLASSIFIER) | {"rule": "paa", "probe": "samples.npz"}
+    draft = published(**settings)
+
+    assert draft.body.specification.similarity is Similarity.PROTOTYPES
+    assert module_samples(draft.files[1], CLASSIFIER)[0].dtype == np.int64
+    with pytest.raises(HomeError, match="publish the task once the network runs"):
+        founded(**settings)
+
+
+@pytest.mark.parametrize(
+    ("module", "settings", "reason"),
+    [
+        (CLASSIFIER, {"classes": ["a", "b"]}, "has 3 classes, but 2 are named"),
+        (CLASSIFIER, {"rule": "paa"}, "prototypes need samples"),
+        (CLASSIFIER, {"image_shifts": "on"}, "inputs are not images"),
+        (CLASSIFIER, {"epsilon": 2}, "cannot enforce differential privacy"),
+        (replace(CLASSIFIER, input_shape=(5,)), {"probe": "samples.npz"}, r"probe: its inputs have the shape \(4,\)"),
+        (CLASSIFIER, {"pay": "shapley", "validation": "wrong.npz"}, "one integer from 0 to 2"),
+        (OWN_LOSS, {"probe": "samples.npz"}, "its model has no classes"),
+        (OWN_LOSS, {"image_shifts": "on"}, "targets would not move"),
+        (None, {"min_steps": 5}, "min_steps cannot be used with recipe"),
+        (None, {"classes": ["a", "b"]}, "classes cannot be used with recipe"),
+    ],
+)
+def test_a_setting_that_cannot_work_is_refused(module, settings, reason):
+    np.savez("wrong.npz", x=np.ones((4, 4)), y=np.arange(4))
+    with pytest.raises(HomeError, match=reason):
+        published(**described(module), **settings)

@@ -18,7 +18,6 @@ _SCHEMA = {"target": "ill", "classes": {"no": [0], "yes": [1]}, "columns": {"age
 KINDS: Mapping[str, Mapping[str, Any]] = {
     "gradient steps": {"architecture": "mlp/1x8x8/10"},
     "masked gradient steps": {"architecture": "mlp/1x8x8/10", "secure_aggregation": True},
-    "recipe": {"recipe": "folder"},
     "Newton's method": {"schema": _SCHEMA, "solver": "newton"},
     "class means": {"encoder": "minilm", "epsilon": 2, "solver": "class-means"},
     "trees": {"schema": _SCHEMA, "architecture": "trees"},
@@ -86,7 +85,7 @@ def _feature_rows() -> Iterator[list[str]]:
 def _is_accepted(values: Mapping[str, Any]) -> bool:
     settings = parse_settings({"name": "example", "reward": 1, **values})
     try:
-        resolve_settings(settings.with_module(None), PUBLISHED, rules_of(LATEST_EDITION))
+        resolve_settings(settings, PUBLISHED, rules_of(LATEST_EDITION))
     except OrderError:
         return False
     return True

@@ -4,7 +4,7 @@ Here belong choosing the probe by rule, the sample files in which probes travel,
 chain. Clustering that matrix is consensus code. torch is imported only when prototypes are computed.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 
@@ -150,6 +150,11 @@ def prototypes(architecture: Architecture, models: Sequence[bytes | memoryview],
     return result / len(inputs)
 
 
+def stacked(values: Iterable[NDArray[np.float64]]) -> Prototypes:
+    """Single prototypes as the rows of one array."""
+    return np.vstack(list(values))
+
+
 def correlation_matrix(values: Prototypes) -> CorrelationMatrix:
     """Pearson's correlation of all pairs of prototypes (eq. 2 and 3), as integers.
 
@@ -248,13 +253,13 @@ def moved_pairs(
     tolerance: int,
     seed: int,
 ) -> NDArray[np.bool_]:
-    """The perturbation test of `unsettled_pairs`, for any function from a model to its prototype (1, code length)."""
+    """The perturbation test of `unsettled_pairs`, for any function from a model to its prototype."""
     generator = np.random.default_rng(seed)
     before = matrix.astype(np.int64)
     unsettled = np.zeros(matrix.shape, dtype=np.bool_)
     for _ in range(PERTURBATIONS):
         values = [prototype_of(_perturbed(table, model, generator)) for model in models]
-        moved = np.abs(correlation_matrix(np.concatenate(values)) - before)
+        moved = np.abs(correlation_matrix(stacked(values)) - before)
         unsettled |= moved > max(tolerance // 2, 1)
     return unsettled[np.triu_indices(len(models), k=1)]
 

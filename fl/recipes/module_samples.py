@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.manifest import ModuleSpec
-from bflnode.fl.data.samples import as_float
+from bflnode.fl.data.samples import LabelledData, as_float
 
 from .installation import RecipeError
 from .validation import pack_arrays, validation_arrays
@@ -24,6 +24,12 @@ def pack_samples(inputs: NDArray[Any], targets: NDArray[Any]) -> bytes:
     """The file for these samples; raises `RecipeError`. Inputs of uint8 are pixels, as in an imported dataset."""
     inputs = as_float(inputs) if inputs.dtype == np.uint8 else inputs
     return pack_arrays({"x": _widened(inputs), "y": _widened(targets)})
+
+
+def pack_subset(data: LabelledData, max_samples: int, seed: int) -> bytes:
+    """`pack_samples` for a random subset, which is all that is read of a lazy dataset."""
+    chosen = np.random.default_rng(seed).permutation(len(data))[:max_samples]
+    return pack_samples(*data.batch(np.sort(chosen)))
 
 
 def paired_arrays(arrays: Mapping[str, NDArray[Any]]) -> Samples:

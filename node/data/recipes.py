@@ -234,7 +234,7 @@ class RecipeStore:
         option = "--validate" if dataset is None else f"--data {dataset}"
         approval = self._approval(architecture_id, option)
         if not (approval.validates if dataset is None else dataset in approval.datasets):
-            use = "contribution evaluation" if dataset is None else f"dataset {dataset}"
+            use = "validation" if dataset is None else f"dataset {dataset}"
             raise _not_approved(architecture_id, option, f" for {use}")
         if requester is not None and approval.requesters and account_text(requester) not in approval.requesters:
             accounts = ",".join((*approval.requesters, account_text(requester)))

@@ -7,8 +7,6 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-import numpy as np
-
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec
 from bflnode.fl.data.partition import HeldOut, subset
 from bflnode.fl.data.recipe_settings import setting_values
@@ -19,7 +17,7 @@ from bflnode.fl.models.task_model import RecipeModel, manifest_bytes
 from bflnode.fl.recipes.folder import recipe_name
 from bflnode.fl.recipes.in_process import imported_recipe, running
 from bflnode.fl.recipes.learner import trial
-from bflnode.fl.recipes.module_samples import module_samples, pack_samples
+from bflnode.fl.recipes.module_samples import module_samples, pack_samples, pack_subset
 from bflnode.fl.recipes.runner.adapter import seed_all
 from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.simulation.module_round import EXPLAINED_ERRORS, LoadedModule, ModulePopulation, unchecked_shard
@@ -164,8 +162,7 @@ class ModuleRun(Run):
     def _held_validation(self) -> bytes:
         held = self._population.held
         data = held.global_test if self._experiment.has_sites else held.validation
-        chosen = np.random.default_rng(self._plan.seed).permutation(len(data))[:MOST_VALIDATION_SAMPLES]
-        return pack_samples(*data.batch(np.sort(chosen)))
+        return pack_subset(data, MOST_VALIDATION_SAMPLES, self._plan.seed)
 
     def _chain_setup(self) -> ChainSetup:
         setup = Simulation._chain_setup(self)

@@ -19,6 +19,7 @@ from bflnode.fl.models.model_file import ModelDescription, ModelFileError, descr
 from bflnode.fl.recipes import RecipeConfig, RecipeError
 from bflnode.fl.recipes.declaration import Declaration, declare
 from bflnode.fl.recipes.folder import is_flower, recipe_digest
+from bflnode.fl.recipes.in_process import defined_names
 from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.recipes.learner import describe, recipe_learner, trial
 from bflnode.fl.recipes.settings import resolve_settings
@@ -30,6 +31,7 @@ from bflnode.node.data.recipes import RecipeStore
 
 from .builder import OrderError
 from .declared import AGGREGATION_KEYS
+from .selection_settings import CLASS_METRICS
 from .task_file import TaskSettings
 
 _log = logging.getLogger(__name__)
@@ -119,6 +121,7 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
     """
     code, is_hash = folder / expanded(settings.recipe), RECIPE_HASH.fullmatch(settings.recipe)
     values, described = setting_values(settings.settings), described_start(settings, folder)
+    _check_metric(settings.select, frozenset() if is_hash else defined_names(code))
     # Other settings may give other tensors, or another strategy.
     has_other_settings = bool(described) and _initial_settings(folder / expanded(settings.initial)) != values
     if described and (is_hash or not has_other_settings):
@@ -147,6 +150,13 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
         "that its classes and inputs are this recipe's."
     )
     return RecipeStart(spec, _checked(weights, spec, path), declaration, (warning,))
+
+
+def _check_metric(metric: str, names: frozenset[str]) -> None:
+    """Without `evaluate`, a recipe's metrics are known before any site reports them."""
+    known = ("loss",) if "loss" in names else CLASS_METRICS
+    if metric and "build_model" in names and names.isdisjoint({"train", "evaluate"}) and metric not in known:
+        raise OrderError(f"the recipe does not report {metric}: select by {' or '.join(known)}, or define evaluate")
 
 
 def try_samples(

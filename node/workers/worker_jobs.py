@@ -10,8 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, assert_never
 
-import numpy as np
-
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.task import held_classes
 from bflnode.fl import runtime
@@ -252,14 +250,14 @@ def _holds(bitmap: bytes, chosen: TaskModel) -> list[bool]:
 
 
 def _matrix(job: MatrixJob) -> MatrixResult:
-    from bflnode.fl.aggregate.prototypes import correlation_matrix, prototypes, upper_triangle
+    from bflnode.fl.aggregate.prototypes import correlation_matrix, prototypes, stacked, upper_triangle
 
     chosen = task_model(job.architecture_id, job.manifest)
     models = _ModelFiles(job, chosen)
     if chosen.manifest.module is None:
         values = prototypes(chosen.network, models, _probe_inputs(job.probe, chosen))
     else:
-        values = np.concatenate(list(map(_recipe_prototype(job, chosen), models)))
+        values = stacked(map(_recipe_prototype(job, chosen), models))
     return MatrixResult(upper_triangle(correlation_matrix(values)))
 
 
@@ -291,7 +289,7 @@ def _recipe_prototype(job: MatrixJob, chosen: TaskModel) -> "Callable[[bytes | m
     inputs, labels = module_samples(Path(probe.probe_set_path).read_bytes(), spec.module)
     drawn = inputs[choose_probe(probe.seed, labels, probe.psi).indices]
     learner, config = recipe_learner(run.installation, spec), RecipeConfig(device="cpu", timeout_s=run.timeout_s)
-    return lambda model: np.array([prototype(learner, parse(model, chosen.table), drawn, config)], dtype=np.float64)
+    return lambda model: prototype(learner, parse(model, chosen.table), drawn, config)
 
 
 def _probe_inputs(probe: PublicProbe | ProbeSamples, chosen: TaskModel) -> Inputs:

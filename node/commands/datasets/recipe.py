@@ -194,7 +194,9 @@ def recipe_check(
     metavar="NAME,NAME|any",
     help="The members whose tasks may run it, by name or account; default: any that the dataset's policy allows.",
 )
-@click.option("--validate", "validates", is_flag=True, help="Let it evaluate clients' models for Shapley pay.")
+@click.option(
+    "--validate", "validates", is_flag=True, help="Let it run clients' models for Shapley pay, prototypes and audits."
+)
 @click.option("--hash", "expected", metavar="HASH", help="Refuse the folder unless its hash starts with these digits.")
 @click.option(
     "--samples",

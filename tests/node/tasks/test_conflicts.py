@@ -16,8 +16,9 @@ from bflnode.node.testnets.task import flag_spelling
 GENERATOR = Path(__file__).parents[3] / "docs" / "tools" / "task_reference.py"
 
 
-def test_the_reference_shows_the_present_conflicts_and_defaults() -> None:
-    generator = runpy.run_path(str(GENERATOR))
+@pytest.mark.parametrize("name", [GENERATOR.name, "feature_reference.py"])
+def test_the_reference_shows_the_present_conflicts_and_defaults(name: str) -> None:
+    generator = runpy.run_path(str(GENERATOR.with_name(name)))
 
     assert generator["PAGE"].read_text(encoding="utf-8") == generator["current_page"](), "run `make docs`"
 

@@ -20,6 +20,7 @@ from bflnode.node.tasks.conflicts import missing_rule
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.recipe_task import described_model
 from bflnode.node.tasks.task_file import parse_settings
+from tests.fl.recipes.modules import module_recipe
 
 RULES = rules_of(LATEST_EDITION)
 TENSORS = {"out.bias": np.zeros(3, np.float32), "out.weight": np.ones((3, 4), np.float32)}
@@ -138,3 +139,9 @@ def test_a_setting_that_cannot_work_is_refused(module, settings, reason):
     np.savez("wrong.npz", x=np.ones((4, 4)), y=np.arange(4))
     with pytest.raises(HomeError, match=reason):
         published(**described(module), **settings)
+
+
+def test_a_metric_that_no_site_could_report_is_refused():
+    module_recipe(Path("code"))
+    with pytest.raises(HomeError, match="does not report dice"):
+        published(recipe="code", select="dice", direction="max")

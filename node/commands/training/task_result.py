@@ -248,6 +248,8 @@ def _wait_for_end(reader: "Reader", reference: str) -> None:
             remedy = f"`bflnode task cancel {found['number']}` refunds the remaining rounds"
             click.echo(f"? So far the task has {NO_REPORTS}. {remedy}.", err=True)
         text = found.get("status_reason") or f"learning round {found['round']} of {found['rounds']}"
+        if found["status"] == "registration":
+            text = f"waiting for sites to register: see `bflnode task show {found['number']}`"
         if text != said:
             said = text
             click.echo(text, err=True)

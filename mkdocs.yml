@@ -39,8 +39,6 @@ nav:
       - how-to/installation.md
       - tutorials/testnet.md
       - tutorials/hospitals.md
-      - "Tutorial: a stroke trial": tutorials/stroke-trial.md
-      - "Tutorial: a paper in a notebook": tutorials/colon-trial.md
   - Data:
       - how-to/tables.md
       - how-to/images.md

@@ -162,6 +162,9 @@ class _Popen(subprocess.Popen):  # type: ignore[type-arg]
             program = (args[0], args[1:], options.get("cwd") or ".", environment)
             # It is called in the child, after all else is as it was asked for.
             options["preexec_fn"] = lambda: _run(*program)
+        elif args[0] == sys.executable and list(args[3:5]) == ["bflnode.node.cli", "start"]:
+            # `start --background` waits for its child's process id, which a program of the server would not have.
+            args = [f"{sys.prefix}/bin/python", *args[1:]]
         super().__init__(args, **options)
 
 

@@ -1,7 +1,10 @@
-"""Write a table of patients for each of four hospitals, for docs/tutorials/hospitals.md.
+"""Write a table of patients for each of four hospitals, to try `bflnode testnet run --sites`.
 
 python tables.py FOLDER              made-up patients
 python tables.py FOLDER DOWNLOADS    those of the UCI heart disease data: its files have no names of columns
+
+That dataset is by Janosi, Steinbrunn, Pfisterer and Detrano (https://doi.org/10.24432/C52P4X, CC BY 4.0).
+The target is `diagnosis`: 0 means healthy, and 1 to 4 mean ill.
 """
 
 import csv

@@ -1,7 +1,10 @@
-"""Write a table of stroke patients for each of four countries, for docs/tutorials/stroke-trial.md.
+"""Write a table of stroke patients for each of four countries, to try `bflnode testnet run --sites`.
 
 python tables.py FOLDER              synthetic patients
 python tables.py FOLDER TRIAL.csv    the rows of a table that has the same columns, and `country`
+
+The columns follow the International Stroke Trial database (Sandercock, Niewada and Czlonkowska 2011,
+https://doi.org/10.7488/ds/104, ODC-By). `poor_outcome` means dead or dependent at six months.
 """
 
 import csv

@@ -1,4 +1,4 @@
-"""The colon tutorial and its notebook on four real nodes, compared with R on the pooled rows."""
+"""The colon trial's notebook on four real nodes, compared with R on the pooled rows."""
 
 import json
 import re
@@ -10,25 +10,21 @@ import pytest
 
 from bflnode.client import connect
 from tests.e2e import notebook
-from tests.e2e.tutorial import ROOT, commands, run_tutorial
+from tests.e2e.tutorial import ROOT, SCRIPTS, run_founding
 
 R = json.loads((ROOT / "tests/data/clinical/colon_notebook.json").read_text())
 CELLS = notebook.cells(ROOT / "examples/colon/colon.ipynb")
-STOP = "for name in north east south west; do bflnode stop"
 
 
-def test_the_tutorial_quotes_the_notebook_and_needs_one_import_one_approval_and_no_override() -> None:
-    page, script = (ROOT / "docs/tutorials/colon-trial.md").read_text(), "\n".join(commands("colon-trial.md"))
-    quoted = "".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL)).splitlines()
+def test_the_notebook_needs_one_import_one_approval_and_no_override() -> None:
+    script = (SCRIPTS / "colon_trial.sh").read_text()
 
-    assert set(quoted) <= set("\n".join(CELLS).splitlines())
     assert [script.count(text) for text in ("--data ", "data add", "approve", "--exact", "--allow")] == [1, 0, 1, 1, 0]
 
 
 def test_the_notebook_gives_the_results_of_r_and_pays_once(tmp_path: Path, monkeypatch, capsys) -> None:
     run = f"{sys.executable} -P {notebook.__file__} colon.ipynb"  # a forked interpreter would have torch already
-    changes = ("jupyter lab colon.ipynb", f"{run} publish"), (STOP, f"{run} all\n{STOP}")
-    output = run_tutorial("colon-trial.md", tmp_path, *changes)
+    output = run_founding("colon_trial.sh", tmp_path, notebook=run)
 
     assert (output.count("Published task paper"), output.count("Reusing task paper")) == (1, 1)
     awaited = r"0 of 4 sites have approved; waiting for `bflnode task approve 1 --exact` at (.*?)\. The task goes on"

@@ -1,17 +1,12 @@
-"""The page about four hospitals: its commands, in order, on made-up tables and in real processes."""
+"""Four hospitals found a network by exchanging files, on made-up tables and in real processes."""
 
 from pathlib import Path
 
-from tests.e2e.tutorial import run_tutorial
+from tests.e2e.tutorial import run_founding
 
 
-def test_the_pages_commands_lead_from_four_tables_to_a_model(tmp_path: Path) -> None:
-    output = run_tutorial(
-        "hospitals.md",
-        tmp_path,
-        ("> network.toml\n", "> network.toml\nsed -i 's/^rounds = .*/rounds = 2/' network.toml\n"),
-        ("rounds = 10", "rounds = 1"),
-    )
+def test_founding_by_files_leads_from_four_tables_to_a_model(tmp_path: Path) -> None:
+    output = run_founding("hospitals.sh", tmp_path)
     assert (tmp_path / "trial" / "heart.safetensors").stat().st_size > 0
     assert "Newton's method" in output
     assert "this is the global model of learning round 2 of 2" in output

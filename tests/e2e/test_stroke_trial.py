@@ -1,4 +1,4 @@
-"""The stroke tutorial's commands on real nodes: with the trial's data if it is there, otherwise with synthetic rows."""
+"""The stroke trial's analysis on real nodes: with the trial's data if it is there, otherwise with synthetic rows."""
 
 import csv
 import json
@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.e2e.tutorial import ROOT, run_tutorial
+from tests.e2e.tutorial import ROOT, run_founding
 
 TRIAL = ROOT.parent / "shared" / "data" / "stroke" / "ist.csv"
 
@@ -33,13 +33,7 @@ def pooled_aspirin_effect(sites: Path) -> tuple[float, float]:
 
 
 def test_the_sites_get_the_pooled_odds_ratio_a_proof_and_calibrated_risks(tmp_path: Path) -> None:
-    output = run_tutorial(
-        "stroke-trial.md",
-        tmp_path,
-        ("tables.py sites", f"tables.py sites {TRIAL if TRIAL.is_file() else ''}"),
-        ("-o aspirin.proof", "-o aspirin.proof --json > result.json"),
-        ("reward = 0.1", r"reward = 0.1\nrounds = 3"),
-    )
+    output = run_founding("stroke_trial.sh", tmp_path, source=str(TRIAL) if TRIAL.is_file() else "")
     trial = tmp_path / "trial"
     coefficient, error = pooled_aspirin_effect(trial / "sites")
     terms = json.loads((trial / "result.json").read_text())["coefficients"]

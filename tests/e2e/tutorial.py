@@ -1,7 +1,8 @@
-"""Runs a tutorial's commands in a shell, with real nodes."""
+"""Runs a tutorial's commands or a script in a shell, with real nodes."""
 
 import os
 import re
+import shlex
 import signal
 import subprocess
 from pathlib import Path
@@ -13,6 +14,7 @@ from tests.fork_server import forking
 from tests.ready_python import ready_python
 
 ROOT = Path(__file__).parents[2]
+SCRIPTS = Path(__file__).parent / "scripts"
 SITES = 4
 
 
@@ -25,21 +27,29 @@ def commands(page: str) -> list[str]:
 
 
 def run_tutorial(page: str, folder: Path, *changes: tuple[str, str]) -> str:
-    """Run the page's commands with these replacements, and return their output. They must stop their nodes."""
+    """Run the page's commands with these replacements, and return their output."""
+    script = "\n".join(commands(page))
+    for old, new in changes:
+        assert script.count(old) == 1, old
+        script = script.replace(old, new)
+    return run_script(script, folder)
+
+
+def run_founding(name: str, folder: Path, **variables: str) -> str:
+    """Run a file of SCRIPTS with these shell variables, and with free ports above `$port`."""
+    variables["port"] = str(free_ports(0, 2 * SITES + 1)[0])
+    settings = "".join(f"{key}={shlex.quote(value)}\n" for key, value in variables.items())
+    return run_script(settings + (SCRIPTS / name).read_text(encoding="utf-8"), folder)
+
+
+def run_script(script: str, folder: Path) -> str:
+    """Run shell commands in the folder, and return their output. They must stop their nodes."""
     (folder / "examples").symlink_to(ROOT / "examples")
     (folder / "bin").mkdir()
     for name, words in (("python", [ready_python()]), ("bflnode", command())):
         program = folder / "bin" / name
         program.write_text(f'#!/bin/sh\nexec {" ".join(words)} "$@"\n')
         program.chmod(0o755)
-    script = "\n".join(commands(page))
-    for old, new in (
-        ("port=26700", f"port={free_ports(0, 2 * SITES + 1)[0]}"),
-        ("--background; done", "--background & done; wait"),  # one after the other would take half of the time
-        *changes,
-    ):
-        assert script.count(old) == 1, old
-        script = script.replace(old, new)
     try:
         with forking():
             finished = subprocess.run(
@@ -52,7 +62,8 @@ def run_tutorial(page: str, folder: Path, *changes: tuple[str, str]) -> str:
                 check=False,
             )
     finally:
-        running = list(filter(None, map(running_pid, folder.glob("trial/homes/*"))))
+        homes = [file.parents[1] for file in folder.rglob("config/config.toml")]
+        running = list(filter(None, map(running_pid, homes)))
         for process in running:
             os.kill(process, signal.SIGTERM)
     assert (finished.returncode, running) == (0, []), finished.stdout + finished.stderr

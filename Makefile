@@ -97,7 +97,7 @@ interop: $(VENV)/.installed-dev  ## run a JavaScript client against real nodes (
 deployment: $(VENV)/.installed-dev  ## run the unit, image, chart and bundle for real, as root (minutes); CHECK=systemd, image, chart or bundle
 	$(BIN)/python -m pytest -v tests/deployment/check_$(or $(CHECK),*).py
 
-bundle: | system-check  ## build an offline bundle with an SBOM in dist/; EXTRAS=dicom,parquet, VALIDATOR_ONLY=1 or TORCH_INDEX=URL
+bundle: | system-check  ## build an offline bundle with an SBOM in dist/; EXTRAS=dicom,stats, VALIDATOR_ONLY=1 or TORCH_INDEX=URL
 	$(PYTHON) contrib/offline/build.py --extras '$(EXTRAS)' $(if $(VALIDATOR_ONLY),--validator-only) $(if $(TORCH_INDEX),--torch-index '$(TORCH_INDEX)')
 
 pictures: $(VENV)/.installed-dev  ## regenerate docs/pictures from a real network's dashboard (needs Chromium)

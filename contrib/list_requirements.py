@@ -35,7 +35,7 @@ def list_requirements(extras: str, *, validator_only: bool) -> list[str]:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description="Print the requirements of one variant of bflnode.")
-    parser.add_argument("--extras", default="", metavar="NAME,NAME", help="optional features, such as dicom,parquet")
+    parser.add_argument("--extras", default="", metavar="NAME,NAME", help="optional features, such as dicom,stats")
     parser.add_argument("--validator-only", action="store_true", help="omit torch, torchvision and scikit-learn")
     options = parser.parse_args()
     try:

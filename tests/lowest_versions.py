@@ -17,6 +17,7 @@ QUICK_TESTS = (
     "e2e/test_wheel.py",
     "consensus/codec/test_encoding.py",
     "fl/tables/readers/test_reading.py",
+    "fl/tables/readers/test_regular_text.py",
     "fl/images/test_file.py",
     "fl/tensors/test_weights.py",
     "node/config/test_settings.py",

@@ -78,8 +78,8 @@ def test_every_import_of_the_source_is_declared():
         ("import os, PIL.Image\nfrom . import sibling", set()),
         ("from joblib.memory import Memory", {"joblib"}),
         ("importlib.import_module('sympy')", {"sympy"}),
-        ("import pyarrow", {"pyarrow"}),
-        ("def read():\n import pyarrow, openpyxl", {"openpyxl"}),
+        ("import pydicom", {"pydicom"}),
+        ("def read():\n import pydicom, openpyxl", {"openpyxl"}),
     ],
 )
 def test_the_scan_finds_transitive_optional_and_test_only_packages(source, expected):

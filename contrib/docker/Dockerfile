@@ -1,5 +1,5 @@
 # A node in a container:  docker build -f contrib/docker/Dockerfile -t bflnode .
-# With extras add:        --build-arg EXTRAS=dicom,parquet
+# With extras add:        --build-arg EXTRAS=dicom,stats
 # Without a GPU add:      --build-arg TORCH_INDEX=URL    (of PyTorch's builds for CPUs; see docs/how-to/installation.md)
 # Without torch add:      --build-arg VALIDATOR_ONLY=1
 ARG PYTHON_VERSION=3.12

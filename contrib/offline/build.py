@@ -159,7 +159,7 @@ def build(options: argparse.Namespace, work: Path) -> Path:
 def main() -> None:
     """Build the bundle that the command line describes, and print its path."""
     parser = argparse.ArgumentParser(description=__doc__, epilog="Example: %(prog)s --extras dicom --validator-only")
-    parser.add_argument("--extras", default="", metavar="NAME,NAME", help="optional features, such as dicom,parquet")
+    parser.add_argument("--extras", default="", metavar="NAME,NAME", help="optional features, such as dicom,stats")
     torch = parser.add_mutually_exclusive_group()
     torch.add_argument("--validator-only", action="store_true", help="omit torch, torchvision and scikit-learn")
     torch.add_argument("--torch-index", default="", metavar="URL", help="the index of PyTorch's CPU builds")

@@ -18,6 +18,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.support.bulk import sorted_distinct
+
 from .samples import EXACT_TARGET, DatasetError, Shard, input_digests
 from .splitting import all_records, subkey, unit_hashes
 
@@ -82,8 +84,8 @@ def fingerprints(shard: Shard, key: bytes) -> bytes:
     # Different people write the same short text, and an embedding does not show how likely that is.
     is_text = encoder is not None and encoder.modality == "text"
     bits = np.zeros(len(data)) if is_text else _information_bits(data.inputs.reshape(len(data), -1))
-    units = np.empty(0, dtype=np.uint64) if data.units is None else np.unique(data.units)
-    units, row_key = np.unique(unit_hashes(units, subkey(key, "overlap units"))), subkey(key, "overlap inputs")
+    units = np.empty(0, dtype=np.uint64) if data.units is None else sorted_distinct(data.units)
+    units, row_key = sorted_distinct(unit_hashes(units, subkey(key, "overlap units"))), subkey(key, "overlap inputs")
     return b"".join(_Dataset(units, _distinct_rows(unit_hashes(view, row_key), bits)).to_bytes() for view in views)
 
 

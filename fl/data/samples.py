@@ -18,6 +18,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.support.bulk import short_hashes
 from bflnode.fl.support.mapped_arrays import mapped_array, save_mappable
 
 from .manifest import ANY_VERSION, FIRST_VERSION, NO_PREPROCESSING, ManifestError, Preprocessing, TaskManifest
@@ -272,9 +273,18 @@ def input_bytes(row: Inputs) -> bytes:
     return (as_float(row) + np.float32(0)).astype("<f4", copy=False).tobytes()
 
 
+def inputs_bytes(inputs: Inputs) -> Iterator[bytes]:
+    """The `input_bytes` of each sample of an array."""
+    size = 4 * inputs[:1].size
+    step = max(1, 2**18 // max(1, size))  # samples that fit a processor's cache
+    for start in range(0, len(inputs), step):
+        block = input_bytes(inputs[start : start + step])
+        yield from [block[row * size : (row + 1) * size] for row in range(min(step, len(inputs) - start))]
+
+
 def input_digests(inputs: Inputs) -> NDArray[np.uint64]:
     """The `content_digest` of each sample of an array."""
-    return np.array([content_digest(input_bytes(row)) for row in inputs], dtype=np.uint64)
+    return short_hashes(blake2b(digest_size=8), inputs_bytes(inputs))
 
 
 def floats_of(name: str, array: NDArray[Any], *, is_strict: bool = False) -> NDArray[np.float32]:

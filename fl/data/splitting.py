@@ -12,13 +12,18 @@ from hashlib import blake2b, sha256
 import numpy as np
 from numpy.typing import NDArray
 
-from .samples import EXPLICIT_SPLIT, DatasetError, LabelledData, Shard, concatenated, input_bytes
+from bflnode.fl.support.bulk import short_hashes, sorted_distinct, stable_order
+
+from .samples import EXPLICIT_SPLIT, DatasetError, LabelledData, Shard, concatenated, inputs_bytes
 
 TEST_THRESHOLD = np.uint64(2**64 // 5)
 """A unit with a lower 64-bit hash is test data: one in five, as in the seeded split."""
 
 _NO_TEST_ROWS = b"/no test rows"
 """Ends `Shard.split` if the test side is only a copy of a training row, because a shard cannot have an empty side."""
+
+_BLOCK_ROWS = 1024
+"""Rows that are copied at once."""
 
 _log = logging.getLogger(__name__)
 
@@ -36,7 +41,7 @@ def split_by_key(shard: Shard, key: bytes) -> Shard:
     """
     if is_split_by(shard.split, key):
         return shard
-    data = all_records(shard)
+    data = light_records(shard)
     if data.units is not None:
         hashes = unit_hashes(data.units, subkey(key, "split units"))
     elif shard.preprocessing.encoder is None:
@@ -51,8 +56,11 @@ def split_by_key(shard: Shard, key: bytes) -> Shard:
 def with_sides(
     shard: Shard, data: LabelledData, hashes: NDArray[np.uint64], is_test: NDArray[np.bool_], key: bytes
 ) -> Shard:
-    """The last step of `split_by_key`: put each record of `data` on its side, in the order of `hashes`."""
-    order = np.argsort(hashes, kind="stable")
+    """The last step of `split_by_key`: put each record of `data` on its side, in the order of `hashes`.
+
+    `data` may be the shard's `light_records`.
+    """
+    order = stable_order(hashes)
     is_test = is_test[order]
     train, test, split = order[~is_test], order[is_test], subkey(key, "split fingerprint")
     if not len(train):
@@ -60,7 +68,20 @@ def with_sides(
     if not len(test):
         _log.warning("none of the %d records is test data, so local accuracy is meaningless: add more data", len(data))
         test, split = train[:1], split + _NO_TEST_ROWS
-    return replace(shard, train=data.take(train), test=data.take(test), split=split)
+    return replace(shard, train=_taken(shard, data, train), test=_taken(shard, data, test), split=split)
+
+
+def _taken(shard: Shard, data: LabelledData, rows: NDArray[np.intp]) -> LabelledData:
+    """Some records of `data`, with the shard's exact values if `light_records` has left them out."""
+    train, test = shard.train.exact, held_out(shard).exact
+    if data.exact is not None or train is None or test is None or train.shape[1:] != test.shape[1:]:
+        return data.take(rows)
+    exact = (train if len(train) else test).take(rows, axis=0, mode="clip")
+    from_test = np.flatnonzero(rows >= len(train))
+    for start in range(0, len(from_test), _BLOCK_ROWS):
+        places = from_test[start : start + _BLOCK_ROWS]
+        exact[places] = test[rows[places] - len(train)]
+    return replace(data.take(rows), exact=exact)
 
 
 def split_mark(split: bytes, *, has_test_rows: bool) -> bytes:
@@ -75,14 +96,17 @@ def is_split_by(split: bytes, key: bytes) -> bool:
 
 def unit_count(data: LabelledData) -> int:
     """The number of distinct unit identifiers, or of rows in data without identifiers."""
-    if data.units is None or not len(data):
-        return len(data)
-    return 1 + int(np.count_nonzero(np.diff(np.sort(data.units))))  # several times as fast as np.unique's hashing
+    return len(data if data.units is None else sorted_distinct(data.units))
 
 
 def all_records(shard: Shard) -> LabelledData:
     """Training and test data together, each record once."""
     return shard.train if shard.split.endswith(_NO_TEST_ROWS) else concatenated([shard.train, shard.test])
+
+
+def light_records(shard: Shard) -> LabelledData:
+    """As `all_records`, but without a copy of the exact values, which make up most of a table."""
+    return all_records(replace(shard, train=replace(shard.train, exact=None), test=replace(shard.test, exact=None)))
 
 
 def held_out(shard: Shard) -> LabelledData:
@@ -97,12 +121,12 @@ def subkey(key: bytes, purpose: str) -> bytes:
 
 def unit_hashes(units: NDArray[np.uint64], key: bytes) -> NDArray[np.uint64]:
     """A hash of each unit identifier under a `subkey`."""
-    return np.array([_hash(unit.to_bytes(8, "big"), key) for unit in units.tolist()], dtype=np.uint64)
+    return short_hashes(blake2b(key=key, digest_size=8), units.astype(">u8").view("V8").tolist())
 
 
 def input_hashes(data: LabelledData, key: bytes) -> NDArray[np.uint64]:
     """A hash of each row's inputs under a `subkey`; independent of dtype, byte order and the sign of zero."""
-    return np.array([_hash(input_bytes(row), key) for row in data.inputs], dtype=np.uint64)
+    return short_hashes(blake2b(key=key, digest_size=8), inputs_bytes(data.inputs))
 
 
 def _record_hashes(data: LabelledData, inputs: NDArray[np.uint64], key: bytes) -> NDArray[np.uint64]:

@@ -15,10 +15,11 @@ from numpy.typing import NDArray
 from bflnode.fl.data.overlap import shared_records, value_fingerprints
 from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, Shard, as_float, content_digest
 from bflnode.fl.data.splitting import all_records
+from bflnode.fl.support.bulk import sorted_distinct
 from bflnode.fl.tables.schemas.columns import NumberColumn, SchemaColumn
 from bflnode.fl.tables.schemas.mapping import Answers, parse_answers
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.fl.tables.values.cells import match_key
+from bflnode.fl.tables.values.cells import match_keys
 from bflnode.fl.tables.values.raw import cell_text
 from bflnode.fl.tables.values.table import Column, Table, name_key
 
@@ -157,7 +158,7 @@ def _pairs(new: Trace, known: Trace, *, by_name: bool) -> Iterator[_Pair]:
 
     def distinct(tokens: Tokens) -> Tokens:
         if id(tokens) not in values:
-            values[id(tokens)] = np.unique(tokens[tokens != MISSING])
+            values[id(tokens)] = sorted_distinct(tokens[tokens != MISSING])
         return values[id(tokens)]
 
     def similarity(pair: _Pair) -> float:
@@ -227,7 +228,7 @@ def _number_tokens(numbers: NDArray[np.float64]) -> Tokens:
 def _text_tokens(texts: Sequence[str]) -> Tokens:
     """A text that spells a number has that number's token, since a level may be a number in another table."""
     numbers = np.array([_number(text) for text in texts], dtype=np.float64)
-    words = np.array([content_digest(match_key(text).encode(errors="replace")) for text in texts], dtype=np.uint64)
+    words = np.array([content_digest(key.encode(errors="replace")) for key in match_keys(texts)], dtype=np.uint64)
     return np.where(np.isnan(numbers), words, _number_tokens(numbers))
 
 

@@ -10,7 +10,8 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.overlap import fingerprints
 from bflnode.fl.data.samples import DatasetError, Shard
-from bflnode.fl.data.splitting import all_records
+from bflnode.fl.data.splitting import light_records
+from bflnode.fl.support.bulk import sorted_distinct
 from bflnode.fl.tables.schemas.persons import BLANK, hash_identifiers
 from bflnode.fl.tables.values.table import Table
 
@@ -46,16 +47,17 @@ class People:
     @cached_property
     def units(self) -> NDArray[np.uint64]:
         """The hashes of the declared identifiers."""
-        units = None if self.shard is None else all_records(self.shard).units
-        return np.empty(0, np.uint64) if units is None else np.unique(units)
+        units = None if self.shard is None else light_records(self.shard).units
+        return np.empty(0, np.uint64) if units is None else sorted_distinct(units)
 
     def column_identifiers(self, unit: str) -> NDArray[np.uint64]:
         """The hashes of a column of the file, declared or not; none if there is no such column."""
         if unit and self.table is not None:
             with suppress(DatasetError):
-                return np.setdiff1d(hash_identifiers(self.table.column(unit)), np.array([BLANK], np.uint64))
+                hashes = hash_identifiers(self.table.column(unit))
+                return sorted_distinct(hashes[hashes != BLANK])
         return np.empty(0, np.uint64)
 
     def has_any(self, identifiers: NDArray[np.uint64]) -> bool:
         """Whether any of these hashes is one of the declared identifiers."""
-        return bool(np.isin(identifiers, self.units).any())
+        return bool(np.isin(sorted_distinct(identifiers), self.units, assume_unique=True).any())

@@ -92,10 +92,18 @@ def _mapped_in_place(archive: ZipFile, info: ZipInfo) -> NDArray[Any] | None:
     content = np.asarray(np.memmap(archive.fp, np.uint8, mode="c", offset=start, shape=(info.file_size,)))
     status = os.fstat(archive.fp.fileno())
     if (identity := (status.st_dev, status.st_ino, status.st_ctime_ns, start, info.CRC)) not in _verified:
-        if zlib.crc32(content.data) != info.CRC:
+        if _checksum(archive.fp, start, info.file_size) != info.CRC:
             raise BadZipFile(f"Bad CRC-32 for file {info.filename!r}")
         _verified.append(identity)
     return content[header_bytes:].view(dtype).reshape(shape)
+
+
+def _checksum(file: IO[bytes], start: int, size_bytes: int) -> int:
+    """The CRC-32 of a part of a file, read in pieces: through the mapping, all of it would become resident."""
+    checksum, end = 0, start + size_bytes
+    for offset in range(start, end, _PIECE_BYTES):
+        checksum = zlib.crc32(os.pread(file.fileno(), min(_PIECE_BYTES, end - offset), offset), checksum)
+    return checksum
 
 
 def mapped_array(archive: ZipFile, name: str, folder: Path) -> NDArray[Any] | None:

@@ -17,6 +17,9 @@ PRESENT = 2.0
 """Of a level or an indicator; absent is 0. With 1, short training learns less from categories than from numbers: on the
 four hospitals of the UCI heart disease data the area under the curve is .78, and .82 with 2."""
 
+GROUP_COLUMNS = 8
+"""Columns that are written into the rows together, since they share a cache line."""
+
 MAX_INPUT = float(np.finfo(np.float32).max)
 """Inputs saturate here whatever a schema's `clip` is. An overflow would let one row make a site refuse a task."""
 
@@ -33,15 +36,22 @@ def encoded(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -
     units = None if table.units is None else table.units[is_labelled]
     labels = labels[is_labelled]
     inputs = np.zeros((len(labels), 1, 1, 0 if schema.is_dictionary else schema.features), dtype=np.float32)
-    exact = np.full((len(labels), len(schema.columns) + 2), np.nan)
+    exact = np.empty((len(labels), len(schema.columns) + 2))
     changes = np.zeros((len(labels), len(schema.columns) + 3), np.uint8)
-    for index, (column, part) in enumerate(zip(schema.columns, schema.parts, strict=True)):
-        found = translated(table, column, answers)
-        values = exact[:, index] = found.values[is_labelled]
-        unlisted = UNLISTED if schema.is_dictionary and isinstance(column, CategoryColumn) else MADE_MISSING
-        changes[:, index] = value_changes(table, found, answers, unlisted)[is_labelled]
-        if not schema.is_dictionary:
-            fill_inputs(inputs[:, 0, 0, part], column, values, schema.clip)
+    kept, parts = slice(None) if is_labelled.all() else is_labelled, schema.parts
+    for start in range(0, len(schema.columns), GROUP_COLUMNS):
+        group = schema.columns[start : start + GROUP_COLUMNS]
+        values = np.empty((len(group), len(labels)))
+        for index, column in enumerate(group, start):
+            found = translated(table, column, answers)
+            values[index - start] = found.values[kept]
+            unlisted = UNLISTED if schema.is_dictionary and isinstance(column, CategoryColumn) else MADE_MISSING
+            if (changed := value_changes(table, found, answers, unlisted)).any():
+                changes[:, index] = changed[kept]
+            if not schema.is_dictionary:
+                fill_inputs(inputs[:, 0, 0, parts[index]], column, values[index - start], schema.clip)
+        exact[:, start : start + len(group)] = values.T
+    exact[:, EXACT_TIME] = np.nan
     exact[:, EXACT_TARGET] = np.nan if schema.is_dictionary else labels
     for index, outcome in ((EXACT_TARGET, schema.numeric_target), (EXACT_TIME, schema.time)):
         if outcome is not None:

@@ -25,7 +25,7 @@ from .draft.draft_options import AUTOMATIC, DraftOptions
 from .draft.drafting import DRAFT_WARNING, Draft, drafted
 from .encoding import encoded, encoded_inputs
 from .readers.limits import MAX_DRAFT_COLUMNS
-from .readers.reading import read_table
+from .readers.reading import SharedRead, read_table
 from .schemas.derived import can_derive
 from .schemas.findings import Finding
 from .schemas.mapping import MAX_BYTES, Answers, answers_beside, parse_answers
@@ -50,6 +50,7 @@ class TableOptions:
         draft: how to draft the schema if there is none.
         schema_file: the file that has the schema, for advised commands; None if it is unknown.
         unoffered: columns that were taken out of a data dictionary, which the column mapping may still name.
+        shared_read: may already hold the table.
     """
 
     schema: Schema | None = None
@@ -59,6 +60,7 @@ class TableOptions:
     draft: DraftOptions = AUTOMATIC
     schema_file: Path | None = field(default=None, compare=False)
     unoffered: Container[str] = ()
+    shared_read: SharedRead | None = field(default=None, compare=False, repr=False)
 
 
 UNKNOWN = TableOptions()
@@ -247,7 +249,7 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
         reading = replace(answers.reading, max_columns=MAX_DRAFT_COLUMNS, stored_units=False if is_for_draft else None)
     else:
         reading = replace(answers.reading, stored_units=options.schema.version == 1)
-    whole = read_table(path, reading, progress)
+    whole = (options.shared_read or SharedRead(progress)).second(path, reading)
     if unit := options.unit or answers.unit:
         try:
             column = whole.column(unit)

@@ -10,6 +10,7 @@ from bflnode.fl.data.folder_dataset import FolderDataset
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.support.progress import Progress, silent
+from bflnode.fl.tables.readers.reading import SharedRead
 from bflnode.fl.tables.schemas.mapping import parse_answers
 from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import Home
@@ -130,6 +131,7 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
     task, is_private = task_inputs(home, new.task) if new.task else (None, False)
     folder = None if new.encoder else own_folder(source, [task] if task else [])
     relatives = Relatives(Gate(store), context)
+    source = replace(source, table=replace(source.table, shared_read=SharedRead(progress)))
     people = source_people(relatives, name, source)
     source, inherited = with_inherited_unit(relatives, name, source, people)
 

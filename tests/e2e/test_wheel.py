@@ -48,7 +48,7 @@ def test_every_package_is_imported_from_the_installation(installed_wheel):
 
 
 def test_the_checkout_extras_and_test_tools_cannot_be_imported(installed_wheel):
-    names = [*PACKAGES, "pytest", "matplotlib", "pyarrow", "onnx"]
+    names = [*PACKAGES, "pytest", "matplotlib", "pydicom", "onnx"]
 
     assert json.loads(installed_wheel.run("python", "-c", LOCATE, *names).stdout) == [None] * len(names)
     assert "__editable__" not in installed_wheel.run("python", "-c", "import sys; print(sys.meta_path)").stdout

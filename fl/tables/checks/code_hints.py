@@ -16,6 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import MAX_CLASS_NAME, Labels
+from bflnode.fl.support.bulk import first_rows
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, text_of
 from bflnode.fl.tables.schemas.findings import SHOWN_VALUES, Finding, mapping_line
 from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
@@ -202,24 +203,25 @@ def _question(table: Table, name: str, text: str, meant: Mapping[int, int], answ
 
 def _first_rows(table: Table) -> NDArray[np.intp]:
     """One row per person: repeated visits are not independent evidence."""
-    return np.unique(likely_persons(table), return_index=True)[1]
+    return first_rows(likely_persons(table))
 
 
 def _numbers(table: Table, column: SchemaColumn, answers: Answers) -> NDArray[np.float64]:
     """Each row's number or numeric level; NaN for words and suspected missing value codes."""
     values = translated(table, column, answers).values
     if isinstance(column, NumberColumn):
-        return np.where(np.isin(values, column.suspect), np.nan, values)
+        values[np.isin(values, column.suspect)] = np.nan
+        return values
     levels = np.array([*map(number_in, column.levels), np.nan])
-    return levels[np.nan_to_num(values, nan=NOTHING).astype(np.int64)]
+    return levels[np.fmax(values, NOTHING).astype(np.int64)]
 
 
 def _codes(numbers: NDArray[np.float64]) -> list[int]:
     """The distinct values in ascending order, if all are small integers."""
-    known = numbers[~np.isnan(numbers)]
-    if (np.abs(known) > MAX_CODE + 1).any() or (known % 1).any():
+    if (np.abs(numbers) > MAX_CODE + 1).any():
         return []
-    return [int(code) for code in np.unique(known)]
+    values = np.unique(numbers[~np.isnan(numbers)])
+    return [] if (values % 1).any() else [int(code) for code in values]
 
 
 def _target_codes(table: Table, schema: Schema, answers: Answers) -> list[int]:

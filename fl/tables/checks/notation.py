@@ -4,6 +4,7 @@ These are the only properties of a value that are inferred from other rows. Each
 turn out without any one person, so that `parsing` can refuse a result that depends on one person.
 """
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -20,6 +21,9 @@ from bflnode.fl.tables.values.table import Column, Reading, Table, setting_for
 
 Evidence = Mapping[str, set[int]]
 """For each option, persons whose cells prove it. Two are enough to survive the removal of one."""
+
+_WITHOUT_PROOF = re.compile(r"(?:(?:-?[1-9][0-9]{0,2}[.,][0-9]{3}|[^.,;]*+);)*+")
+"""Cells that prove no decimal mark: they have none, or one that could separate thousands."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,9 +111,11 @@ class NotationInference:
     def _marks(self, column: Column) -> Evidence:
         if not isinstance(column.raw, PackedCells):
             return self._evidence(column, _proven_mark)
+        if not column.raw.mark or column.raw.all_match(_WITHOUT_PROOF):
+            return {}
         persons = set[int]()
-        for row, cell in enumerate(column.raw if column.raw.mark else ()):
-            if _proven_mark(cell):
+        for row, cell in enumerate(column.raw):
+            if not _WITHOUT_PROOF.fullmatch(f"{cell};") and _proven_mark(cell):
                 persons.add(int(self.persons[row]))
                 if len(persons) > 1:
                     break

@@ -53,7 +53,7 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
         return
     numbers = np.concatenate([found.values[~np.isnan(found.values)], found.outside])
     yield from _check_texts(table, found, answers, len(numbers))
-    mapped, zeros = answers.value.get(name, {}), int((numbers == 0).sum())
+    mapped, zeros = answers.value.get(name, {}), int(np.count_nonzero(numbers == 0))
     is_isolated, is_frequent = is_zero_isolated(numbers, column.centre), are_many(zeros, len(numbers))
     is_zero_safe = is_isolated and (is_frequent or bool(quantity_of(name)))
     is_zero_far = column.centre > STRAY_SPREADS * column.scale and column is not schema.time
@@ -90,7 +90,7 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
         yield finding
         return
     low, high = column.clipping_range(schema.clip)
-    clipped = int(((numbers < low) | (numbers > high)).sum())
+    clipped = int(np.count_nonzero((numbers < low) | (numbers > high)))
     if outside := int((~np.isin(found.outside, converted)).sum()):
         limits = " to ".join(map(text_of, column.limits))
         text = f"has {outside} of {len(numbers)} numbers outside {limits}: they count as missing"
@@ -125,6 +125,8 @@ def _check_unit(
     column: NumberColumn, numbers: NDArray[np.float64], stated: str, schema: Schema, *, is_training: bool
 ) -> Iterator[Finding]:
     """Rows to predict may all be extreme cases, so only a stated unit or an unmistakable conversion stops them."""
+    if not stated and guessing.distance(numbers, column) < guessing.UNLIKE:
+        return
     name, median = column.name, float(np.median(numbers))
     text = f"is about {_rounded(median)} here, but the schema expects about {_expected(column)}"
     declared = guessing.stated_conversion(numbers, column, stated)

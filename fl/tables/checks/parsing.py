@@ -45,7 +45,7 @@ from bflnode.fl.tables.schemas.translation import (
 from bflnode.fl.tables.values.cells import Cell, plain
 from bflnode.fl.tables.values.numerals import limit_of, number_in
 from bflnode.fl.tables.values.raw import IndexedCells, NumericCells, PackedCells
-from bflnode.fl.tables.values.table import Column, Kind, Reading, Table
+from bflnode.fl.tables.values.table import Column, Kind, Reading, Table, text_column
 
 from .cell_parser import CellParser, Notation, Value, possible_notations
 from .notation import NotationInference
@@ -218,7 +218,8 @@ def _column(own: Column, values: Sequence[Value]) -> Column:
     if not any(isinstance(value, str) for value in values):
         return Column(own.name, Kind.NUMBER, np.array(values, dtype=np.float64), is_date=own.is_date)
     texts = [text_of(value) if isinstance(value, float) else value for value in values]
-    return Column(own.name, Kind.CATEGORY, texts=np.array(texts, dtype=np.object_), is_date=own.is_date)
+    codes = np.arange(len(texts), dtype=np.min_scalar_type(len(texts)))
+    return replace(text_column(own.name, np.array(texts, dtype=np.object_), codes), is_date=own.is_date)
 
 
 def close_votes(table: Table, answers: Answers) -> Iterator[Finding]:

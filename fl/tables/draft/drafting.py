@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import MAX_CLASS_NAME, DatasetError, printable
 from bflnode.fl.models.architectures import MAX_ROW
+from bflnode.fl.support.bulk import FIRST_ROWS, has_distinct
 from bflnode.fl.support.characters import is_printable
 from bflnode.fl.tables.checks.code_hints import with_hints
 from bflnode.fl.tables.checks.number_checks import is_likely_code
@@ -35,7 +36,7 @@ from bflnode.fl.tables.schemas.persons import MAX_CATEGORY_VALUES, count_persons
 from bflnode.fl.tables.schemas.schema import LATEST_VERSION, Schema
 from bflnode.fl.tables.schemas.schema_text import schema_text, toml_key, toml_value
 from bflnode.fl.tables.schemas.translation import OTHER, distinct, translated, translated_labels
-from bflnode.fl.tables.values.cells import match_key
+from bflnode.fl.tables.values.cells import match_keys
 from bflnode.fl.tables.values.spread import STRAY_SPREADS, centre_and_spread, is_zero_isolated, stray_zeros
 from bflnode.fl.tables.values.table import MIN_PERSONS, Column, Table
 from bflnode.fl.tables.values.units import quantity_of, stated_unit
@@ -379,7 +380,10 @@ def drafted_column(
         options: the user's choices, resolved for the column's table.
     """
     remarks = {} if remarks is None else remarks
-    texts, places = _merged_values(own)
+    is_requested, is_categorical = options.is_requested(own.name), own.name in options.categorical
+    # Naming each value of a measurement is slow, and the first rows show that there are too many for codes.
+    is_measured = not is_categorical and _has_many_numbers(own) and not semantics.is_code(own)
+    texts, places = _merged_values(own.take(np.arange(FIRST_ROWS)) if is_measured else own)
     if not texts:
         return "is empty here"
     if semantics.is_birth_date(own):
@@ -389,7 +393,6 @@ def drafted_column(
         )
     if own.is_date:
         return "has dates, which tend to identify the site rather than describe the record"
-    is_requested, is_categorical = options.is_requested(own.name), own.name in options.categorical
     if not is_requested and (reason := _why_uninformative(own, texts, places)):
         return reason
     if own.name in options.numeric and own.numbers is None:
@@ -412,6 +415,13 @@ def drafted_column(
     if is_code and not isinstance(category, str):
         _remark(remarks, own.name, "read as codes because of its name; for a quantity, write centre and scale")
     return category
+
+
+def _has_many_numbers(own: Column) -> bool:
+    if own.numbers is None or len(own.numbers) <= FIRST_ROWS:
+        return False
+    first = own.numbers[:FIRST_ROWS]
+    return has_distinct(first[~np.isnan(first)], MAX_CODES + 1)
 
 
 def _why_uninformative(own: Column, texts: list[str], places: NDArray[np.int64]) -> str:
@@ -445,7 +455,7 @@ def _merged_values(own: Column) -> tuple[list[str], NDArray[np.int64]]:
     if own.numbers is not None:
         return texts, places
     first: dict[str, int] = {}
-    indices = [first.setdefault(match_key(text), index) for index, text in enumerate(texts)]
+    indices = [first.setdefault(key, index) for index, key in enumerate(match_keys(texts))]
     kept, merged = np.unique(np.array(indices, np.int64), return_inverse=True)
     return [texts[index] for index in kept], np.append(merged, -1)[places]
 
@@ -496,7 +506,7 @@ def _number(
 ) -> NumberColumn | str:
     assert own.numbers is not None, "the column is numeric"
     is_known = np.isfinite(own.numbers)
-    if persons is not None and len(np.unique(persons[is_known])) < MIN_ROWS:
+    if persons is not None and not has_distinct(persons[is_known], MIN_ROWS):
         return f"has values for fewer than {MIN_ROWS} persons"
     codes = [code for code, rows in codes_among(own) if guess_codes and is_likely_code(code, rows, len(own.numbers))]
     numbers = own.numbers[is_known & ~np.isin(own.numbers, codes)].clip(-MAGNITUDES[1], MAGNITUDES[1])
@@ -527,9 +537,10 @@ def suspect_remark(code: float) -> str:
 
 def _is_zero_a_code(name: str, numbers: NDArray[np.float64]) -> bool:
     """Whether 0 seems to mean "not measured". In a column that is mostly 0, it is the normal amount."""
-    zeros, (centre, scale) = int((numbers == 0).sum()), _standardisation(numbers)
+    zeros = int(np.count_nonzero(numbers == 0))
     if not 0 < zeros < len(numbers) / 2:
         return False
+    centre, scale = _standardisation(numbers)
     if centre > STRAY_SPREADS * scale and are_many(zeros, len(numbers)):
         return True
     # A rare 0 in an unknown quantity, such as an Apgar score, may be the sickest patient: `number_checks` asks.

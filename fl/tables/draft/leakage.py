@@ -66,15 +66,18 @@ def numeric_leakage_warning(found: Translated, target: Translated) -> str:
 
 
 def _contingency(values: NDArray[np.generic], labels: Labels) -> NDArray[np.int64]:
-    """Count rows by (distinct value in ascending order, class)."""
-    groups, classes = np.unique(values, return_inverse=True)[1], int(labels.max()) + 1
-    return np.bincount(groups * classes + labels, minlength=(groups.max() + 1) * classes).reshape(-1, classes)
+    """Count rows by (distinct value in ascending order, class); the values are small whole numbers from 0."""
+    groups, classes = values.astype(np.intp), int(labels.max()) + 1
+    counts = np.bincount(groups * classes + labels, minlength=(groups.max() + 1) * classes).reshape(-1, classes)
+    return counts.compress(counts.any(axis=1), axis=0)
 
 
 def _threshold_errors(values: NDArray[np.float64], is_member: NDArray[np.bool_]) -> int:
     """Count the errors of the best threshold for one class; missing values form a group of their own."""
     is_known = ~np.isnan(values)
     members, missing = is_member[is_known], is_member[~is_known]
-    surplus = np.bincount(np.unique(values[is_known], return_inverse=True)[1], 2.0 * members - 1).cumsum()
+    thresholds, rows = np.unique(values[is_known], return_counts=True)
+    members_below = np.sort(values.compress(is_known & is_member)).searchsorted(thresholds, side="right")
+    surplus = 2 * members_below - rows.cumsum()
     errors = members.sum() - np.append(surplus, 0)
     return int(np.minimum(errors, len(members) - errors).min() + min(missing.sum(), (~missing).sum()))

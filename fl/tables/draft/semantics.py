@@ -63,6 +63,9 @@ def is_record_identifier(column: Column) -> bool:
     if column.numbers is None or column.is_date or quantity_of(column.name):
         return False
     numbers = column.numbers[~np.isnan(column.numbers)]
+    part = numbers[: len(numbers) // 5]
+    if len(numbers) - len(part) + len(np.unique(part)) < NEARLY_ALL * len(numbers):  # too many ties already
+        return False
     values, words = len(np.unique(numbers)), name_words(column.name)
     if values < 2 or values < NEARLY_ALL * len(numbers):
         return False
@@ -84,10 +87,10 @@ def has_compact_dates(column: Column) -> bool:
     """Whether a numeric column's values are dates of the form YYYYMMDD, as in HL7 and DICOM."""
     if column.numbers is None:
         return False
-    numbers = column.numbers[np.isfinite(column.numbers)]
-    year, month, day = numbers // 10_000, numbers // 100 % 100, numbers % 100
-    is_date = (year >= 1900) & (year < 2100) & np.isin(month, range(1, 13)) & np.isin(day, range(1, 32))
-    return bool(is_date.sum() > NEARLY_ALL * len(numbers))
+    numbers = column.numbers[(column.numbers >= 1900_00_00) & (column.numbers < 2100_00_00)]
+    month, day = numbers // 100 % 100, numbers % 100
+    is_date = np.isin(month, range(1, 13)) & np.isin(day, range(1, 32))
+    return bool(is_date.sum() > NEARLY_ALL * np.count_nonzero(np.isfinite(column.numbers)))
 
 
 def is_code(column: Column) -> bool:

@@ -14,6 +14,8 @@ from typing import BinaryIO
 
 from bflnode.fl.tables.values.table import Doubt, Remarks, UnreadableTable, Vote
 
+from .source import count_byte
+
 BLOCK_SIZE = 2**20
 """Bytes that are looked at together."""
 
@@ -81,7 +83,7 @@ def _first_fault(file: BinaryIO, encoding: str) -> int:
             return rows + block.count(b"\n", 0, getattr(error, "start", 0))
         if not block:
             return 0
-        rows += block.count(b"\n")
+        rows += count_byte(block, b"\n")
 
 
 def _code_page(file: BinaryIO, row: int, remarks: Remarks, *, has_header: bool) -> str:

@@ -3,14 +3,27 @@
 import io
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from typing import TextIO
 
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.values.table import Doubt, Reading, Remarks, UnreadableTable, Vote
 
 from .decoding import encoding_of
-from .dialect import HEAD_SIZE, NO_QUOTING, OFTEN_UNQUOTED, has_rival, rows_of, separator_of, stray_quote_lines
+from .dialect import (
+    HEAD_SIZE,
+    NO_QUOTING,
+    OFTEN_UNQUOTED,
+    SEPARATORS,
+    has_rival,
+    rows_of,
+    separator_of,
+    stray_quote_lines,
+)
 from .limits import check_shape
 from .source import Source
+
+MIN_ARROW_BYTES = 2**20
+"""A smaller file is read sooner than Arrow is imported."""
 
 _JSON_START = re.compile(r'\s*(?:\[\s*)?\{\s*"')
 _QUOTED_STARTS = re.compile(r'"[^\n]*\n"')
@@ -21,6 +34,7 @@ class DelimitedText:
 
     Attributes:
         separator: the character between cells.
+        has_quoting: whether double quotes enclose cells.
         may_have_row_names: False where an extra cell in each row more likely comes from a decimal comma.
     """
 
@@ -50,16 +64,43 @@ class DelimitedText:
             f'{re.escape(self.separator)} +"', beginning
         )
         self._keep_spaces = reading.for_prediction and not is_padded
-        self._has_quoting = reading.quoting != "none"
+        self.has_quoting = reading.quoting != "none"
         if reading.quoting is None and self.separator in OFTEN_UNQUOTED and (strays := self._stray_quote_lines()):
-            self._has_quoting = False
+            self.has_quoting = False
             remarks.structure.votes.append(Vote("quoting", "none", strays))
             remarks.notes.append(f"Read quotes as ordinary characters: {strays} lines have one that encloses no cell.")
+
+    @property
+    def suits_arrow(self) -> bool:
+        """Whether this is one large file with a usual separator, and its rows need no notes for prediction."""
+        is_one_file = len(self._parts) == 1 and not self._parts[0][1]
+        is_large = self._size_bytes >= MIN_ARROW_BYTES
+        return is_one_file and is_large and self.separator in SEPARATORS and not self._reading.for_prediction
+
+    def open(self) -> TextIO:
+        """Open the first part, with its line ends unchanged."""
+        return io.TextIOWrapper(self._parts[0][0].open(), self._encodings[0], newline="")
+
+    def share_read(self, file: TextIO) -> float:
+        """The position in a file from `open`, from 0 to 1."""
+        return file.buffer.tell() / self._size_bytes
+
+    def report_progress(self, share: float) -> None:
+        """Report the share of the work that is done."""
+        self._progress(int(share * self._size_bytes), self._size_bytes)
+
+    def split_lines(self, lines: str) -> list[list[str]]:
+        """Split some of the file's lines into cells; raises `UnreadableTable` as `rows` does."""
+        text, rows = io.StringIO(lines, newline=""), []
+        for row in rows_of(text, self.separator, keep_spaces=self._keep_spaces, has_quoting=self.has_quoting):
+            check_shape(self._lines, len(row), self._reading.max_columns)
+            rows.append(row)
+        return rows
 
     def _stray_quote_lines(self) -> int:
         if len(self._parts) > 1:  # parts come from programs that quote properly
             return 0
-        with self._parts[0][0].open() as file, io.TextIOWrapper(file, self._encodings[0], newline="") as text:
+        with self.open() as text:
             return stray_quote_lines(text, self.separator)
 
     def _ask_about_quotes(self, row: int, lines: int) -> None:
@@ -107,7 +148,7 @@ class DelimitedText:
                 text,
                 self.separator,
                 keep_spaces=self._keep_spaces,
-                has_quoting=self._has_quoting,
+                has_quoting=self.has_quoting,
                 on_joined_rows=None if self._reading.quoting else self._ask_about_quotes,
             )
             for number, row in enumerate(rows):

@@ -73,9 +73,11 @@ def column_of_numbers(
 def ask_about_days(column: Column, remarks: Remarks) -> None:
     """Ask whether numbers are a spreadsheet's days, if the column is called a date."""
     assert column.numbers is not None, "categories have no numbers"
+    if not _DATE_NAME.search(column.name):
+        return
     known = column.numbers[~np.isnan(column.numbers)]
     low, high = SPREADSHEET_DAYS
-    if _DATE_NAME.search(column.name) and len(known) and low < known.min() and known.max() < high:
+    if len(known) and low < known.min() and known.max() < high:
         question = f"{column.name}: is {known[0]:g} a spreadsheet serial date?"
         remedy = f"{missing_line(column.name, ())}  # if these are numbers; else save the column as dates"
         remarks.doubts.append(Doubt(column.name, question, remedy))
@@ -84,6 +86,8 @@ def ask_about_days(column: Column, remarks: Remarks) -> None:
 def codes_among(column: Column) -> list[tuple[float, int]]:
     """Codes at either end of a column that stand more than once, far from the rest; and how often."""
     assert column.numbers is not None, "categories have no numbers"
+    if CODES.isdisjoint(end.reduce(column.numbers, initial=0) for end in (np.fmin, np.fmax)):
+        return []
     known = column.numbers[~np.isnan(column.numbers)]
     rest, high, low = known, list[float](), list[float]()
     while len(rest) and rest.max() > 90 and rest.max() in CODES:

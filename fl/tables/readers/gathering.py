@@ -7,12 +7,13 @@ All other columns are kept as their distinct cells, which `kinds` then looks at 
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import islice, pairwise
 
 import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.tables.values.cells import Cell
+from bflnode.fl.tables.values.raw import EncodedChunks
 
 from .records import Row
 
@@ -33,6 +34,8 @@ _POWER = re.compile(r"[eE][0-9]")
 
 _PROOF = re.compile(r";-?0?\.|[0-9]{4}\.|\.[0-9]{1,2}[ ;]|\.[0-9]{4}")
 """What shows that a mark is for decimals: 1.234 could be over a thousand."""
+
+_USUAL = r"(?:-?[0-9]+(?:\.[0-9]+)?(?:e[-+][0-9]{1,2})?|nan)"
 
 
 class _Places(dict[Cell, int]):
@@ -56,6 +59,7 @@ class GatheredColumn:
         codes: and which of these each cell is, in chunks.
         is_broken: whether other cells came after plain numbers: the column must be gathered again.
         chunks: the text of the plain numbers, joined by semicolons.
+        encoded: that text instead, if the column came dictionary-encoded.
     """
 
     is_plain: bool = True
@@ -66,6 +70,7 @@ class GatheredColumn:
     codes: list[NDArray[np.int32]] = field(default_factory=list)
     is_broken: bool = False
     chunks: list[str] = field(default_factory=list)
+    encoded: EncodedChunks | None = None
 
     def add(self, cells: Sequence[Cell]) -> None:
         """Take the cells of some more rows."""
@@ -94,16 +99,15 @@ class GatheredColumn:
                 return False
             text = text.replace(",", ".")
         for sign in _SIGNS:
-            while f";{sign};" in text:
+            while sign[:1] in text and f";{sign};" in text:  # one character is found much sooner
                 text = text.replace(f";{sign};", ";nan;")
         # NumPy would read a cell of spaces as -1.
-        if (" ;" in text or "\t;" in text) and _BLANK.search(text):
+        if (" " in text or "\t" in text) and (" ;" in text or "\t;" in text) and _BLANK.search(text):
             return False
         if _PADDED.search(text) or (("e" in text or "E" in text) and _POWER.search(text)):
             return False
         try:
-            # Stops at whatever is no number, and there are as many separators as cells.
-            numbers = np.fromstring(text[1:-1], sep=";")
+            numbers = _parsed(text, is_long=len(cells) > CHUNK_ROWS)
         except ValueError:
             return False
         if len(numbers) != len(cells) or np.fmax.reduce(np.abs(numbers)) >= MOST_EXACT:
@@ -113,6 +117,48 @@ class GatheredColumn:
         self.numbers.append(numbers)
         self.chunks.append(written)
         return True
+
+
+def _parsed(text: str, *, is_long: bool) -> NDArray[np.float64]:
+    """The numbers between semicolons; raises `ValueError`, or stops, at a cell that is no number."""
+    if is_long:
+        import pyarrow as pa
+        from pyarrow import compute
+
+        # Arrow is ten times as fast on long numbers, and both parsers round correctly.
+        cells = pa.scalar(text[1:-1], pa.large_string())
+        if compute.match_substring_regex(cells, f"^{_USUAL}(?:;{_USUAL})*$").as_py():
+            return np.asarray(compute.split_pattern(cells, ";").values.cast(pa.float64()))
+    # The added cell exposes a last one such as 5kg, of which older versions of NumPy return the start.
+    return np.fromstring(f"{text[1:]}0", sep=";")[:-1]
+
+
+def gather_encoded(cells: Sequence[str], codes: NDArray[np.integer], *, is_plain: bool) -> GatheredColumn:
+    """Gather a dictionary-encoded column as `gathered` would, but look at each distinct cell only once.
+
+    Args:
+        cells: the distinct cells, in the order of their first rows.
+        codes: (rows,) indices into them.
+        is_plain: whether plain numbers may be parsed at once.
+    """
+    seen = np.maximum.accumulate(np.maximum.reduceat(codes, np.arange(0, len(codes), CHUNK_ROWS)))
+    ends = [0, *(last + 1 for last in np.unique(seen).tolist())]
+    column = GatheredColumn(is_plain=is_plain)
+    for start, end in pairwise(ends):
+        if not column.is_plain:
+            break
+        # Until the mark is proven, it matters in which chunk of rows an unusual cell comes.
+        if column.is_proven:
+            column.add(cells[start:])
+            break
+        column.add(cells[start:end])
+    if column.is_plain:
+        column.numbers = [np.concatenate(column.numbers).take(codes)]
+        column.encoded, column.chunks = EncodedChunks(column.chunks, codes), []
+    elif not column.is_broken:
+        column.places = _Places(zip(cells, range(len(cells)), strict=True))
+        column.codes = [codes.astype(np.int32)]
+    return column
 
 
 def gathered(

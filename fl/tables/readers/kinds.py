@@ -15,11 +15,20 @@ from itertools import islice
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.tables.values.cells import Cell, as_text, is_missing, is_missing_word, negative_signs, plain
+from bflnode.fl.tables.values.cells import (
+    SIGNS,
+    Cell,
+    as_text,
+    is_missing,
+    is_missing_word,
+    negative_signs,
+    plain,
+    tidy_batches,
+)
 from bflnode.fl.tables.values.dates import Written, day_first_of, days_since_epoch, written_date
 from bflnode.fl.tables.values.numerals import UNSURE, Numeral, is_limit, numeral
 from bflnode.fl.tables.values.raw import IndexedCells
-from bflnode.fl.tables.values.table import MIN_PERSONS, Column, Doubt, Kind, Reading, Remarks, setting_for
+from bflnode.fl.tables.values.table import MIN_PERSONS, Column, Doubt, Kind, Reading, Remarks, setting_for, text_column
 
 from .gaps import CODE_QUESTION, ask_about_gaps, codes_among, missing_line
 
@@ -101,9 +110,18 @@ def column_of(cells: Cells, habits: Habits, remarks: Remarks) -> Column:
     """The column, as what most of its cells are."""
     raw = IndexedCells(cells.values, cells.codes)
     if _are_identifiers(cells.values):
-        texts = [None if len(text) < MAX_SIGN and is_missing(text) else text for text in map(as_text, cells.values)]
-        return Column(cells.name, Kind.CATEGORY, texts=np.array(texts, dtype=np.object_)[cells.codes], raw=raw)
+        return replace(text_column(cells.name, _identifier_texts(cells.values), cells.codes), raw=raw)
     return replace(_Judge(cells, habits, remarks).column(), raw=raw)
+
+
+def _identifier_texts(values: Sequence[Cell]) -> NDArray[np.object_]:
+    texts = list[Cell | None]()
+    for batch, keys in tidy_batches(values):
+        if keys is not None and SIGNS.isdisjoint(keys):
+            texts += batch
+        else:
+            texts += (None if len(text) < MAX_SIGN and is_missing(text) else text for text in map(as_text, batch))
+    return np.array(texts, dtype=np.object_)
 
 
 def _are_identifiers(values: Sequence[Cell]) -> bool:
@@ -284,7 +302,7 @@ class _Judge:
                 kept |= dict.fromkeys(places, spelling)
         for place, text in kept.items():
             values[place] = text
-        return Column(self.cells.name, Kind.CATEGORY, texts=values[self.cells.codes])
+        return text_column(self.cells.name, values, self.cells.codes)
 
     def _missing_words(self) -> set[int]:
         """Words that mean "missing" here, which is asked where they could be values."""

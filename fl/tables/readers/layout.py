@@ -118,7 +118,7 @@ def _filled_rows(rows: Iterable[Row], remarks: Remarks) -> Iterator[Row]:
     """Skip empty rows, with a note on those inside the table that are more than a blank line."""
     skipped, pending, has_started = 0, 0, False
     for number, row in rows:
-        if any(cell != "" for cell in row):
+        if row and any(cell != "" for cell in row):
             skipped, pending, has_started = skipped + pending, 0, True
             yield number, row
         elif row and has_started:

@@ -41,12 +41,10 @@ def read_parquet_parts(
     """Read files, each with its partition values, as one table. Structs are flattened; lists and maps are left out.
 
     Raises:
-        UnreadableTable: a file is damaged, the parts differ or exceed a limit, or pyarrow is not installed.
+        UnreadableTable: a file is damaged, or the parts differ or exceed a limit.
     """
-    try:
-        import pyarrow as pa
-    except ImportError:
-        raise UnreadableTable("is a Parquet file: install pyarrow (pip install 'bflnode[parquet]')") from None
+    import pyarrow as pa
+
     chunks: dict[str, list[Any]] = {}
     path, size = parts[0][0], _DeclaredSize()
     try:
@@ -59,12 +57,13 @@ def read_parquet_parts(
                     f"has a part with different columns, {path.name!r} ({shown(odd)}): name one file, or export all "
                     "parts with the same columns"
                 )
-            for name, cells in found.items():
-                chunks.setdefault(name, []).append(cells)
+            for name in list(found):
+                chunks.setdefault(name, []).append(found.pop(name))
         columns, width = list[Column](), len(chunks)
         for name in list(chunks):
             progress(len(columns), width)
             columns.append(_column(name, _joined(name, chunks.pop(name)), reading, remarks))
+            pa.default_memory_pool().release_unused()
     except MemoryError:
         raise
     except (pa.ArrowException, OSError, UnicodeError) as error:

@@ -77,6 +77,33 @@ def read_table(path: Path, reading: Reading = NOTHING_SAID, progress: Progress =
     return table if stored is None else _with_variants(table, read_table(path, replace(reading, stored_units=stored)))
 
 
+class SharedRead:
+    """Lets the two steps of an import, the search for shared people and the encoding, read their file once."""
+
+    def __init__(self, progress: Progress = silent) -> None:
+        self._progress = progress
+        self._table: Table | None = None
+
+    def first(self, path: Path, reading: Reading) -> Table:
+        """As `read_table`; the table is kept."""
+        self._table = read_table(path, reading, self._progress)
+        return self._table
+
+    def second(self, path: Path, reading: Reading) -> Table:
+        """As `read_table`; gives up the kept table, and returns it if these settings would read the same."""
+        kept, self._table = self._table, None
+        if (
+            kept is not None
+            and kept.path == path
+            and kept.reading == replace(reading, stored_units=None, max_columns=kept.reading.max_columns)
+            and kept.structure.other_units is None
+            and not kept.structure.lacks_formats
+            and len(kept.columns) <= reading.max_columns
+        ):
+            return replace(kept, reading=reading)
+        return read_table(path, reading, self._progress)
+
+
 def _with_variants(table: Table, other: Table) -> Table:
     """Attach the columns of the same file in other units, for `Table.in_units`."""
     if (table.rows, len(table.columns)) != (other.rows, len(other.columns)):
@@ -144,8 +171,17 @@ def _text_columns(text: DelimitedText, reading: Reading, remarks: Remarks) -> tu
 def _columns(rows: Rows, reading: Reading, remarks: Remarks, text: DelimitedText | None = None) -> tuple[Column, ...]:
     likely_decimal = "," if text is not None and text.separator == ";" else "."
     may_have_row_names = text is not None and text.may_have_row_names
-    layout, records = laid_out(rows(), reading, remarks, may_have_row_names=may_have_row_names)
-    columns, numbers = gathered(records, range(layout.width), is_plain=text is not None)
+    regular = None
+    if text is not None and text.suits_arrow:
+        from .regular_text import split_regular
+
+        regular = split_regular(text, reading, remarks)
+    if regular is None:
+        layout, records = laid_out(rows(), reading, remarks, may_have_row_names=may_have_row_names)
+        columns, numbers = gathered(records, range(layout.width), is_plain=text is not None)
+    else:
+        layout, numbers = regular.layout, regular.numbers
+        columns = regular.gathered(range(layout.width), is_plain=True)
     if not len(numbers):
         raise UnreadableTable("has a header but no records: is this the right file?")
     habits = _habits(columns, reading, likely_decimal)
@@ -158,8 +194,12 @@ def _columns(rows: Rows, reading: Reading, remarks: Remarks, text: DelimitedText
         or setting_for(layout.names[place], reading.decimal_in) is not None
     ]
     if again:
-        _, records = laid_out(rows(), reading, Remarks(), may_have_row_names=may_have_row_names)
-        for place, column in zip(again, gathered(records, again, is_plain=False)[0], strict=True):
+        if regular is None:
+            _, records = laid_out(rows(), reading, Remarks(), may_have_row_names=may_have_row_names)
+            as_cells = gathered(records, again, is_plain=False)[0]
+        else:
+            as_cells = regular.gathered(again, is_plain=False)
+        for place, column in zip(again, as_cells, strict=True):
             columns[place] = column
         habits = _habits(columns, reading, likely_decimal)
     found = []
@@ -168,8 +208,9 @@ def _columns(rows: Rows, reading: Reading, remarks: Remarks, text: DelimitedText
         remarks.structure.places[name] = place
         column, columns[place] = columns[place], GatheredColumn()
         if column.numbers:
-            parsed = column_of_numbers(name, np.concatenate(column.numbers), reading.missing_in(name), remarks)
-            found.append(replace(parsed, raw=PackedCells(column.chunks, column.mark)))
+            values = np.concatenate(column.numbers) if column.numbers[1:] else column.numbers[0]
+            parsed = column_of_numbers(name, values, reading.missing_in(name), remarks)
+            found.append(replace(parsed, raw=PackedCells(column.encoded or column.chunks, column.mark)))
         else:
             cells = Cells(name, list(column.places), np.concatenate(column.codes), numbers, reading.missing_in(name))
             found.append(column_of(cells, habits, remarks))

@@ -16,6 +16,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
+import numpy as np
+
 from bflnode.fl.tables.values.table import UnreadableTable
 
 from . import limits
@@ -68,7 +70,7 @@ class Source:
         feeds = returns = length = 0
         with self.open() as file:
             while block := file.read(BLOCK_BYTES):
-                feeds, returns = feeds + block.count(b"\n"), returns + block.count(b"\r")
+                feeds, returns = feeds + count_byte(block, b"\n"), returns + count_byte(block, b"\r")
                 limits.check_shape(max(feeds, returns), 1, 1)
                 ends = [end for mark in b"\n\r" for end in (block.find(mark), block.rfind(mark)) if end >= 0]
                 if length + min(ends, default=len(block)) > limits.MAX_LINE_BYTES:
@@ -76,6 +78,11 @@ class Source:
                     raise UnreadableTable(f"has a line of more than {limit}, the limit: is this the right file?")
                 length = len(block) - max(ends) - 1 if ends else length + len(block)
         return max(feeds, returns)
+
+
+def count_byte(block: bytes, byte: bytes) -> int:
+    """As `block.count(byte)`, but several times as fast."""
+    return int(np.count_nonzero(np.frombuffer(block, np.uint8) == ord(byte)))
 
 
 def open_source(path: Path) -> Source:

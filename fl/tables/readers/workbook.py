@@ -41,6 +41,7 @@ def read_workbook(path: Path, reading: Reading, remarks: Remarks, stored_bytes: 
                 raise UnreadableTable("has no sheet with cells: is this the right file?")
             sheet = next(messages)
             _check_extent(sheet, reading)
+            remarks.structure.lacks_formats = sheet["is_malformed"]
             if sheet["is_malformed"] and reading.stored_units is False:
                 raise ParserFailure("malformed XML hides which cells are percentages")
             rows = [[_cell(cell, reading) for cell in row] for batch in messages for row in batch]

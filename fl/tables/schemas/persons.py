@@ -2,12 +2,24 @@
 
 import hashlib
 import re
+from collections.abc import Sequence
 from decimal import Decimal
 
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.tables.values.cells import Cell, is_missing, is_missing_word, match_key
+from bflnode.fl.support.bulk import short_hashes, sorted_distinct
+from bflnode.fl.tables.values.cells import (
+    SIGNS,
+    WORDS,
+    Cell,
+    as_text,
+    is_missing,
+    is_missing_word,
+    match_key,
+    tidy_batches,
+)
+from bflnode.fl.tables.values.raw import NumericCells
 from bflnode.fl.tables.values.table import Column, Table
 
 from .schema_text import toml_value
@@ -49,16 +61,28 @@ def hash_identifiers(column: Column, missing: tuple[str, ...] = ()) -> NDArray[n
 
     The hash is unkeyed, so that a person has the same one in every file. It is as confidential as the identifier.
     """
-    listed = set(map(identifier_key, missing))
+    if missing not in column.hashes:
+        cells, codes = column.cells()
+        if isinstance(column.raw, NumericCells):
+            cells = list(map(as_text, cells))
+        listed = set(map(identifier_key, missing))
+        batches = [_hash_batch(batch, keys, listed) for batch, keys in tidy_batches(cells)]
+        column.hashes[missing] = np.concatenate([np.empty(0, np.uint64), *batches])[codes]
+    return column.hashes[missing].copy()
 
-    def hashed(cell: Cell) -> int:
-        key = identifier_key(cell)
-        if is_missing(cell) or is_missing_word(key) or key in listed:
-            return BLANK
-        return int.from_bytes(hashlib.blake2b(key.encode(), digest_size=8, person=b"bflnode unit").digest(), "big")
 
-    cells, codes = column.cells()
-    return np.array([hashed(cell) for cell in cells], dtype=np.uint64)[codes]
+def _hash_batch(cells: Sequence[Cell], tidy_keys: list[str] | None, listed: set[str]) -> NDArray[np.uint64]:
+    if tidy_keys is None:
+        keys = list(map(identifier_key, cells))
+        pairs = zip(cells, keys, strict=True)
+        is_blank = [is_missing(cell) or is_missing_word(key) or key in listed for cell, key in pairs]
+    else:
+        # Of tidy cells, only numbers with a sign or leading zeros change further; both sort before "1".
+        keys = [str(int(key)) if key < "1" and _DECIMAL.fullmatch(key) else key for key in tidy_keys]
+        is_blank = list(map((SIGNS | WORDS | listed).__contains__, keys))
+    hashes = short_hashes(hashlib.blake2b(digest_size=8, person=b"bflnode unit"), map(str.encode, keys))
+    hashes[is_blank] = BLANK
+    return hashes
 
 
 def unit_keys(units: NDArray[np.uint64] | None, rows: int) -> NDArray[np.uint64]:
@@ -70,9 +94,9 @@ def unit_keys(units: NDArray[np.uint64] | None, rows: int) -> NDArray[np.uint64]
 def count_persons(places: NDArray[np.int64], persons: NDArray[np.uint64] | None) -> NDArray[np.int64]:
     """Count the persons who have each distinct value, given each row's value index (negative if missing)."""
     present = places[places >= 0]
-    if persons is not None:
+    if persons is not None and len(sorted_distinct(persons)) < len(persons):
         indices = np.unique(persons[places >= 0], return_inverse=True)[1]
-        present = np.unique(present * len(places) + indices) // len(places)
+        present = sorted_distinct(present * len(places) + indices) // len(places)
     return np.bincount(present)
 
 
@@ -117,7 +141,7 @@ def _repeated_identifier(table: Table) -> tuple[Column, int] | None:
     if table.units is not None:
         return None
     counted = (
-        (column, len(np.unique(unit_keys(hash_identifiers(column), table.rows))))
+        (column, len(sorted_distinct(unit_keys(hash_identifiers(column), table.rows))))
         for column in table.columns
         if is_identifier(column)
     )

@@ -125,12 +125,13 @@ def translated(table: Table, column: SchemaColumn, answers: Answers) -> Translat
         return Translated(column, own, np.where(places == NOTHING, np.nan, places), strange=strange)
     numbers, strange = _numbers(own, names)
     numbers[np.isin(numbers, column.missing)] = np.nan
-    numbers = numbers * answers.factor.get(column.name, 1.0) + answers.offset.get(column.name, 0.0)
+    numbers *= answers.factor.get(column.name, 1.0)
+    numbers += answers.offset.get(column.name, 0.0)
     low, high = column.limits
-    is_outside = (numbers < low) | (numbers > high)
-    return Translated(
-        column, own, np.where(is_outside, np.nan, numbers), numbers[is_outside], strange, np.flatnonzero(is_outside)
-    )
+    outside_rows = np.flatnonzero((numbers < low) | (numbers > high))
+    outside = numbers[outside_rows]
+    numbers[outside_rows] = np.nan
+    return Translated(column, own, numbers, outside, strange, outside_rows)
 
 
 def translated_labels(table: Table, schema: Schema, answers: Answers) -> tuple[Labels, Mapping[str, int]]:
@@ -159,13 +160,23 @@ def distinct(column: Column) -> tuple[list[str], NDArray[np.int64]]:
         texts = [text_of(number) for number in numbers.tolist() if not math.isnan(number)]
         return texts, np.where(np.isnan(column.numbers), NOTHING, places)
     assert column.texts is not None
+    index = column.index
+    if index is None or index.texts is not column.texts:
+        return _distinct_texts(column.texts)
+    rows = len(index.codes)
+    first_rows = np.full(len(index.values), rows)
+    np.minimum.at(first_rows, index.codes, np.arange(rows))
+    used = np.argsort(first_rows)[: np.count_nonzero(first_rows < rows)]
+    place_of = np.full(len(index.values), NOTHING)
+    texts, place_of[used] = _distinct_texts(index.values[used])
+    return texts, place_of.take(index.codes)
+
+
+def _distinct_texts(texts: NDArray[np.object_]) -> tuple[list[str], NDArray[np.int64]]:
     found: dict[str, int] = {}
-    places = np.fromiter(
-        (NOTHING if text is None else found.setdefault(text, len(found)) for text in column.texts),
-        dtype=np.int64,
-        count=len(column.texts),
-    )
-    return list(found), places
+    places = (NOTHING if text is None else found.setdefault(text, len(found)) for text in texts)
+    by_row = np.fromiter(places, np.int64, len(texts))
+    return list(found), by_row
 
 
 def _numbers(own: Column, names: Mapping[str, str]) -> tuple[NDArray[np.float64], Mapping[str, int]]:

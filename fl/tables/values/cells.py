@@ -3,7 +3,9 @@
 import datetime
 import re
 import unicodedata
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from typing import Any
 
 from .numerals import numeral
 
@@ -28,6 +30,11 @@ value among others: NA is Namibia, and a risk can be none."""
 _ERROR = re.compile(r"#(?:[A-ZÄÖÜ]+[!?]|[NA]/?[AVD]|ДЕЛ/0!|\w+/0!)|#+", re.IGNORECASE)
 """Errors of spreadsheets: #DIV/0!, #NV, and #### for a column that was too narrow."""
 
+_TIDY_LINES = re.compile(r"[-\w/:\n]*", re.ASCII)
+
+_BATCH_CELLS = 1024
+"""Cells that are normalised together; an untidy one slows only its own batch."""
+
 
 def plain(text: str) -> str:
     """A text with one form for each letter, minus sign and space."""
@@ -45,6 +52,28 @@ def as_text(cell: Cell) -> str:
 def match_key(cell: Cell) -> str:
     """Normalise a cell for comparison: letter case, Unicode forms and a final full stop are ignored."""
     return plain(as_text(cell)).casefold().rstrip(".")
+
+
+def tidy_batches(cells: Sequence[Cell]) -> Iterator[tuple[Sequence[Cell], list[str] | None]]:
+    """Yield batches of cells, each with its `match_key`s if all cells are tidy, as most identifiers are; else None.
+
+    A tidy cell is a text of ASCII letters, digits and `_-/:`. `as_text` leaves it unchanged, and it is missing if its
+    key is in `SIGNS`.
+    """
+    for start in range(0, len(cells), _BATCH_CELLS):
+        batch: Sequence[Any] = cells[start : start + _BATCH_CELLS]
+        try:
+            joined = "\n".join(batch)
+        except TypeError:
+            yield batch, None
+            continue
+        is_tidy = _TIDY_LINES.fullmatch(joined) and joined.count("\n") == len(batch) - 1
+        yield batch, joined.lower().split("\n") if is_tidy else None
+
+
+def match_keys(cells: Sequence[Cell]) -> Iterator[str]:
+    """Return the `match_key` of each cell."""
+    return chain.from_iterable(keys or map(match_key, batch) for batch, keys in tidy_batches(cells))
 
 
 def is_missing(cell: Cell) -> bool:

@@ -19,11 +19,19 @@ def centre_and_spread(numbers: NDArray[np.float64]) -> tuple[float, float]:
     Returns:
         The spread is 0 only where all numbers are alike.
     """
+    ordered = np.sort(numbers)  # faster than the selection in `np.quantile`
+    median = float(np.median(ordered[(len(ordered) - 1) // 2 : len(ordered) // 2 + 1]))
     for upper, deviations in _NORMAL_SPREADS:
-        low, high = np.quantile(numbers, (1 - upper, upper))
+        low, high = _quantile(ordered, 1 - upper), _quantile(ordered, upper)
         if high > low:
-            return float(np.median(numbers)), float(high - low) / deviations
-    return float(np.median(numbers)), float(np.std(numbers))
+            return median, (high - low) / deviations
+    return median, float(np.std(numbers))
+
+
+def _quantile(ordered: NDArray[np.float64], share: float) -> float:
+    position = (len(ordered) - 1) * share
+    below = int(position)
+    return float(np.quantile(ordered[below : below + 2], position - below))
 
 
 def stray_zeros(numbers: NDArray[np.float64]) -> int:
@@ -38,4 +46,4 @@ def stray_zeros(numbers: NDArray[np.float64]) -> int:
 
 def is_zero_isolated(numbers: NDArray[np.float64], centre: float) -> bool:
     """Whether no other value comes near 0, which is then not the end of a real tail."""
-    return bool((numbers[numbers != 0] > centre / STRAY_SPREADS).all())
+    return bool(((numbers == 0) | (numbers > centre / STRAY_SPREADS)).all())

@@ -42,6 +42,15 @@ class Kind(enum.Enum):
     """Texts, identifiers among them."""
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class TextIndex:
+    """The dictionary encoding from which an array of texts was made: `texts` is `values[codes]`."""
+
+    texts: NDArray[np.object_]
+    values: NDArray[np.object_]
+    codes: NDArray[np.integer]
+
+
 @dataclass(frozen=True, slots=True)
 class Column:
     """One column.
@@ -57,6 +66,8 @@ class Column:
         label_codes: for each value label among the cells, the code that a statistics file stores for it.
         variants: by value of `Reading.stored_units`, the column under that setting, if it was left open and matters.
         stored: (rows,) the numbers exactly as the file stores them, where the reader made decimals or dates of them.
+        index: spares a pass over `texts`. It is void once they are replaced.
+        hashes: the cache of `persons.hash_identifiers`, by the listed missing values.
     """
 
     name: str
@@ -69,6 +80,10 @@ class Column:
     label_codes: Mapping[Cell, Cell] = field(default_factory=dict, repr=False, compare=False)
     variants: Mapping[bool, "Column"] = field(default_factory=dict, repr=False, compare=False)
     stored: NDArray[np.float64] | None = field(default=None, repr=False, compare=False)
+    index: TextIndex | None = field(default=None, repr=False, compare=False)
+    hashes: dict[tuple[str, ...], NDArray[np.uint64]] = field(
+        default_factory=dict, init=False, repr=False, compare=False
+    )
 
     def verbatim(self) -> list[str]:
         """Return each row's cell as the file has it; an empty cell is an empty string. Call this before `take`."""
@@ -92,15 +107,25 @@ class Column:
 
     def take(self, rows: NDArray[np.bool_] | NDArray[np.integer]) -> "Column":
         """Select rows by mask or index. The text of numbers that were parsed in bulk is not kept."""
+        texts, index = None if self.texts is None else self.texts[rows], None
+        if texts is not None and self.index is not None and self.index.texts is self.texts:
+            index = TextIndex(texts, self.index.values, self.index.codes[rows])
         return replace(
             self,
             numbers=None if self.numbers is None else self.numbers[rows],
-            texts=None if self.texts is None else self.texts[rows],
+            texts=texts,
+            index=index,
             raw=IndexedCells(self.raw.values, self.raw.codes[rows]) if isinstance(self.raw, IndexedCells) else None,
             display=self.display and IndexedCells(self.display.values, self.display.codes[rows]),
             variants={stored: column.take(rows) for stored, column in self.variants.items()},
             stored=None if self.stored is None or not isinstance(self.raw, IndexedCells) else self.stored[rows],
         )
+
+
+def text_column(name: str, values: NDArray[np.object_], codes: NDArray[np.integer]) -> Column:
+    """Build a categorical column from texts, which may repeat or be None, and each row's index into them."""
+    texts = values.take(codes)
+    return Column(name, Kind.CATEGORY, texts=texts, index=TextIndex(texts, values, codes))
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +170,7 @@ class Structure:
         likely_decimal: the decimal mark that usually goes with the file's separator.
         row_notes: with `Reading.for_prediction`, a note for each row that may not be a record, by its index.
         other_units: the value of `Reading.stored_units` that would change some cells, if that setting was left open.
+        lacks_formats: whether a workbook's number formats could not be read, which matters under one such value.
     """
 
     votes: list[Vote] = field(default_factory=list)
@@ -154,6 +180,7 @@ class Structure:
     likely_decimal: str = "."
     row_notes: dict[int, str] = field(default_factory=dict)
     other_units: bool | None = None
+    lacks_formats: bool = False
 
 
 @dataclass(frozen=True, slots=True)

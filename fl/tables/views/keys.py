@@ -15,7 +15,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, LabelledData, Shard, content_digest
-from bflnode.fl.data.splitting import TEST_THRESHOLD, all_records, held_out, subkey, unit_hashes, with_sides
+from bflnode.fl.data.splitting import TEST_THRESHOLD, held_out, light_records, subkey, unit_hashes, with_sides
+from bflnode.fl.support.bulk import stable_order
 from bflnode.fl.tables.schemas.columns import CategoryColumn, comparable
 from bflnode.fl.tables.schemas.schema import Schema
 
@@ -29,6 +30,9 @@ NO_IDENTIFIER_WARNING = (
     "export, or with other offered columns, a changed row counts as a new person: it can move between training and "
     "test data, and a withdrawal no longer covers it. Give --unit COLUMN if the file has an identifier"
 )
+
+_BATCH_KEYS = 4096
+"""Keys that pass all rounds together: few enough for a processor's cache."""
 
 _MIXERS = (np.uint64(0xBF58476D1CE4E5B9), np.uint64(0x94D049BB133111EB))
 """The multipliers of SplitMix64."""
@@ -73,7 +77,7 @@ def registered(shard: Shard, key: bytes, split_key: bytes, previous: Shard | Non
     Raises:
         DatasetError: no person falls on the training side.
     """
-    data = all_records(with_keys(shard, key))
+    data = light_records(with_keys(shard, key))
     assert data.person_keys is not None, "a table has exact values"
     hashes = unit_hashes(data.person_keys if data.units is None else data.units, subkey(split_key, "split units"))
     is_test = hashes < TEST_THRESHOLD
@@ -132,7 +136,7 @@ def _text_hash(text: str) -> int:
 
 def _occurrences(hashes: Keys) -> Keys:
     """For each entry, the number of equal ones before it."""
-    order = np.argsort(hashes, kind="stable")
+    order = stable_order(hashes)
     ordered, numbers = hashes[order], np.empty(len(hashes), np.uint64)
     numbers[order] = np.arange(len(hashes)) - np.searchsorted(ordered, ordered)
     return numbers
@@ -148,9 +152,13 @@ def _permuted(values: Keys, key: bytes, *, is_inverse: bool = False) -> Keys:
     from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
     cipher = Cipher(algorithms.AES(key), modes.ECB()).encryptor()  # single blocks, as a pseudorandom function
-    halves = [values >> np.uint64(32), values & np.uint64(2**32 - 1)]
-    blocks = np.zeros((len(values), 2), "<u8")
-    for number in range(FEISTEL_ROUNDS)[:: -1 if is_inverse else 1]:
-        blocks[:, 0], blocks[:, 1] = halves[number % 2], number
-        halves[1 - number % 2] ^= np.frombuffer(cipher.update(blocks.tobytes()), "<u4")[::4]
-    return (halves[0] << np.uint64(32)) | halves[1]
+    permuted = np.empty(len(values), np.uint64)
+    for start in range(0, len(values), _BATCH_KEYS):
+        batch = values[start : start + _BATCH_KEYS]
+        halves = [batch >> np.uint64(32), batch & np.uint64(2**32 - 1)]
+        blocks = np.zeros((len(batch), 2), "<u8")
+        for number in range(FEISTEL_ROUNDS)[:: -1 if is_inverse else 1]:
+            blocks[:, 0], blocks[:, 1] = halves[number % 2], number
+            halves[1 - number % 2] ^= np.frombuffer(cipher.update(blocks.tobytes()), "<u4")[::4]
+        permuted[start : start + _BATCH_KEYS] = (halves[0] << np.uint64(32)) | halves[1]
+    return permuted

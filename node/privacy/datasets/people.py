@@ -12,12 +12,12 @@ from pathlib import Path
 
 from bflnode.fl.data.overlap import shared_records
 from bflnode.fl.data.samples import DatasetError, Shard
-from bflnode.fl.data.splitting import all_records
+from bflnode.fl.data.splitting import held_out
 from bflnode.fl.dp.former_people import Former
 from bflnode.fl.dp.linkage import linked_rows
 from bflnode.fl.dp.people import People
 from bflnode.fl.tables.loading import read_mapping_file
-from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.readers.reading import SharedRead
 from bflnode.fl.tables.schemas.mapping import answers_beside, parse_answers
 from bflnode.fl.tables.schemas.translation import without_left_out
 from bflnode.fl.tables.values.table import Table, name_key
@@ -102,7 +102,7 @@ class Holder:
     def has_size_of(self, other: People) -> bool:
         """Whether both are tables with equally many rows, as two imports of one file without a common column are."""
         shards = [shard for shard in (self.people.shard, other.shard) if shard is not None and shard.schema]
-        return len(shards) == 2 and len(all_records(shards[0])) == len(all_records(shards[1]))
+        return len(shards) == 2 and len({len(shard.train) + len(held_out(shard)) for shard in shards}) == 1
 
     def _former_matches(self, new: People) -> Iterator[bool]:
         for former in self.former:
@@ -116,7 +116,7 @@ def datasets_text(names: Sequence[str], conjunction: str = "and") -> str:
     return f"datasets {', '.join(names[:-1])} {conjunction} {names[-1]}" if names[1:] else f"dataset {names[0]}"
 
 
-def source_table(path: Path | None, mapping: Path | None) -> Table | None:
+def source_table(path: Path | None, mapping: Path | None, shared_read: SharedRead | None = None) -> Table | None:
     """A file with all its columns, without the rows that its column mapping leaves out.
 
     None if it cannot be read; importing it then gives the reason.
@@ -126,7 +126,7 @@ def source_table(path: Path | None, mapping: Path | None) -> Table | None:
     place = mapping or answers_beside(path)
     try:
         answers = parse_answers(read_mapping_file(place, is_needed=False), place)
-        table = without_left_out(read_table(path, answers.reading), answers)
+        table = without_left_out((shared_read or SharedRead()).first(path, answers.reading), answers)
     except DatasetError:
         return None
     return replace(table, unit=answers.unit) if table.rows else None

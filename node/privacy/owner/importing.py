@@ -97,8 +97,9 @@ def source_people(relatives: Relatives, name: str, source: Source) -> People:
     kind, path = source.data or ("", None)
     if not relatives.others(name):
         return People(path=path)
-    table = source_table(path, source.table.answers) if kind == TABLE else source_table(source.labels.table, None)
-    return People(table=table, path=path)
+    if kind == TABLE:
+        return People(table=source_table(path, source.table.answers, source.table.shared_read), path=path)
+    return People(table=source_table(source.labels.table, None), path=path)
 
 
 def with_inherited_unit(

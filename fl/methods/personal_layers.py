@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from torch import nn
 
 from bflnode.fl.models.networks import Classifier, get_tensors
+from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.fitting import Fit, TrainingConfig, Work
 
 from .method import Gathered, Given, Local, Method, MethodError, Update, merged, same_for_all
@@ -15,9 +16,9 @@ from .method import Gathered, Given, Local, Method, MethodError, Update, merged,
 class _Personal(Method):
     """FedAvg of what isn't personal: personal tensors, by default the decision layer, stay with the client."""
 
-    def _personal(self, local: Local) -> Collection[str]:
+    def _personal(self, received: Tensors, head: Collection[str] = (), /) -> Collection[str]:
         """Names of the personal tensors."""
-        return sorted(local.architecture.roles.class_rows)
+        return [name for name in received if name in head]
 
     def _fit(self, classifier: Classifier, local: Local) -> Work[float]:
         losses = yield Fit(classifier, local.shard.train, local.config)
@@ -28,7 +29,7 @@ class _Personal(Method):
         classifier = local.classifier(local.received, local.kept)
         loss = yield from self._fit(classifier, local)
         tensors = get_tensors(classifier)
-        kept = {name: tensors[name] for name in self._personal(local)}
+        kept = {name: tensors[name] for name in self._personal(local.received, local.architecture.roles.class_rows)}
         sent = {name: tensor for name, tensor in tensors.items() if name not in kept}
         return Update(sent=sent, kept=kept, model=classifier, loss=loss)
 
@@ -94,6 +95,6 @@ class FedBn(_Personal):
     name = "fedbn"
     source = "Li et al. 2021, FedBN: Federated Learning on Non-IID Features via Local Batch Normalization, algorithm 1"
 
-    def _personal(self, local: Local) -> Collection[str]:
-        layers = [name.removesuffix("running_mean") for name in local.received if name.endswith(".running_mean")]
-        return [name for name in local.received if name.startswith(tuple(layers))]
+    def _personal(self, received: Tensors, _head: Collection[str] = (), /) -> Collection[str]:
+        layers = [name.removesuffix("running_mean") for name in received if name.endswith(".running_mean")]
+        return [name for name in received if name.startswith(tuple(layers))]

@@ -46,6 +46,7 @@ from .recipe_task import (
     RECIPE_HASH,
     SEAL_BYTES,
     RecipeSite,
+    reading_settings,
     recipe_errors,
     recipe_validation,
     start_recipe,
@@ -216,9 +217,7 @@ def recipe_samples(
     settings = settings if needs_probe_set(settings) else settings.model_copy(update={"probe": ""})
     imported = Samples(None, None)
     if module.classes and not module.loads_data:  # read as the sites import their datasets
-        shape = "x".join(map(str, module.input_shape))
-        stand_in = f"linear/{shape}/{module.classes}" if len(module.input_shape) == 3 else ""
-        imported = read_samples(settings.model_copy(update={"architecture": stand_in}), folder, progress, input_version)
+        imported = read_samples(reading_settings(settings, module), folder, progress, input_version)
 
     def packed(key: str, data: LabelledData | None) -> bytes:
         if not (source := getattr(settings, key)):

@@ -11,10 +11,14 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import cast
 
 from bflnode.consensus.codec.blob import manifest_of
-from bflnode.fl.data.manifest import ManifestError, RecipeSpec, TaskManifest
+from bflnode.fl.data.manifest import ManifestError, ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.data.recipe_settings import Values, setting_values
+from bflnode.fl.data.samples import Shard, save_shard
+from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, described_header, header_size, read_model
 from bflnode.fl.recipes import RecipeConfig, RecipeError
 from bflnode.fl.recipes.declaration import Declaration, declare
@@ -26,7 +30,7 @@ from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.recipes.validation import pack_validation, unpack_validation
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, parse, serialize
 from bflnode.node.config.home import Home, expanded
-from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
+from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, read_data
 from bflnode.node.data.recipes import RecipeStore
 
 from .builder import OrderError
@@ -133,10 +137,14 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
     with recipe_errors():
         resolve_settings(code, values)
         _log.warning("running the recipe %s (%s) to build its model", code, recipe_digest(code)[:12])
-        with _installed(code, site, values) as installation:
+        with _installed(code, site, values) as installation, TemporaryDirectory(prefix="bflnode-") as scratch:
             config = RecipeConfig(seed=settings.seed, device="cpu")
-            spec, tensors = describe(installation, config, site.data)
-            declaration = declare(installation, config, site.data)
+            data = site.data
+            if data is not None and data.is_dir() and takes_imported_data(code):
+                shard = _imported(data, describe(installation, config)[0].module or ModuleSpec(), settings.classes)
+                save_shard(data := Path(scratch, "data.npz"), shard)
+            spec, tensors = describe(installation, config, data)
+            declaration = declare(installation, config, data)
     spec = replace(spec, settings=values)
     if not settings.initial:
         return RecipeStart(spec, serialize(tensors), declaration)
@@ -150,6 +158,32 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
         "that its classes and inputs are this recipe's."
     )
     return RecipeStart(spec, _checked(weights, spec, path), declaration, (warning,))
+
+
+def takes_imported_data(code: Path) -> bool:
+    """Whether a recipe's source shows that bflnode reads its data."""
+    names = defined_names(code)
+    return "build_model" in names and names.isdisjoint({"train", "load_data"})
+
+
+def _imported(images: Path, module: ModuleSpec, classes: tuple[str, ...]) -> Shard:
+    """Import a folder for a trial, in the shape and class order that the recipe or the task states."""
+    shape = cast(tuple[int, int, int], module.input_shape) if len(module.input_shape) == 3 else None
+    options = LoadOptions(input_shape=shape, class_names=module.class_names or classes or None, is_for_new_model=True)
+    shard = read_data(str(images), options)
+    if module.classes not in (0, shard.classes):
+        raise OrderError(
+            f"{images} has {shard.classes} classes, and the recipe's model {module.classes}: list the model's class "
+            "names in CLASSES in recipe.py"
+        )
+    return shard
+
+
+def reading_settings(settings: TaskSettings, module: ModuleSpec) -> TaskSettings:
+    """Settings only for reading samples: a stand-in architecture resizes images to the module's input shape."""
+    has_images = len(module.input_shape) == 3 and module.classes
+    stand_in = f"linear/{'x'.join(map(str, module.input_shape))}/{module.classes}" if has_images else ""
+    return settings.model_copy(update={"architecture": stand_in})
 
 
 def _check_metric(metric: str, names: frozenset[str]) -> None:

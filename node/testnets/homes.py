@@ -13,6 +13,7 @@
 Starting and stopping processes is `processes`'s business.
 """
 
+import logging
 import secrets
 import shlex
 import shutil
@@ -82,7 +83,7 @@ from bflnode.node.tasks.publish import (
     samples_for,
     warn_of_unused,
 )
-from bflnode.node.tasks.recipe_task import with_recipe
+from bflnode.node.tasks.recipe_task import RecipeSite, reading_settings, start_recipe, takes_imported_data, with_recipe
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import TESTNET, Venue
 from bflnode.storage.blob_store import BlobStore
@@ -111,6 +112,8 @@ from .models import (
 )
 from .sites import make_of_sites
 from .task import checked_settings, effective_options, flag_spelling, has_chosen, task_settings
+
+_log = logging.getLogger(__name__)
 
 STAKE = 5 * TOKEN
 """Initial stake of a client (Li et al., table 1): bonded for validators, free for newcomers."""
@@ -278,7 +281,7 @@ def _load_data(
         settings = settings.model_copy(update={"architecture": settings.architecture or start.network.name})
         if start.intensity and not settings.intensity and rules_of(options.edition).has_manifests:
             settings = settings.model_copy(update={"intensity": start.intensity})
-    whole = _read_dataset(options, settings, progress, start)
+    whole = _read_dataset(options, _for_reading(options, settings), progress, start)
     if options.dataset in OWN_DATA and settings.defines_inputs and not (settings.classes or whole.schema):
         log_drafted_classes([whole], whole.train.class_names)
     if whole.preprocessing.intensity is not None and options.dataset == "imagefolder":
@@ -315,6 +318,15 @@ def _load_data(
     )
 
 
+def _for_reading(options: TestnetOptions, settings: TaskSettings) -> TaskSettings:
+    """Images get the size and class order that a recipe without `load_data` states."""
+    has_images = options.dataset == "imagefolder" and settings.needs_code_approval
+    if not (has_images and takes_imported_data(Path(settings.recipe))):
+        return settings
+    described, spec = with_recipe(settings, start_recipe(settings, Path(), RecipeSite(options.python)).spec)
+    return settings if spec.module is None else reading_settings(described, spec.module)
+
+
 def _recipe_samples(settings: TaskSettings, spec: RecipeSpec, held: partition.HeldOut) -> tuple[bytes, bytes]:
     """A recipe's probe set and validation set: those that the settings name, or else held-out samples."""
 
@@ -342,6 +354,8 @@ def _read_dataset(
     """The dataset as model inputs, sized for `start` if given. Only the samples that the testnet uses are encoded."""
     shape = None if start is None or settings.encoder else start.network.input_shape
     path = expanded(options.dataset_path) if options.dataset_path else None
+    if path is not None and options.dataset == "digits":
+        _log.warning("the digits are built in, so %s is not read: name its kind with --dataset", path)
     how = load_options(settings, Path(), flag_spelling)
     version = LATEST_VERSION if rules_of(options.edition).has_input_versions else FIRST_VERSION
     how = replace(

@@ -44,7 +44,7 @@ from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import OrderError, with_default_participants
 from bflnode.node.tasks.declared import explaining
 from bflnode.node.tasks.inputs import drafted_intensity, preprocessing_of
-from bflnode.node.tasks.recipe_task import described_model
+from bflnode.node.tasks.recipe_task import described_model, takes_imported_data
 from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import FOUNDING
@@ -105,7 +105,8 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
             agreed, sites = agreed_by(folder, sites, wish, progress)
             agreed = {**agreed, **named, **drafted_intensity(site.read for site in sites if site.read is not None)}
             if settings.needs_code_approval:
-                sites = recipe_sites(folder, directory / SITE_FILES)
+                if not (takes_imported_data(Path(settings.recipe)) and all(site.kind == IMAGES for site in sites)):
+                    sites = recipe_sites(folder, directory / SITE_FILES)
                 agreed = _with_recipe(agreed, directory, settings, options, sites)
             _check_founding(agreed, sites)
             if "schema" in agreed and "schema" not in stated and schema_beside(folder / NETWORK_FILE) is None:

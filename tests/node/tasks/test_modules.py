@@ -14,26 +14,36 @@ from bflnode.fl.data.manifest import ManifestError, ModuleSpec, RecipeSpec, Task
 from bflnode.fl.recipes.module_samples import module_samples
 from bflnode.fl.tensors.weights import serialize, table_of
 from bflnode.node.config.home import HomeError
+from bflnode.node.data.datasets import summary
 from bflnode.node.duties.models import check_model
 from bflnode.node.founding.network_file import NetworkFile, founding_task
 from bflnode.node.tasks.conflicts import missing_rule
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.recipe_task import described_model
 from bflnode.node.tasks.task_file import parse_settings
+from bflnode.node.testnets.models import founding_model
 from tests.fl.recipes.modules import module_recipe
+from tests.node.tasks.site_data import COLOURS, write_images
+from tests.node.tasks.test_models import initialised
 
 RULES = rules_of(LATEST_EDITION)
 TENSORS = {"out.bias": np.zeros(3, np.float32), "out.weight": np.ones((3, 4), np.float32)}
 LOOP = RecipeSpec(name="own", digest="a" * 64, tensors=table_of(TENSORS).tensors)
 CLASSIFIER = ModuleSpec(head=("out.weight", "out.bias"), classes=3, input_shape=(4,), loads_data=True)
 OWN_LOSS = ModuleSpec(loads_data=True)
+IMAGE_MODEL = """
+from torch import nn
+INPUT_SHAPE = (3, 5, 5)
+def build_model():
+    return nn.Sequential(nn.Flatten(), nn.Linear(75, 3))
+"""
 
 aggregation = attrgetter("rule", "clusters", "weighting", "similarity", "step_permille", "momentum_permille")
 
 
 @pytest.fixture(autouse=True)
-def _own_folder(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
+def _own_folder(short_path, monkeypatch):
+    monkeypatch.chdir(short_path)
     np.savez("samples.npz", x=np.ones((6, 4), np.int32), y=np.arange(6) % 3)
 
 
@@ -145,3 +155,14 @@ def test_a_metric_that_no_site_could_report_is_refused():
     module_recipe(Path("code"))
     with pytest.raises(HomeError, match="does not report dice"):
         published(recipe="code", select="dice", direction="max")
+
+
+@pytest.mark.slow
+def test_a_testnet_imports_its_sites_images_in_the_recipes_shape():
+    module_recipe(Path("code"), IMAGE_MODEL)
+    for site in "ab":
+        write_images(Path("sites", site))
+    testnet = initialised("--sites", "sites", "--recipe", "code")
+
+    assert founding_model(testnet.homes[0]).manifest.module.class_names == tuple(sorted(COLOURS))
+    assert [summary(home.shard).input_shape for home in testnet.homes] == [(3, 5, 5)] * 2

@@ -10,6 +10,7 @@ import logging
 import random
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 from functools import cached_property
 from importlib.metadata import version
 
@@ -342,7 +343,7 @@ class Node:
             starter = worker_starter(training.threads, CONTROL_NICENESS)
             test_set = self.home.test_set if self.home.test_set.exists() else None
             background = make_trainer(self.home.run / "control", starter, stack, self.trainer.gpus)
-            controls = Controls(tools, background, test_set)
+            controls = Controls(replace(tools, context=lambda: self.participant.context()), background, test_set)
         self._controls, self._report_problems = controls, tools.report_problems
         self.scorer = Scorer(self.chain, tools, background, test_set)
         return DutyRunner(

@@ -84,7 +84,7 @@ def accuracies(model: str, output: Path, seeds: int) -> list[float]:
     file = output.with_suffix(".toml")
     settings = f"clients = 8\nrounds = {ROUNDS}\nseeds = {[*range(1, seeds + 1)]}"
     file.write_text(f'name = "copy"\n{model}\n{settings}\nmethods = [{{ name = "prior-rows" }}]')
-    command = [Path(sys.executable).with_name("bflnode"), "experiment", "run", file, "-o", output, "--workers=1"]
+    command = [Path(sys.executable).with_name("bflnode"), "experiment", "run", file, "-o", output, "--jobs=1"]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     with (output / "rounds.csv").open() as rows:
         return [float(row["post"]) for row in csv.DictReader(rows) if int(row["round"]) == ROUNDS]

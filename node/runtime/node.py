@@ -68,6 +68,7 @@ from bflnode.node.p2p.transport.hosts import host_part
 from bflnode.node.p2p.transport.late_nursery import LateNursery
 from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.p2p.transport.tunnel import usable_proxy
+from bflnode.node.privacy.context import Context
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.participation import awaited_sites
@@ -343,7 +344,7 @@ class Node:
             starter = worker_starter(training.threads, CONTROL_NICENESS)
             test_set = self.home.test_set if self.home.test_set.exists() else None
             background = make_trainer(self.home.run / "control", starter, stack, self.trainer.gpus)
-            controls = Controls(replace(tools, context=lambda: self.participant.context()), background, test_set)
+            controls = Controls(replace(tools, context=self._privacy_context), background, test_set)
         self._controls, self._report_problems = controls, tools.report_problems
         self.scorer = Scorer(self.chain, tools, background, test_set)
         return DutyRunner(
@@ -360,6 +361,10 @@ class Node:
             is_far_behind=lambda: self.synchroniser.is_far_behind,
             is_current=self._is_current,
         )
+
+    def _privacy_context(self) -> Context:
+        """The duty runner's, for the parts that are made before it."""
+        return self.participant.context()
 
     def _make_unjailer(self) -> Unjailer:
         receipt, is_enabled = self.home.unjail_receipt, self.configuration.signing.auto_unjail

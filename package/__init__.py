@@ -20,13 +20,21 @@ __version__ = version("bflnode")
 _compat.install()
 
 
-def load_model(source: "str | Path | bytes", *, architecture: str = "") -> "LoadedModel":
+def load_model(
+    source: "str | Path | bytes",
+    *,
+    architecture: str = "",
+    recipe: "str | Path | None" = None,
+    home: "str | Path | None" = None,
+) -> "LoadedModel":
     """Load a trained model as a torch module in evaluation mode.
 
     Args:
         source: a file written by `bflnode model get`, its bytes, or a node's model URL such as
             `http://127.0.0.1:26657/model?cluster=0`.
         architecture: an architecture id such as `mlp/1x8x8/10`; required for a file without metadata.
+        recipe: the folder of an own model's code. It must have the task's hash, and runs in this process.
+        home: instead of `recipe`, a node's home that has approved that code without a sandbox.
 
     Returns:
         A module from images (samples, channels, height, width) to logits, with `input_shape` and `class_names`.
@@ -37,6 +45,8 @@ def load_model(source: "str | Path | bytes", *, architecture: str = "") -> "Load
         ValueError: the file is not a model or is damaged; the message says what to do.
         bflnode.client.UnreachableError: the node does not respond.
     """
+    from bflnode.node.config.home import Home, expanded
     from bflnode.node.data.model_files import load_model  # loads torch, which nobody else should have to wait for
 
-    return load_model(source, architecture)
+    code = None if recipe is None else expanded(recipe)
+    return load_model(source, architecture, code, None if home is None else Home(expanded(home)))

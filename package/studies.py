@@ -1,4 +1,4 @@
-"""Public API for statistical analyses, with results in the style of statsmodels.
+"""Public API for notebooks: testnets, training, and statistical analyses in the style of statsmodels.
 
     from bflnode.studies import connect
 
@@ -20,6 +20,8 @@ from bflnode.node.studies.publication import Quote
 from bflnode.node.studies.results import Results, WaldTest
 from bflnode.node.studies.study import Node, Plan, Study, connect
 from bflnode.node.studies.task import AnalysisTask
+from bflnode.node.studies.testnet import Testnet, start_testnet
+from bflnode.node.studies.training import TrainingResults, TrainingTask
 
 __all__ = [
     "AnalysisFailed",
@@ -38,7 +40,11 @@ __all__ = [
     "Study",
     "StudyError",
     "Summary",
+    "Testnet",
+    "TrainingResults",
+    "TrainingTask",
     "UnreachableError",
     "WaldTest",
     "connect",
+    "start_testnet",
 ]

@@ -68,7 +68,7 @@ def representations(classifier: Classifier, inputs: Inputs) -> NDArray[np.float3
 
     Not finite where a model's own weights overflow.
     """
-    return _in_batches(classifier, classifier.representation, inputs)
+    return forward_in_batches(classifier, classifier.representation, inputs)
 
 
 def may_overflow(classifier: Classifier, inputs: Inputs) -> bool:
@@ -90,7 +90,7 @@ def may_overflow(classifier: Classifier, inputs: Inputs) -> bool:
             largest.extend((values.square().sum().item(), scaled.item()))
 
     hooks = [layer.register_forward_hook(look) for layer in layers]
-    _in_batches(classifier, classifier.representation, inputs)
+    forward_in_batches(classifier, classifier.representation, inputs)
     for hook in hooks:
         hook.remove()
     return not all(value <= SURELY_FINITE for value in largest)
@@ -110,7 +110,7 @@ def _magnitudes(layer: nn.Module) -> nn.Module:
 
 def logits(module: nn.Module, inputs: Inputs) -> NDArray[np.float64]:
     """The logits (samples, classes) that a module gives for inputs, `finite`, in batches of `INFERENCE_BATCH`."""
-    return finite(_in_batches(module, module, inputs))
+    return finite(forward_in_batches(module, module, inputs))
 
 
 def finite(found: NDArray[np.float32]) -> NDArray[np.float64]:
@@ -132,7 +132,8 @@ def inference_batch(module: nn.Module, inputs: Inputs) -> int:
     return min(INFERENCE_BATCH, max(1, limit // prod(inputs.shape[1:]))) if limit else INFERENCE_BATCH
 
 
-def _in_batches(module: nn.Module, layer: nn.Module, inputs: Inputs) -> NDArray[np.float32]:
+def forward_in_batches(module: nn.Module, layer: nn.Module, inputs: Inputs) -> NDArray[np.float32]:
+    """The outputs of a part of a module, or of the module itself, in evaluation mode."""
     device = next(module.parameters()).device
     module.eval()
     size = inference_batch(module, inputs)

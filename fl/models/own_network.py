@@ -28,7 +28,7 @@ from .networks import Classifier, set_tensors
 from .own_head import OwnModelError, find_head, logits_of, verify_head
 from .roles import TensorRoles
 
-__all__ = ["OwnClassifier", "OwnModelError", "OwnNetwork", "own_network"]
+__all__ = ["OwnClassifier", "OwnModelError", "OwnNetwork", "own_network", "seeded"]
 
 Loss = Callable[[Any, torch.Tensor], torch.Tensor]
 """The mean loss of a batch, from the model's outputs and the targets."""
@@ -173,7 +173,7 @@ class OwnNetwork(Architecture):
         shape = tuple(batch.shape[1:])
         if self.head is not None and self.input_shape and self.input_shape != shape:
             raise OwnModelError(f"a sample has the shape {shape}, but the model takes {self.input_shape}: resize it")
-        with _seeded(0), torch.no_grad(), ExitStack() as hooks:
+        with seeded(0), torch.no_grad(), ExitStack() as hooks:
             for layer in self.template.modules():
                 if not isinstance(layer, torch.jit.ScriptModule):
                     hooks.enter_context(layer.register_forward_pre_hook(_refuse_template))
@@ -193,7 +193,7 @@ class OwnNetwork(Architecture):
         if not _convolutions(self.template):
             return False
         try:
-            with _seeded(0), torch.no_grad():
+            with seeded(0), torch.no_grad():
                 replace(self, is_channels_last=True).build().train()(batch[[0, -1]])
         except (RuntimeError, ValueError):
             return False
@@ -251,7 +251,7 @@ def _class_names(code: Any, classes: int) -> tuple[str, ...]:
 
 
 @contextmanager
-def _seeded(seed: int) -> Iterator[None]:
+def seeded(seed: int) -> Iterator[None]:
     """Seed the global CPU generators, and afterwards restore their state, which may be secret."""
     with ExitStack() as restore:
         restore.callback(random.setstate, random.getstate())
@@ -264,7 +264,7 @@ def _seeded(seed: int) -> Iterator[None]:
 
 
 def _built(builder: Callable[[], object], seed: int) -> nn.Module:
-    with _seeded(seed):
+    with seeded(seed):
         model = builder()
     if not isinstance(model, nn.Module):
         raise OwnModelError(f"build_model returns a {type(model).__name__}: return a torch.nn.Module, or define train")

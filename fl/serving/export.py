@@ -7,29 +7,24 @@ Both give the probability of every class, and contain the task's encoder. A grap
 its tokenizer beside `about`. Importing this imports torch.
 """
 
-import io
 import json
 import math
-import warnings
 from collections.abc import Iterator
 from typing import Any
 
 import torch
 from torch import nn
 
-from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.encoders import Encoder
 from bflnode.fl.images.intensity import Intensity
 from bflnode.fl.tables.encoding import MAX_INPUT, PRESENT
 from bflnode.fl.tables.schemas.columns import NumberColumn, SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
 
-ABOUT = "about.json"
+from .program import ABOUT as ABOUT
+from .program import EXAMPLES, Signature, exported_file
 
 TOKENIZER = "tokenizer.json"
-
-_EXAMPLES = 2
-"""Samples in the input that the program is made with; it takes any number."""
 
 
 class FromImages(nn.Module):
@@ -50,7 +45,7 @@ class FromImages(nn.Module):
         self.intensity = intensity
         self.size = None if encoder is None else encoder.spec.size
         shape = input_shape if self.size is None else (3, self.size + 5, self.size + 7)
-        self.example = torch.zeros((_EXAMPLES, *shape), dtype=torch.uint8 if intensity is None else torch.float32)
+        self.example = torch.zeros((EXAMPLES, *shape), dtype=torch.uint8 if intensity is None else torch.float32)
 
     def forward(self, images: torch.Tensor) -> torch.Tensor:
         """Scale them as training does."""
@@ -92,7 +87,7 @@ class FromRows(nn.Module):
         self.classifier = classifier
         self.clip = min(schema.clip, MAX_INPUT)
         self.is_numeric = schema.numeric_target is not None
-        self.example = torch.zeros((_EXAMPLES, len(schema.columns)))
+        self.example = torch.zeros((EXAMPLES, len(schema.columns)))
         places, traits, codes = zip(
             *(
                 (place, traits, column.missing if isinstance(column, NumberColumn) else ())
@@ -132,7 +127,6 @@ def program_file(module: FromImages | FromRows | FromTokens, form: str, about: d
     Raises:
         DatasetError: what ONNX needs isn't installed.
     """
-    module.eval()
     extras, free = {ABOUT: json.dumps(about, ensure_ascii=False)}, torch.export.Dim.DYNAMIC
     axes: dict[int, Any] = {0: torch.export.Dim("samples")}
     if isinstance(module, FromTokens):
@@ -143,24 +137,7 @@ def program_file(module: FromImages | FromRows | FromTokens, form: str, about: d
     if isinstance(module, FromImages) and module.size is not None:
         axes = {0: free, 2: free, 3: free}
     output = "predictions" if isinstance(module, FromRows) and module.is_numeric else "probabilities"
-    with warnings.catch_warnings(action="ignore"):
-        program = torch.export.export(module, examples, dynamic_shapes=(axes,) * len(examples))
-        for step in program.graph.nodes:
-            step.meta.pop("stack_trace", None)  # names the paths of this installation
-        if form == "torch":
-            file = io.BytesIO()
-            torch.export.save(program, file, extra_files=extras)
-            return file.getvalue()
-        try:
-            graph = torch.onnx.export(program, dynamo=True, input_names=names, output_names=[output], verbose=False)
-        except ImportError as error:
-            raise DatasetError("ONNX files need more packages: install bflnode[onnx]") from error
-    assert graph is not None
-    for operator in graph.model.graph:
-        operator.metadata_props.clear()
-    graph.model.metadata_props.update({name.removesuffix(".json"): text for name, text in extras.items()})
-    content: bytes = graph.model_proto.SerializeToString()
-    return content
+    return exported_file(module, Signature(dict(zip(names, examples, strict=True)), axes, output), form, extras)
 
 
 def _resize_rows(pixels: torch.Tensor, size: int) -> torch.Tensor:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.rejection import Rejection
-from bflnode.fl.data.manifest import FIRST_VERSION, ManifestError
+from bflnode.fl.data.manifest import FIRST_VERSION, ManifestError, ModuleSpec, TaskManifest
 from bflnode.fl.data.samples import DatasetError, numbered_classes
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.models.model_file import (
@@ -26,10 +26,12 @@ from bflnode.fl.tables.schemas.columns import SchemaError
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.api.errors import InspectionError, missing_manifest
+from bflnode.node.config.home import Home
 from bflnode.node.formatting import without_password
 from bflnode.node.task_profile import defines_inputs
 
 from .datasets import summary
+from .recipes import RecipeStore
 
 if TYPE_CHECKING:
     from bflnode.fl.data.samples import LabelledData
@@ -42,7 +44,9 @@ RECIPE_USE = (
 )
 
 
-def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel":
+def load_model(
+    source: str | Path | bytes, architecture_id: str, code: Path | None = None, home: Home | None = None
+) -> "LoadedModel":
     """See `bflnode.load_model`."""
     name = "the model" if isinstance(source, bytes) else str(source)
     name = without_password(name) if name.startswith(("http://", "https://")) else name
@@ -54,7 +58,9 @@ def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel
                 "has no metadata: get it with `bflnode model get --described`, or give its architecture"
             )
         if not defines_inputs(chosen):
-            raise ModelFileError(f"belongs to a recipe, whose code bflnode does not load here: {RECIPE_USE}")
+            return _load_own_model(weights, description, code, home)
+        if code is not None:
+            raise ModelFileError("is a built-in model: leave out `recipe`")
         model = task_model(chosen, description.manifest.encode() if description else b"")
         found = model.network
         names = description.class_names if description else numbered_classes(found.classes)
@@ -69,6 +75,40 @@ def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel
     except (ModelFileError, ManifestError, UnknownArchitecture, InvalidWeights, SchemaError) as error:
         fault = str(error) if isinstance(error, ModelFileError) else f"cannot be loaded: {error}"
         raise ModelFileError(f"{name} {fault}") from error
+
+
+def _load_own_model(
+    weights: bytes, description: ModelDescription | None, code: Path | None, home: Home | None
+) -> "LoadedModel":
+    """A file never decides which code runs: the caller names the folder, or a home whose owner has approved it."""
+    text = description.manifest if description else ""
+    manifest = TaskManifest.from_bytes(text.encode()) if text else TaskManifest()
+    if manifest.module is None:
+        raise ModelFileError(f"belongs to a recipe, whose code bflnode does not load here: {RECIPE_USE}")
+    spec = manifest.recipe
+    assert spec is not None, "a module is part of a recipe"
+    if code is None and home is not None:
+        store = RecipeStore(home)
+        approval = next((one for one in store.approvals() if one.digest == spec.digest), None)
+        code = None if approval is None else store.place(spec.architecture_id) / "code"
+        if approval is not None and (approval.sandbox or approval.python):
+            raise ModelFileError(
+                "has code that is approved only for a sandbox or another interpreter: to run it in this process, "
+                f"give recipe={str(code)!r}"
+            )
+    if code is None:
+        raise ModelFileError(
+            f"needs the code of recipe {spec.name} ({spec.digest[:12]}), which will run in this process: give its "
+            "folder as `recipe`, or a `home` that has approved it"
+        )
+    from bflnode.fl.serving.loaded_own_model import LoadedOwnModel, imported_network
+
+    return LoadedOwnModel(imported_network(code, spec), manifest.module, weights, content_id(weights))
+
+
+def own_module(found: Mapping[str, Any]) -> ModuleSpec | None:
+    """The description of a model that is a recipe's and that bflnode trains; raises as `task_model_of`."""
+    return None if found["defines_inputs"] else task_model_of(found).manifest.module
 
 
 def export_program(
@@ -159,11 +199,11 @@ def description_of(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescr
     """
     model, version = task_model_of(found), found.get("input_version", FIRST_VERSION)
     if found.get("manifest"):
-        schema = _schema_text(found)
+        schema, module = _schema_text(found), model.manifest.module
         return ModelDescription(
             found["id"],
             model.id,
-            model.manifest.class_names,
+            model.manifest.class_names if module is None else module.class_names or numbered_classes(module.classes),
             schema,
             manifest_bytes(model).decode(),
             input_version=version,

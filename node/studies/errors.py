@@ -5,6 +5,8 @@ from contextlib import contextmanager
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.formulas.terms import PlanError
+from bflnode.fl.models.model_file import ModelFileError
+from bflnode.fl.recipes.installation import RecipeError
 from bflnode.node.api.errors import QuestionError, UnreachableError
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import TomlFileError
@@ -12,6 +14,8 @@ from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.operations.errors import NodeStoppedError, OperationError
 from bflnode.node.reports.analysis_plots import FigureError
 from bflnode.node.tasks.builder import OrderError
+from bflnode.node.testnets.processes import TestnetError
+from bflnode.node.workers.launcher_messages import LauncherError
 from bflnode.storage.errors import StorageError
 
 
@@ -48,5 +52,9 @@ def translated(kind: type[StudyError] = StudyError) -> Iterator[None]:
         raise UnreachableError(str(error)) from None
     except (OperationError, QuestionError) as error:
         raise kind(str(error)) from None
-    except (HomeError, StorageError, SignerError) as error:
+    except TestnetError as error:
+        raise StudyError("\n  | ".join([str(error), *error.log])) from None
+    except RecipeError as error:
+        raise StudyError("\n  | ".join([str(error), *error.output.splitlines()])) from None
+    except (HomeError, StorageError, SignerError, LauncherError, ModelFileError) as error:
         raise StudyError(str(error)) from None

@@ -11,7 +11,7 @@ from pydantic import ValidationError
 
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.node.api.learning_types import Task
+from bflnode.node.api.learning_types import Task, TaskLine
 from bflnode.node.config.home import Home
 from bflnode.node.config.toml_file import first_fault
 from bflnode.node.formatting import tokens_text
@@ -22,9 +22,11 @@ from bflnode.node.operations.quote import Plan, plan_text
 from bflnode.node.operations.review import has_settings_of, review_draft
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.tasks.publish import Draft
+from bflnode.node.tasks.recipe_task import RecipeSite
 from bflnode.node.tasks.task_file import Order
 
 from .errors import PublicationError, SettingsError, translated
+from .sites import Sites
 from .task import AnalysisTask, Report
 
 HASH_DIGITS = 8
@@ -69,12 +71,16 @@ class Request:
     settings: Mapping[str, Any]
     report: Report
     is_named: bool
+    sites: Sites | None = None
+    recipe_site: RecipeSite | None = None
+
+    _REPEATING = "To run the same analyses again"
 
     def quote(self) -> Quote:
         """Review the task without publishing it."""
         order = self._draft()
         with translated(), open_reader(self.home) as reader:
-            plan, earlier = review_draft(reader, self.home, order), _earlier_task(reader, order)
+            plan, earlier = review_draft(reader, self.home, order), self._earlier_task(reader, order)
         if earlier is not None:
             return Quote(plan["name"], 0.0, "", AnalysisTask(self.home, earlier, self.report), plan)
         with translated():
@@ -83,18 +89,25 @@ class Request:
 
     def publish(self) -> AnalysisTask:
         """The earlier task for this request, or else a new one once a block has it."""
+        task = AnalysisTask(self.home, self.find_or_send(), self.report)
+        if self.sites is not None:
+            self.sites.approve(task)
+        return task
+
+    def find_or_send(self) -> Task:
+        """The chain's record of that task."""
         order = self._draft()
         with translated(PublicationError), open_reader(self.home) as reader:
-            if (found := _earlier_task(reader, order)) is None:
+            if (found := self._earlier_task(reader, order)) is None:
                 found = self._send(reader, order)
             else:
                 self.report(
-                    f"Reusing task {found['name']} (number {found['number']}), and paying nothing. To run the same "
-                    "analyses again, give another name."
+                    f"Reusing task {found['name']} (number {found['number']}), and paying nothing. "
+                    f"{self._REPEATING}, give another name."
                 )
                 if not has_settings_of(found, order.body):
                     self.report("Warning: it keeps its own settings, such as reward and participants, which differ.")
-        return AnalysisTask(self.home, found, self.report)
+        return found
 
     def _send(self, reader: Reader, order: Draft) -> Task:
         plan = review_draft(reader, self.home, order)
@@ -102,6 +115,8 @@ class Request:
         for note in plan["notes"]:
             if note.startswith("Warning"):
                 self.report(note)
+        if self.sites is not None:
+            self.sites.prepare(order)
         try:
             sent = publish_draft(reader, self.home, order, notify=self.report)
         except KeyboardInterrupt:
@@ -119,24 +134,30 @@ class Request:
             settings = Order.model_validate(self.settings)
         except ValidationError as error:
             raise SettingsError(": ".join(filter(None, first_fault(error)))) from None
+        site = self.recipe_site if settings.needs_code_approval else None
         with translated(SettingsError):
-            order = draft_task(self.home, settings, Path(), notify=self.report)
+            order = draft_task(self.home, settings, Path(), site=site, notify=self.report)
         if self.is_named:
             return order
-        digest = hashlib.sha256(_query(record_to_json(order.body.terms)).encode()).hexdigest()
+        digest = hashlib.sha256(self._identity(order).encode()).hexdigest()
         name = f"{settings.name[: MAX_NAME - HASH_DIGITS - 1]}-{digest[:HASH_DIGITS]}"
         return replace(order, body=replace(order.body, specification=replace(order.body.specification, name=name)))
 
+    def _identity(self, order: Draft) -> str:
+        return _query(record_to_json(order.body.terms))
 
-def _earlier_task(reader: Reader, order: Draft) -> Task | None:
-    """This account's newest task with the draft's name and query, in whatever state."""
-    own, wanted = reader.account()["account"], _query(record_to_json(order.body.terms))
-    for line in reversed(reader.tasks()):
-        if (line["requester"], line["name"]) == (own, order.body.specification.name) and not line["has_model"]:
-            found = reader.task(reference=line["id"])
-            if found["terms"] is not None and _query(found["terms"]) == wanted:
-                return found
-    return None
+    def _earlier_task(self, reader: Reader, order: Draft) -> Task | None:
+        """This account's newest task that has the draft's name, and that the draft repeats."""
+        wanted = reader.account()["account"], order.body.specification.name
+        namesakes = (line for line in reversed(reader.tasks()) if (line["requester"], line["name"]) == wanted)
+        return next(filter(None, (self._repeated(reader, line, order) for line in namesakes)), None)
+
+    def _repeated(self, reader: Reader, line: TaskLine, order: Draft) -> Task | None:
+        """The task, if it has the draft's query, in whatever state."""
+        if line["has_model"]:
+            return None
+        found = reader.task(reference=line["id"])
+        return found if found["terms"] is not None and _query(found["terms"]) == self._identity(order) else None
 
 
 def _query(terms: Mapping[str, Any]) -> str:

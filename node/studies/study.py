@@ -22,10 +22,16 @@ from bflnode.node.tasks.task_file import merge_settings, setting_schemas
 
 from .errors import SettingsError, StudyError, translated
 from .publication import Quote, Request
+from .sites import Sites
 from .task import AnalysisTask, Report
+from .training import TrainingTask
+from .training_request import RECIPE_FUNCTIONS, SAMPLE_KEYS, SHORTHANDS, TrainingRequest, training_settings
 
 _RESERVED = ("name", "schema", "analysis", "analyses", "evaluate")
 """Keys of a task file that the classes set themselves."""
+
+_TRAINING_KEYS = ("name", "schema", "outcome", "event", "columns")
+"""Keys of a training task that a study sets itself, or takes for each analysis."""
 
 Added = TypeVar("Added")
 
@@ -95,7 +101,7 @@ class Plan(_Analyses["Plan"]):
         (first, *others), study = self._analyses, self._study
         analyses = {"analyses": self._analyses} if others or "name" in first else first
         table = {**self._settings, **analyses, "schema": study.dictionary, "name": self._name or study.name}
-        return Request(study.node.home, table, study.node.report, is_named=bool(self._name))
+        return Request(study.node.home, table, study.node.report, is_named=bool(self._name), sites=study.node.sites)
 
     def __repr__(self) -> str:
         lines = (", ".join(f"{key}={value!r}" for key, value in one.items()) for one in self._analyses)
@@ -110,7 +116,7 @@ class Study(_Analyses[AnalysisTask]):
 
     def __init__(self, node: "Node", name: str, dictionary: Schema, settings: Mapping[str, Any]) -> None:
         self.node, self.name, self.dictionary = node, name, dictionary
-        self._settings = {"reward": DEFAULT_REWARD, **_task_settings(settings)}
+        self._settings = {"reward": DEFAULT_REWARD, **node.sites.defaults, **_task_settings(settings)}
 
     def plan(self, name: str = "", **settings: Any) -> Plan:
         """An empty plan. `name` is its task's; by default, the study's name and a hash of the analyses."""
@@ -129,8 +135,49 @@ class Study(_Analyses[AnalysisTask]):
 class Node:
     """A node's home. It is opened for each call only, so the node may start and stop meanwhile."""
 
-    def __init__(self, home: Home, report: Report) -> None:
-        self.home, self.report = home, report
+    def __init__(self, home: Home, report: Report, sites: Sites | None = None) -> None:
+        self.home, self.report, self.sites = home, report, sites or Sites(home, report)
+
+    def train(self, model: str | Callable[[], Any] | None = None, *, data: str = "", **settings: Any) -> TrainingTask:
+        """Publish a training task and pay for it, unless this home has published the same one.
+
+        Args:
+            model: a built-in architecture such as "cnn", your `torch.nn.Module` class, or a function that builds the
+                module. By default, the settings or the dataset choose a built-in one.
+            data: this home's dataset that gives the input shape and the classes; needed if there are several.
+            settings: keys of a task file, such as `rounds`, `outcome` or `recipe`; `epochs`, `batch_size` and
+                `learning_rate`; and for your own model, the functions `load_data` and `loss`. `probe` and
+                `validation` also take a pair (inputs, labels).
+
+        Raises:
+            SettingsError: a setting is invalid, or the model cannot be built. Nothing was published.
+            PublicationError: the chain refuses the task.
+        """
+        known = [*_task_keys(), *_TRAINING_KEYS, *SHORTHANDS, *RECIPE_FUNCTIONS]
+        _require_keys(settings, known, "a training task", {*ANALYSIS_KEYS}, "an analysis of study()")
+        given = {
+            key: one if key in SAMPLE_KEYS and isinstance(one, tuple | list) else _plain(one)
+            for key, one in settings.items()
+            if one is not None
+        }
+        with translated():
+            table, site = training_settings(self.home, model, data, {**self.sites.defaults, **given})
+        request = TrainingRequest(self.home, table, self.report, bool(settings.get("name")), self.sites, site)
+        found, code = request.find_or_send(), _optional_path(table.get("recipe"))
+        task = TrainingTask(self.sites, found, self.report, code if code and code.is_dir() else None)
+        self.sites.approve(task, task.code)
+        return task
+
+    def training(self, reference: str | int, recipe: str | Path | None = None) -> TrainingTask:
+        """Any member's training task, by its name, number or id prefix.
+
+        `recipe` is the folder of its own model, which `model()` needs unless this home has approved that code.
+        """
+        with translated(), open_reader(self.home) as reader:
+            found = reader.task(reference=str(reference))
+        if not found["has_model"]:
+            raise StudyError(f"task {found['name']} is an analysis: use task({found['number']})")
+        return TrainingTask(self.sites, found, self.report, _optional_path(recipe))
 
     def study(self, name: str, dictionary: str | Path | Mapping[str, Any] | None = None, **settings: Any) -> Study:
         """A study. Nothing is published yet.
@@ -158,7 +205,7 @@ class Node:
         with translated(), open_reader(self.home) as reader:
             found = reader.task(reference=str(reference))
         if found["has_model"]:
-            raise StudyError(f"task {found['name']} trains a model: fetch it with `bflnode task result`")
+            raise StudyError(f"task {found['name']} trains a model: use training({found['number']})")
         return AnalysisTask(self.home, found, self.report)
 
     def tasks(self) -> list[AnalysisTask]:
@@ -174,11 +221,12 @@ class Node:
         return f"Node {self.home.root}"
 
 
-def _print_to_stderr(line: str) -> None:
+def print_to_stderr(line: str) -> None:
+    """The default `report`."""
     print(line, file=sys.stderr, flush=True)
 
 
-def connect(home: str | Path | None = None, *, report: Callable[[str], object] = _print_to_stderr) -> Node:
+def connect(home: str | Path | None = None, *, report: Callable[[str], object] = print_to_stderr) -> Node:
     """A node's home, running or stopped. Publishing needs it running.
 
     Args:
@@ -193,6 +241,10 @@ def connect(home: str | Path | None = None, *, report: Callable[[str], object] =
     with translated():
         folder = expanded(home or os.environ.get("BFLNODE_HOME") or DEFAULT_HOME)
         return Node(Home(folder.absolute()).require(), report)
+
+
+def _optional_path(path: str | Path | None) -> Path | None:
+    return None if path is None else expanded(path).absolute()
 
 
 def _analysis_keys() -> list[str]:
@@ -219,7 +271,9 @@ def _require_keys(
         if key in (others or ()):
             advice = f"give it to {place}"
         elif key == "dry_run":
-            advice = "write study.plan().cox(...).dry_run()"
+            advice = (
+                "use `bflnode task publish --dry-run`" if "loss" in known else "write study.plan().cox(...).dry_run()"
+            )
         else:
             close = get_close_matches(key, known, 1)
             advice = f"did you mean `{close[0]}`?" if close else "see the keys of a task file in the manual"
@@ -232,4 +286,6 @@ def _plain(value: Any) -> Any:
         return {key: _plain(inner) for key, inner in value.items() if inner is not None}
     if isinstance(value, list | tuple | range):
         return [_plain(inner) for inner in value]
+    if isinstance(value, os.PathLike):
+        return os.fspath(value)
     return value.tolist() if hasattr(value, "tolist") else value

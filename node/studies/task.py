@@ -1,8 +1,10 @@
-"""An analysis on the chain: its progress and its result."""
+"""A task on the chain and its progress, and the result of an analysis."""
 
 import math
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable
+from typing import TypeVar
 
 from bflnode.node.api.errors import UnreachableError
 from bflnode.node.api.learning_types import ENDED, Task, TaskLine
@@ -24,18 +26,26 @@ SLOW_ROUND_S = 20.0
 Report = Callable[[str], object]
 
 
-class AnalysisTask:
-    """A published analysis or plan. It lives on the chain, so it goes on without this object and this process.
+Outcome = TypeVar("Outcome")
+
+
+class PublishedTask(ABC):
+    """A published task. It lives on the chain, so it goes on without this object and this process.
 
     Attributes:
         name: the task's name.
         number: its position on the chain, by which commands can name it.
         id: its id in hexadecimal.
+        is_approved: whether this program has approved it for all sites, as a testnet does.
     """
+
+    _LOOKUP = "task"
+    """The method of `Node` that finds it again."""
 
     def __init__(self, home: Home, task: TaskLine, report: Report) -> None:
         self._home, self._report = home, report
         self.name, self.number, self.id = task["name"], task["number"], task["id"]
+        self.is_approved = False
 
     @property
     def status(self) -> str:
@@ -48,43 +58,6 @@ class AnalysisTask:
         with translated(), open_reader(self._home) as reader:
             return self._progress(reader, reader.task(reference=self.id), names_sites=True)
 
-    def wait(self, timeout: float | None = None) -> Results:
-        """Report the progress and then the cautions, and return the results. An interrupt does not stop the task.
-
-        Args:
-            timeout: the most seconds to wait; 0 only fetches a result that is there.
-
-        Raises:
-            AnalysisFailed: no analysis has a result. If only some failed, they are reported instead.
-            TimeoutError: the time has passed.
-            UnreachableError: the result is not on this disk, and the node is stopped.
-        """
-        if timeout is not None and not timeout >= 0:
-            raise ValueError(f"timeout is {timeout}: give seconds from 0 on, or None")
-        try:
-            with translated(), open_reader(self._home) as reader:
-                results = self._await_results(reader, math.inf if timeout is None else timeout)
-        except KeyboardInterrupt:
-            self._report(f"Interrupted. {self._resuming}")
-            raise
-        except UnreachableError as error:
-            error.add_note(self._resuming)
-            raise
-        for reason in own_objections(self._home, self.id):
-            self._report(printable(f"Only at this site: it objected anonymously to {reason}."))
-        try:
-            require_success(results.findings, self.name)
-        except AnalysisFailed as error:
-            error.add_note("Publishing the same analyses returns this task. To run them again, give another name.")
-            raise
-        for label, message in results.failures.items():
-            self._report(printable(f"Warning: analysis {label} failed: {message}"))
-        for heading, cautions in results.cautions.items():
-            self._report(printable(f"Cautions for {heading}:"))
-            for caution in cautions:
-                self._report(printable(f"- {caution['text']}"))
-        return results
-
     def cancel(self) -> None:
         """Cancel a task that this home published. Unspent escrow is refunded; raises `PublicationError`."""
         with translated(PublicationError), open_reader(self._home) as reader:
@@ -92,9 +65,27 @@ class AnalysisTask:
 
     @property
     def _resuming(self) -> str:
-        return f"The task goes on: call wait() again, or later connect(home).task({self.number}).wait()."
+        if self.is_approved:
+            return "The task goes on only while the testnet runs: if it does, call wait() again."
+        return f"The task goes on: call wait() again, or later connect(home).{self._LOOKUP}({self.number}).wait()."
 
-    def _await_results(self, reader: Reader, timeout_s: float) -> Results:
+    def _wait(self, outcome: Callable[[Reader, Task], Outcome | str], timeout: float | None) -> Outcome:
+        """Report the progress. `outcome` gives an ended task's result, or a line about the remaining step."""
+        if timeout is not None and not timeout >= 0:
+            raise ValueError(f"timeout is {timeout}: give seconds from 0 on, or None")
+        try:
+            with translated(), open_reader(self._home) as reader:
+                return self._await_results(reader, outcome, math.inf if timeout is None else timeout)
+        except KeyboardInterrupt:
+            self._report(f"Interrupted. {self._resuming}")
+            raise
+        except UnreachableError as error:
+            error.add_note(self._resuming)
+            raise
+
+    def _await_results(
+        self, reader: Reader, outcome: Callable[[Reader, Task], Outcome | str], timeout_s: float
+    ) -> Outcome:
         began = changed = time.monotonic()
         said, number = "", -1
         while True:
@@ -103,13 +94,12 @@ class AnalysisTask:
                 number, changed = task["round"], now
             is_late = now - began >= timeout_s
             if task["status"] not in ENDED:
+                self._check(task)
                 line = self._progress(reader, task, names_sites=is_late or now - changed > SLOW_ROUND_S)
-            elif (found := reader.analysis(self.id))["status"] == "unavailable":
-                line = "ended, but this node has yet to fetch the result from its peers"
-            elif found["status"] == "running":
-                raise StudyError(f"task {self.name} has ended without a result: see `bflnode task show {self.number}`")
+            elif isinstance(found := outcome(reader, task), str):
+                line = found
             else:
-                return Results(found, self.name)
+                return found
             if not reader.is_running:
                 raise UnreachableError(
                     f"no node runs on {self._home.root}, which lacks the result of task {self.name}: "
@@ -127,19 +117,30 @@ class AnalysisTask:
             awaited = [one["account"] for one in task["acceptance"]["awaited"]] if task["acceptance"] else []
             reason = f"; {printable(task['status_reason'])}" if task.get("status_reason") else ""
             return f"waiting for validators to accept it{self._named(awaited) if names_sites else ''}{reason}"
+        if task["status"] == "registration" and self.is_approved:
+            return "waiting for the sites to register"
         if task["status"] == "registration":
             joined = {one["account"] for one in task["participants"] if not one["is_leaving"]}
             sites = task["cohort"] or [one["account"] for one in reader.decisions()["members"]]
             others = self._named([account for account in sites if account not in joined])
-            is_private = (task["terms"] or {}).get("epsilon_milli")
-            command = f"bflnode task approve {self.number}{'' if is_private else ' --exact'}"
+            command = f"bflnode task approve {self.number}{self._approval_flags(task)}"
             needed = task["specification"]["clients_start"]
             return f"{len(joined)} of {needed} sites have approved; waiting for `{command}`{others}"
         if task["status"] in ENDED:
             return task["status"]
         awaited = task.get("waiting_for", []) if names_sites else []
         sites_text = f"; waiting{self._named(awaited)}" if awaited else ""
-        return f"round {task['round']} of at most {task['rounds']}, including disclosure checks{sites_text}"
+        return self._round_text(task) + sites_text
+
+    @abstractmethod
+    def _approval_flags(self, task: Task) -> str: ...
+
+    @abstractmethod
+    def _round_text(self, task: Task) -> str: ...
+
+    def _check(self, _task: Task, /) -> None:
+        """Raise if the open task cannot succeed."""
+        return
 
     def _named(self, accounts: list[str]) -> str:
         """Such as " at north (3fa9…), south (77c1…)", by the owner's names or else those of decisions."""
@@ -150,3 +151,48 @@ class AnalysisTask:
 
     def __repr__(self) -> str:
         return f"Task {self.name} (number {self.number})"
+
+
+class AnalysisTask(PublishedTask):
+    """A published analysis or plan."""
+
+    def wait(self, timeout: float | None = None) -> Results:
+        """Report the progress and then the cautions, and return the results. An interrupt does not stop the task.
+
+        Args:
+            timeout: the most seconds to wait; 0 only fetches a result that is there.
+
+        Raises:
+            AnalysisFailed: no analysis has a result. If only some failed, they are reported instead.
+            TimeoutError: the time has passed.
+            UnreachableError: the result is not on this disk, and the node is stopped.
+        """
+        results: Results = self._wait(self._outcome, timeout)
+        for reason in own_objections(self._home, self.id):
+            self._report(printable(f"Only at this site: it objected anonymously to {reason}."))
+        try:
+            require_success(results.findings, self.name)
+        except AnalysisFailed as error:
+            error.add_note("Publishing the same analyses returns this task. To run them again, give another name.")
+            raise
+        for label, message in results.failures.items():
+            self._report(printable(f"Warning: analysis {label} failed: {message}"))
+        for heading, cautions in results.cautions.items():
+            self._report(printable(f"Cautions for {heading}:"))
+            for caution in cautions:
+                self._report(printable(f"- {caution['text']}"))
+        return results
+
+    def _outcome(self, reader: Reader, task: Task) -> Results | str:
+        found = reader.analysis(task["id"])
+        if found["status"] == "unavailable":
+            return "ended, but this node has yet to fetch the result from its peers"
+        if found["status"] == "running":
+            raise StudyError(f"task {self.name} has ended without a result: see `bflnode task show {self.number}`")
+        return Results(found, self.name)
+
+    def _approval_flags(self, task: Task) -> str:
+        return "" if (task["terms"] or {}).get("epsilon_milli") else " --exact"
+
+    def _round_text(self, task: Task) -> str:
+        return f"round {task['round']} of at most {task['rounds']}, including disclosure checks"

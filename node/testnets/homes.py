@@ -453,7 +453,7 @@ def _make_genesis(
         name=f"testnet-{_in_ascii(directory.name)}"[:64],
         time_ms=int(time.time() * 1000),
         mode=Mode.CACC,
-        parameters=_local_parameters(options),
+        parameters=local_parameters(options),
         accounts=tuple(GenesisAccount(account, POCKET) for account in accounts),
         validators=tuple(Validator(account, STAKE) for account in validators),
         queue=(),
@@ -500,7 +500,7 @@ def _local_deadlines(nodes: int) -> Deadlines:
     return replace(TESTNET.deadlines, aggregate_ms=max(TESTNET.deadlines.aggregate_ms, 1_000 * nodes))
 
 
-def _local_parameters(options: TestnetOptions) -> Parameters:
+def local_parameters(options: TestnetOptions) -> Parameters:
     """Time-outs for nodes that share one machine: what each of them needs grows with their number.
 
     Bonds and jail end after minutes and not after weeks, so that one can see it happen. A chain of the first edition
@@ -537,12 +537,15 @@ def _fill_home(
     """Give a home the genesis, the task's files, the test set and its settings."""
     shutil.copy(directory / "test.npz", home.test_set)
     shutil.copytree(directory / "blobs", home.blobs)
-    limits = connection_limits(options.nodes)
-    settings: dict[str, Any] = {
+    home.configuration_file.write_text(tomli_w.dumps(node_settings(home, ports, options)), encoding="utf-8")
+    set_up_home(home, directory / "genesis.json", HomeSetup(peers=tuple(peers), accepts_task_epsilon=True))
+
+
+def node_settings(home: Home, ports: tuple[int, int], options: TestnetOptions) -> dict[str, Any]:
+    """The settings of a node that listens on loopback, with its ports for peers and for RPC."""
+    return {
         "name": home.root.name,
-        "p2p": {"host": "127.0.0.1", "port": ports[0], **limits},
+        "p2p": {"host": "127.0.0.1", "port": ports[0], **connection_limits(options.nodes)},
         "rpc": {"host": "127.0.0.1", "port": ports[1]},
         **settings_to_look_at(options),
     }
-    home.configuration_file.write_text(tomli_w.dumps(settings), encoding="utf-8")
-    set_up_home(home, directory / "genesis.json", HomeSetup(peers=tuple(peers), accepts_task_epsilon=True))

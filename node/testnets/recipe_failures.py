@@ -7,7 +7,10 @@ from pathlib import Path
 from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
+from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.queries.reader import open_reader
+from bflnode.storage.home_lock import running_pid
 
 from .folder import Testnet
 from .processes import LOG_TAIL_LINES, NodeStatus, TestnetError
@@ -60,8 +63,29 @@ class RecipeFailures:
         return list(RecipeStore(self._testnet.home(name)).place(self._task.architecture).glob("logs/*.log"))
 
     def _output(self, name: str) -> list[str]:
-        logs = self._logs(name)
-        return [line for log in logs for line in log.read_text("utf-8", "replace").splitlines()[-LOG_TAIL_LINES:]]
+        return _last_lines(self._logs(name))
+
+
+def training_failure(home: Home, task: str) -> str:
+    """The reason why a node cannot train a published task, followed by its recipe's output; empty if it can."""
+    if running_pid(home.root) is None:
+        return f"its node has stopped: see {home.log_file}"
+    try:
+        with open_reader(home) as reader:
+            duties, found = reader.health().get("duties", ()), reader.task(reference=task)
+    except (UnreachableError, RpcError):
+        return ""
+    failing = {(one["duty"], one["task"], one["round"]) for one in duties if one["error_type"] == "JobError"}
+    if failing.isdisjoint({("Train", task, found["round"]), ("Register", task, 0)}):
+        return ""
+    lines = [found["obstacle"] or f"see {home.log_file}"]
+    if found["needs_code_approval"]:
+        lines += _last_lines(list(RecipeStore(home).place(found["architecture"]).glob(f"logs/{task[:32]}-*.log")))
+    return "\n  | ".join(lines)
+
+
+def _last_lines(logs: Sequence[Path]) -> list[str]:
+    return [line for log in logs for line in log.read_text("utf-8", "replace").splitlines()[-LOG_TAIL_LINES:]]
 
 
 def _training_obstacle(node: NodeStatus) -> str:

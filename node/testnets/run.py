@@ -6,15 +6,15 @@ What belongs here: the order of these steps and their deadlines. Each step is so
 
 import json
 import signal
+import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
 from bflnode.consensus.chain.terms import NO_BLOB
-from bflnode.fl.support.progress import Progress
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.api.named_metrics import has_baseline_metrics, stage_metrics
@@ -88,7 +88,7 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
     """
     timings = Timings()
     view.step(f"{'encoding the data, ' if options.encoder else ''}creating homes, starting the launcher")
-    with _launched(directory, options, timings, view.read) as (testnet, client):
+    with launched(directory, lambda: make_testnet(directory, options, view.read), timings) as (testnet, client):
         view.step("starting nodes")
         processes.up(testnet)
         timings.lap("start")
@@ -109,17 +109,18 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
 
 
 @contextmanager
-def _launched(
-    directory: Path, options: TestnetOptions, timings: Timings, progress: Progress
+def launched(
+    directory: Path, make_homes: Callable[[], Testnet], timings: Timings | None = None
 ) -> Iterator[tuple[Testnet, LauncherClient]]:
     """Homes and a launcher; at the end no process of theirs is left."""
+    timings = timings or Timings()
     require_unused(directory)
     try:
         starting = begin_launcher(directory / "run", is_tied=True)
     except OSError as error:
         raise HomeError(f"cannot make a testnet in {directory}: {error.strerror}: choose another folder") from error
     try:
-        testnet = make_testnet(directory, options, progress)
+        testnet = make_homes()
         timings.lap("homes")
         running = starting.wait()
         timings.lap("launcher")
@@ -139,7 +140,8 @@ def _launched(
 @contextmanager
 def _uninterrupted() -> Iterator[None]:
     """A second Ctrl-C must not stop us from stopping the nodes: that takes a minute at most."""
-    previous = {number: signal.signal(number, signal.SIG_IGN) for number in INTERRUPTIONS}
+    numbers = INTERRUPTIONS if threading.current_thread() is threading.main_thread() else ()
+    previous = {number: signal.signal(number, signal.SIG_IGN) for number in numbers}
     try:
         yield
     finally:

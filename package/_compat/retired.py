@@ -221,9 +221,22 @@ RETIRED = {
     "node.commands.proofs.proof": {
         "COPY_BYTES": "_compat.names.commands.proofs_proof",
     },
+    "node.commands.training.chosen_model": {
+        "FETCH_WAIT_S": "node.operations.local_models",
+        "POLL_S": "node.operations.local_models",
+        "ask_peers": "node.operations.local_models",
+        "dataset_file": "node.operations.local_models",
+        "own_data": "node.operations.local_models",
+    },
     "node.commands.training.models": {
         "SHOWN_PREDICTIONS": "node.commands.training.predictions",
         "model_predict": "node.commands.training.predictions",
+    },
+    "node.commands.training.predictor": {
+        "Predictor": "_compat.names.commands.training_predictor",
+        "choose_predictor": "_compat.names.commands.training_predictor",
+        "require_fit": "node.operations.predictor",
+        "trained_model": "node.operations.predictor",
     },
     "node.commands.training.task_result": {
         "RESULT_WAIT_S": "node.operations.results",

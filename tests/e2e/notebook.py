@@ -6,6 +6,7 @@ python notebook.py NOTEBOOK all
 
 import ast
 import json
+import linecache
 import sys
 import time
 from pathlib import Path
@@ -18,10 +19,11 @@ def cells(notebook: Path) -> list[str]:
 
 def run_cell(source: str, names: dict) -> str:
     """Execute a cell, and return what Jupyter would display for its last expression."""
-    body = ast.parse(source).body
+    body, file = ast.parse(source).body, f"/cell/{hash(source)}.py"
+    linecache.cache[file] = (len(source), None, source.splitlines(keepends=True), file)  # as IPython does
     last = body.pop().value if isinstance(body[-1], ast.Expr) else ast.parse("None", mode="eval").body
-    exec(compile(ast.Module(body, []), "cell", "exec"), names)  # noqa: S102 - the project's own notebook
-    value = eval(compile(ast.Expression(last), "cell", "eval"), names)
+    exec(compile(ast.Module(body, []), file, "exec"), names)  # noqa: S102 - the project's own notebook
+    value = eval(compile(ast.Expression(last), file, "eval"), names)
     rich = getattr(value, "_repr_svg_", None) or getattr(value, "_repr_html_", None)
     return rich() if rich else repr(value)
 

@@ -9,7 +9,7 @@ ALLOWED = {
     "task_profile.py": "decides the kind",
     "tasks/task_file.py": "the same consequences for settings, before there is a task",
     "api/task_kinds.py": "the released JSON keys",
-    "commands/training/predictor.py": "the released flags of `Predictor`",
+    "operations/predictor.py": "the released flags of `Predictor`",
     "commands/operations/founding.py": "the option --recipe, and a founder's consent to an analysis or a recipe",
     "commands/training/experiment.py": "passes on the option --recipe",
     "privacy/gate.py": "the gate's checks",

@@ -329,24 +329,11 @@ def fitting_data(home: "Home", task: "learning_types.Task", name: str = "") -> P
         DatasetError: none fits; it says why of each.
         UnknownArchitecture: this version doesn't know the task's model.
     """
-    import json
+    from bflnode.node.operations.local_models import task_dataset
 
-    from bflnode.consensus.chain.specification import TaskSpecification
-    from bflnode.consensus.chain.terms import Terms
-    from bflnode.consensus.codec.record_json import parse_record
-    from bflnode.fl.data.samples import DatasetError
-    from bflnode.node.privacy.datasets.store import DatasetStore
-
-    specification = parse_record(TaskSpecification, json.dumps(task["specification"]), "task")
-    terms = None if task["terms"] is None else parse_record(Terms, json.dumps(task["terms"]), "terms")
-    store = DatasetStore.of(home.require())
-    if not name:
-        return store.view(store.fitting(specification, terms), terms)
-    path = named(data_sets(home), name)
-    misfit = store.misfit(name, specification, terms, is_named=True)
-    if misfit:
-        raise DatasetError(f"{path} {misfit}")
-    return store.view(name, terms)
+    if name:
+        named(data_sets(home), name)
+    return task_dataset(home, task, name)
 
 
 def named(sets: "DataSets", name: str) -> Path:

@@ -1,13 +1,11 @@
 """Which model a person means, and what this node adds to it: for the verbs that measure models and predict."""
 
-import time
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.commands.console.options import CommandError, Function, reading
+from bflnode.node.commands.console.options import CommandError, Function, command_errors, reading
 from bflnode.node.commands.console.output import printable
 from bflnode.node.data.model_identity import identity_text
 
@@ -19,11 +17,6 @@ if TYPE_CHECKING:
     from bflnode.node.workers.worker_protocol import Memory
 
 UNTRAINED = "still has its initial model, which no learning round has changed: it guesses, unless it was pretrained"
-
-FETCH_WAIT_S = 10.0
-"""How long a running node is given to fetch the model that it trains from next: a learning round has just ended."""
-
-POLL_S = 0.2
 
 
 def choice_options(function: Function) -> Function:
@@ -62,14 +55,11 @@ def announce_model(found: "learning_types.Model", as_json: bool) -> None:
 
 def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learning_types.Model":
     """The chosen model; it must be on this disk, or on its way there. A compressed update is decoded if asked."""
+    from bflnode.node.operations.local_models import current_model, recipe_cautions
+
     is_next = not choice["identifier"] and not choice["client"] and choice["cluster"] is None
-    deadline = time.monotonic() + FETCH_WAIT_S
     with reading(home) as reader:
-        while (found := reader.model(**choice))["path"] is None:
-            if not (is_next and reader.is_running) or time.monotonic() > deadline:
-                break
-            ask_peers(reader, found)
-            time.sleep(POLL_S)
+        found = current_model(reader, **choice) if is_next else reader.model(**choice)
         if is_next and not choice["number"]:
             _mention_best(reader, found)
     path_of(found)
@@ -83,16 +73,6 @@ def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learnin
     for caution in found["cautions"]:
         click.echo(f"? {caution}", err=True)
     return _decoded(found) if decodes and "base_path" in found else found
-
-
-def recipe_cautions(home: "Home", found: "learning_types.Model | learning_types.Task", task: str) -> list[str]:
-    """This site's warnings about a recipe's result, such as trained tensors that the model file lacks."""
-    from bflnode.node.data.recipes import RecipeStore
-
-    if not found["needs_code_approval"]:
-        return []
-    warnings = RecipeStore(home).training_warnings(found["architecture"], bytes.fromhex(task))
-    return [f"At this site, {text}." for text in warnings]
 
 
 def _mention_best(reader: "Reader", found: "learning_types.Model") -> None:
@@ -131,79 +111,27 @@ def _decoded(found: "learning_types.Model") -> "learning_types.Model":
     return {**found, "id": content_id(content), "origin": origin, "path": str(path), "size_bytes": len(content)}
 
 
-def ask_peers(reader: "Reader", found: "learning_types.Model") -> None:
-    """Have a running node fetch a model from its peers. `path_of` reports a failure."""
-    from bflnode.node.api.client import fetch_model
-    from bflnode.node.api.errors import InspectionError
-
-    if url := reader.status()["rpc"]:
-        with suppress(InspectionError):
-            fetch_model(url, identifier=found["id"], task=found["task"])
-
-
+@command_errors()
 def path_of(found: "learning_types.Model") -> str:
     """The file of a model; it must be on this disk."""
-    if found["path"] is None:
-        raise CommandError(
-            f"the {found['origin']} ({found['id']}) is not on this disk: it was never fetched or has been pruned; "
-            "`bflnode model list` shows the stored models; a running node fetches its current model from its peers, "
-            f"and `bflnode task result {found['task'][:12]}` fetches the task's result"
-        )
-    return found["path"]
+    from bflnode.node.operations.local_models import stored_path
+
+    return stored_path(found)
 
 
+@command_errors()
 def memory_of(found: "learning_types.Model", *, is_wanted: bool | None) -> "Memory | None":
-    """What predicts with the chosen model; `is_wanted` is None where it does if the task's clients do so."""
-    from bflnode.node.workers.worker_protocol import Memory
+    """`stored_memory` for commands."""
+    from bflnode.node.operations.local_models import stored_memory
 
-    if is_wanted and found["memory"] is None:
-        raise CommandError(
-            f"--memory does not apply to the {found['origin']}: it needs the model that this node trains from next, "
-            "with the node's personalised or last revealed model on this disk; leave out --memory"
-        )
-    is_used = found["has_prior"] if is_wanted is None else is_wanted
-    return Memory(**found["memory"]) if found["memory"] and is_used else None
-
-
-def own_data(home: "Home", found: "learning_types.Model") -> Path:
-    """The dataset bound to a model's task; without a binding, one that fits, or the first. The file may be missing.
-
-    Of a registered table, this is the task's view if it can be derived.
-    """
-    from bflnode.fl.data.samples import DatasetError
-    from bflnode.fl.models.architectures import UnknownArchitecture
-    from bflnode.node.commands.datasets.data import data_sets, fitting_data
-    from bflnode.node.data.datasets import summary
-    from bflnode.node.state.privacy_ledger import bound_dataset
-
-    name = bound_dataset(home, found["task"])
-    try:
-        if name and not summary(dataset_file(home, name)).is_table:
-            return dataset_file(home, name)
-    except DatasetError:
-        return dataset_file(home, name)
-    with reading(home) as reader:
-        task = reader.task(reference=found["task"])
-    try:
-        return fitting_data(home, task, name)
-    except (DatasetError, UnknownArchitecture):
-        return dataset_file(home, name) if name else data_sets(home).files()[0]
-
-
-def dataset_file(home: "Home", name: str) -> Path:
-    """The file of a named dataset; it may be missing."""
-    from bflnode.node.commands.datasets.data import data_sets
-    from bflnode.node.config.dataset_names import FIRST
-    from bflnode.node.data.datasets import SUFFIX
-
-    return data_sets(home).files()[0] if name == FIRST else home.data_sets / f"{name}{SUFFIX}"
+    return stored_memory(found, is_wanted=is_wanted)
 
 
 def refuse_recipe(found: "learning_types.Model", action: str) -> None:
-    """Refuse an action that needs a built-in classifier."""
-    from bflnode.node.data.model_files import RECIPE_USE
+    """Refuse an action that a recipe with its own training loop does not support."""
+    from bflnode.node.data.model_files import RECIPE_USE, own_module
 
-    if not found["defines_inputs"]:
+    if not found["defines_inputs"] and own_module(found) is None:
         raise CommandError(
             f"{action} does not work with a recipe, whose inputs and outputs only its own code knows: write the "
             f"weights with `bflnode model get -o FILE`, {RECIPE_USE}. "

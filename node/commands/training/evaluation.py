@@ -22,16 +22,16 @@ from .chosen_model import (
     find_model,
     memory_of,
     model_task_option,
-    own_data,
     path_of,
 )
-from .predictor import Predictor, choose_predictor, require_fit, trained_model
+from .predictor import model_error, site_predictor, warn_of_absent_classes
 
 if TYPE_CHECKING:
     from bflnode.fl.data.samples import LabelledData
     from bflnode.fl.scoring.comparison import Comparison, Outputs
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
+    from bflnode.node.operations.predictor import Predictor
 
 
 @click.command(
@@ -103,6 +103,7 @@ def model_eval(
     (RMSE and R² for a numeric target), and plots their calibration.
     """
     from bflnode.fl.tables.loading import MisfitError
+    from bflnode.node.data.model_files import own_module
 
     if data == "global" and prior:
         raise CommandError("a local label prior does not apply to the global test set: leave out --prior")
@@ -111,23 +112,28 @@ def model_eval(
     if (text or target) and not source:
         raise click.UsageError("--text and --outcome need --data.")
     found = find_model(home, **choice)
-    is_built_in = found["defines_inputs"]
-    if not is_built_in and (data == "global" or source or prior or memory):
+    is_built_in, module = found["defines_inputs"], own_module(found)
+    has_other_data = data == "global" or bool(source)
+    if not is_built_in and module is None and (has_other_data or prior or memory):
         raise CommandError(
             "a recipe evaluates the unchanged model on its approved dataset: leave out --on, --data, --prior and "
             "--memory"
         )
+    if prior is False and memory is None and not has_other_data:  # the released meaning of the flag
+        memory = memory_of(found, is_wanted=None) is not None
+    prior = False if data == "global" else prior
     try:
-        if not is_built_in:
+        if module is not None:
+            other = source or (str(home.test_set) if has_other_data else "")
+            measured = _measure_own(home, found, site_predictor(home, found, prior, memory), other, (text, target))
+        elif not is_built_in:
             measured = _measure_recipe(home, found)
         else:
             samples = _registered_test_set(home, found, source) if source and not (text or target) else None
             is_file = bool(source) and samples is None
             if samples is None:
                 samples = _read_labelled(home, found, source, text, target) if source else _test_set(home, found, data)
-            if prior is False and memory is None and data == "own" and not source:  # the released meaning of the flag
-                memory = memory_of(found, is_wanted=None) is not None
-            predictor = choose_predictor(home, found, False if data == "global" else prior, memory)
+            predictor = site_predictor(home, found, prior, memory)
             if is_file:
                 _warn_of_differences(predictor, source)
             measured = _measure(home, found, predictor, samples)
@@ -135,13 +141,19 @@ def model_eval(
         show_findings([asdict(finding) for finding in error.findings], is_error=True)
         raise CommandError(str(error)) from error
     except (ValueError, OSError) as error:
-        raise CommandError(str(error)) from error
+        raise model_error(error) from error
     announce_model(found, as_json)
-    emit({**found, "on": source or data, **measured}, as_json, _render_evaluation if is_built_in else _render_metrics)
+    emit(
+        {**found, "on": source or data, **measured},
+        as_json,
+        _render_metrics if "dataset" in measured else _render_evaluation,
+    )
 
 
 def _test_set(home: "Home", found: "learning_types.Model", data: str) -> "LabelledData":
     from bflnode.fl.data.samples import load_shard
+    from bflnode.node.operations.local_models import own_data
+    from bflnode.node.operations.predictor import require_fit
 
     path = own_data(home, found) if data == "own" else home.test_set
     if not path.is_file():
@@ -159,6 +171,7 @@ def _registered_test_set(home: "Home", found: "learning_types.Model", name: str)
     from bflnode.fl.data.samples import load_shard
     from bflnode.fl.loaders.datasets import KINDS
     from bflnode.node.commands.datasets.data import fitting_data
+    from bflnode.node.operations.predictor import require_fit
     from bflnode.node.privacy.datasets.store import DatasetStore
 
     if name not in DatasetStore.of(home).names() or name in KINDS or Path(name).exists():
@@ -175,6 +188,7 @@ def _read_labelled(home: "Home", found: "learning_types.Model", source: str, tex
     from bflnode.fl.loaders.options import LoadOptions
     from bflnode.fl.tables.loading import TableOptions
     from bflnode.node.data.datasets import read_data, summary_of
+    from bflnode.node.operations.predictor import trained_model
 
     model = trained_model(found)
     options = LoadOptions(
@@ -195,12 +209,12 @@ def _read_labelled(home: "Home", found: "learning_types.Model", source: str, tex
     return concatenated([dataset.train, dataset.test])
 
 
-def _warn_of_differences(predictor: Predictor, source: str) -> None:
+def _warn_of_differences(predictor: "Predictor", source: str) -> None:
     """Other data may have classes that the local dataset lacks, or need the local dataset's column mapping."""
     from bflnode.fl.tables.schemas.mapping import answers_beside
     from bflnode.node.data.datasets import TABLE, kind_and_place
 
-    predictor.warn_of_absent_classes()
+    warn_of_absent_classes(predictor)
     kind, path = kind_and_place(source)
     has_mapping = predictor.dataset is not None and bool(predictor.dataset.answers)
     if has_mapping and kind == TABLE and path is not None and not answers_beside(path).is_file():
@@ -210,7 +224,7 @@ def _warn_of_differences(predictor: Predictor, source: str) -> None:
 
 
 def _measure(
-    home: "Home", found: "learning_types.Model", predictor: Predictor, samples: "LabelledData"
+    home: "Home", found: "learning_types.Model", predictor: "Predictor", samples: "LabelledData"
 ) -> dict[str, Any]:
     from bflnode.fl.data.text_flags import text_warnings
     from bflnode.fl.scoring.evaluation import evaluate_outputs, margin
@@ -233,12 +247,13 @@ def _measure(
 
 
 def _compare(
-    home: "Home", found: "learning_types.Model", predictor: Predictor, samples: "LabelledData", outputs: "Outputs"
+    home: "Home", found: "learning_types.Model", predictor: "Predictor", samples: "LabelledData", outputs: "Outputs"
 ) -> "Comparison":
     """All three models, whichever of them gave `outputs`. Without a local dataset there is only the global model."""
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.scoring.comparison import compare
     from bflnode.fl.serving.baseline import fit_baseline
+    from bflnode.node.operations.predictor import require_fit
 
     shared = replace(predictor, weights=Path(path_of(found)).read_bytes(), prior=None).function()(samples.inputs)
     try:
@@ -249,8 +264,24 @@ def _compare(
         return compare(samples, shared, None, None)
     tuned = None if predictor.prior is None else outputs
     if tuned is None and found["has_prior"]:
-        tuned = choose_predictor(home, found, None, None).function()(samples.inputs)
+        tuned = site_predictor(home, found, None, None).function()(samples.inputs)
     return fit_baseline(dataset.train, is_blended=predictor.is_blended).compare(samples, shared, tuned)
+
+
+def _measure_own(
+    home: "Home", found: "learning_types.Model", predictor: "Predictor", source: str, columns: tuple[str, str]
+) -> dict[str, Any]:
+    """An own model on its dataset's test split, or a classifier of imported data on `source`."""
+    from bflnode.node.operations.own_predictor import OwnPredictor
+
+    assert isinstance(predictor, OwnPredictor), "the caller has checked the manifest"
+    if source:
+        warn_of_absent_classes(predictor)
+        return _measure(home, found, predictor, predictor.read_labelled(home, source, *columns))
+    result = predictor.evaluate()
+    main = {name: result.metrics.get(name) for name in ("accuracy", "loss")}
+    tested = {"dataset": predictor.own.run.dataset, "samples": result.samples, "metrics": result.metrics}
+    return {**predictor.to_json(), **main, **tested}
 
 
 def _measure_recipe(home: "Home", found: "learning_types.Model") -> dict[str, Any]:
@@ -265,6 +296,7 @@ def _render_metrics(answer: dict[str, Any]) -> None:
     facts(
         [
             ("model", f"{answer['id']} ({answer['origin']})"),
+            *([("personalised", "for this site")] if answer["has_prior"] or answer["has_memory"] else []),
             ("evaluated by", f"{answer['model_label']}, on the test split of dataset {answer['dataset']}"),
             *((printable(name), format_metric(name, value)) for name, value in answer["metrics"].items()),
         ]

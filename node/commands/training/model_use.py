@@ -9,7 +9,7 @@ from bflnode.node.commands.console.output import emit
 from bflnode.node.data.model_identity import identity_text
 from bflnode.node.formatting import short
 
-from .chosen_model import ask_peers, path_of
+from .chosen_model import path_of
 
 if TYPE_CHECKING:
     from bflnode.node.api.learning_types import Model
@@ -56,6 +56,8 @@ def model_use(reference: str, clear: bool, home: "Home", as_json: bool) -> None:
 
 def _usable_model(reader: "Reader", reference: str) -> "Model":
     """A task's model, which must be trained and on this disk: it is about to replace one that works."""
+    from bflnode.node.operations.local_models import ask_peers
+
     found = reader.model(task=reference)
     if found.get("round") == 0:
         task = short(found["task"])

@@ -1,7 +1,6 @@
 """The verbs about models: list them, export one, measure one, classify with one."""
 
 import sys
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,12 +25,13 @@ from .chosen_model import announce_model, choice_options, find_model, model_task
 from .evaluation import model_eval
 from .importance import model_importance
 from .model_use import model_use
-from .predictor import Predictor, choose_predictor
+from .predictor import model_error, site_predictor, warn_of_absent_classes
 
 if TYPE_CHECKING:
     from bflnode.fl.models.model_file import ModelDescription
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
+    from bflnode.node.operations.predictor import Predictor
 
 SHOWN_MODELS = 100
 """In a terminal."""
@@ -109,10 +109,11 @@ def _show_models(rows: "list[learning_types.ModelLine]", label: Labels) -> None:
 @click.option(
     "--format",
     "form",
-    type=click.Choice(["safetensors", "torch", "onnx"]),
+    type=click.Choice(["safetensors", "state-dict", "torch", "onnx"]),
     default="safetensors",
     show_default=True,
-    help="Export format: safetensors holds the weights; torch and onnx are standalone models that take images, "
+    help="Export format: safetensors holds the exchanged weights; state-dict adds an own model's frozen ones, for "
+    "`load_state_dict`; torch and onnx are standalone models that take images, "
     "table values or tokenized text, contain the encoder, and run without bflnode.",
 )
 @click.option(
@@ -158,10 +159,7 @@ def model_get(
     else:
         with reading(home) as reader:
             found = reader.model(**choice)
-    if prior and form == "safetensors" and not found["defines_inputs"]:
-        raise click.UsageError("a recipe's model has no label prior: leave out --prior.")
-    if form != "safetensors":
-        refuse_recipe(found, f"--format {form}")
+    _check_format(found, form, prior)
     require_free(output, force)
     is_described = described or prior or form != "safetensors"
     if url is None:
@@ -169,10 +167,11 @@ def model_get(
     else:
         content = _fetched(url, found, is_described)
     try:
-        predictor = choose_predictor(home, found, prior, memory) if prior else None
+        runs_code = form != "safetensors" and not found["defines_inputs"]
+        predictor = site_predictor(home, found, prior, memory) if prior or runs_code else None
         _write(output, _weights(content, predictor) if form == "safetensors" else _program(content, form, predictor))
     except ValueError as error:
-        raise CommandError(str(error)) from error
+        raise model_error(error) from error
     announce_model(found, as_json)
     answer = {**found, **(predictor.to_json() if predictor else {}), "output": str(output)}
     if "base_path" in found and not compressed:
@@ -183,6 +182,20 @@ def model_get(
         as_json,
         lambda shown: click.echo(f"wrote {shown['output']}: {printable(shown['origin'])} ({printable(label)})"),
     )
+
+
+def _check_format(found: "learning_types.Model", form: str, prior: bool) -> None:
+    from bflnode.node.data.model_files import own_module
+
+    if found["defines_inputs"]:
+        if form == "state-dict":
+            raise click.UsageError("a built-in model's file already has all its tensors: leave out --format.")
+    elif form != "safetensors":
+        if rpc_url() is not None:
+            raise CommandError(f"--format {form} runs the recipe: use --home at a node that has approved it, not --rpc")
+        refuse_recipe(found, f"--format {form}")
+    elif prior and own_module(found) is None:
+        raise click.UsageError("a recipe's model has no label prior: leave out --prior.")
 
 
 def copy_model(found: "learning_types.Model", output: Path) -> None:
@@ -235,20 +248,15 @@ def _fetched(url: str, found: "learning_types.Model", is_described: bool) -> byt
     return content if is_described else weights
 
 
-def _weights(content: bytes, predictor: Predictor | None) -> bytes:
+def _weights(content: bytes, predictor: "Predictor | None") -> bytes:
     """A model's file; with a predictor, the personalised weights with the file's description and their own id."""
-    if predictor is None or predictor.prior is None:
+    if predictor is None:
         return content
-    from bflnode.node.data.model_files import checked_model, content_id, with_description
-
-    site, description = predictor.site_model(), checked_model(content)[1]
-    assert description is not None, "a personalised export is described"
-    predictor.warn_of_absent_classes()
-    weights = site.personalised(predictor.weights, predictor.prior)
-    return with_description(weights, replace(description, id=content_id(weights)))
+    warn_of_absent_classes(predictor)
+    return predictor.personalised_file(content)
 
 
-def _program(content: bytes, form: str, predictor: Predictor | None) -> bytes:
+def _program(content: bytes, form: str, predictor: "Predictor | None") -> bytes:
     """The file of a program, made of a model's described file."""
     from bflnode.node.data.model_files import export_program
 
@@ -256,8 +264,8 @@ def _program(content: bytes, form: str, predictor: Predictor | None) -> bytes:
         click.echo("exporting the model; with an encoder this takes about half a minute", err=True)
     if predictor is None:
         return export_program(content, form)
-    predictor.warn_of_absent_classes()
-    return export_program(content, form, predictor.site_model(), personalised=predictor.weights, prior=predictor.prior)
+    warn_of_absent_classes(predictor)
+    return predictor.export(content, form)
 
 
 def _write(output: Path, content: bytes) -> None:

@@ -23,7 +23,7 @@ from bflnode.node.commands.datasets.tables import show_findings, table_of_task
 from bflnode.node.formatting import percent
 
 from .chosen_model import announce_model, choice_options, description, find_model, model_task_option, refuse_recipe
-from .predictor import Predictor, choose_predictor, switch
+from .predictor import model_error, site_predictor, switch, warn_of_absent_classes
 
 if TYPE_CHECKING:
     from bflnode.fl.data.samples import Shard
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from bflnode.fl.tables.schemas.schema import Schema
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
+    from bflnode.node.operations.predictor import Predictor
 
 SHOWN_PREDICTIONS = 50
 """Predictions in a terminal."""
@@ -73,7 +74,12 @@ SHOWN_PREDICTIONS = 50
     metavar="LOW HIGH",
     help="Grey range of the training images, if the task has none.",
 )
-@click.option("-o", "--output", type=OwnPath(), help="Write the predictions to this .csv or .json file.")
+@click.option(
+    "-o",
+    "--output",
+    type=OwnPath(),
+    help="Write the predictions to this .csv or .json file; for a model with its own loss, .npz.",
+)
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @click.option(
     "--prior",
@@ -122,23 +128,24 @@ def model_predict(
     if pain were a missing value. For a numeric target, "(+3.1)" is added to the value.
     """
     from bflnode.fl.scoring.decision_rule import Threshold
-    from bflnode.fl.serving.predictions import SUFFIXES
     from bflnode.fl.tables.loading import MisfitError
     from bflnode.node.data.prediction_file import PredictionFile
 
     if output is not None:
         require_free(output, force)
-        if output.suffix.lower() not in SUFFIXES:
-            raise CommandError(f"{output} ends in neither {' nor '.join(SUFFIXES)}: choose one of them")
     wanted = switch("prior", prior, no_prior), switch("memory", memory, no_memory)
     found = find_model(home, **choice)
     refuse_recipe(found, "`model predict`")
     try:
         names = description(home, found).class_names
+        _check_output(output, has_classes=bool(names), needs_classes=threshold is not None or bool(positive or keep))
         rule = Threshold.of(threshold, positive, names)
-        predictor = choose_predictor(home, found, *wanted)
+        predictor = site_predictor(home, found, *wanted)
         schema = _schema(home, found, predictor.dataset)
         samples = _samples(path, predictor, schema, text=text, keep=keep, is_sentence=sentence, intensity=intensity)
+        if output is not None and not names:
+            _write_outputs(output, predictor, samples, found, as_json)
+            return
         predictions = _predictions(predictor, samples, schema, names, keep=keep, rule=rule)
         if output is not None:
             parts = (predictions.samples, predictions.prediction, predictions.class_names, predictions.kept)
@@ -147,12 +154,12 @@ def model_predict(
         show_findings([asdict(finding) for finding in error.findings], is_error=True)
         raise CommandError(str(error)) from error
     except ValueError as error:
-        raise CommandError(str(error)) from error
+        raise model_error(error) from error
     except OSError as error:
         raise CommandError(f"{error.filename or output}: {error.strerror}") from error
     for remark in (*(() if samples.rows is None else samples.rows.remarks), *samples.warnings):
         click.echo(f"? {printable(remark)}", err=True)
-    predictor.warn_of_absent_classes()
+    warn_of_absent_classes(predictor)
     announce_model(found, as_json)
     answer = {**found, **predictor.to_json(), "text_warnings": samples.warnings}
     if rule is not None:
@@ -171,9 +178,39 @@ def model_predict(
         _render(predictions)
 
 
+def _check_output(output: Path | None, *, has_classes: bool, needs_classes: bool) -> None:
+    from bflnode.fl.serving.predictions import SUFFIXES
+    from bflnode.fl.serving.unlabelled import ARRAY_SUFFIX
+
+    if has_classes:
+        if output is not None and output.suffix.lower() not in SUFFIXES:
+            raise CommandError(f"{output} ends in neither {' nor '.join(SUFFIXES)}: choose one of them")
+    elif needs_classes or output is None or output.suffix.lower() != ARRAY_SUFFIX:
+        raise CommandError(
+            "a model with its own loss returns arrays: give -o FILE.npz, and none of --threshold, --positive and --keep"
+        )
+
+
+def _write_outputs(
+    output: Path, predictor: "Predictor", samples: "Unlabelled", found: "learning_types.Model", as_json: bool
+) -> None:
+    from bflnode.node.data.model_identity import identity_text
+    from bflnode.node.operations.own_predictor import OwnPredictor
+    from bflnode.storage.durable import write_durably
+
+    assert isinstance(predictor, OwnPredictor), "a built-in model has classes or a target"
+    predictor.require_inputs(samples.inputs)
+    write_durably(output, predictor.own.outputs_file(samples, identity_text(found)))
+    announce_model(found, as_json)
+    answer = {**found, **predictor.to_json(), "output": str(output), "samples": len(samples.names)}
+    emit(
+        answer, as_json, lambda _: click.echo(f"wrote {output}: the array `outputs`, for {len(samples.names)} samples")
+    )
+
+
 def _samples(
     given: str,
-    predictor: Predictor,
+    predictor: "Predictor",
     schema: "Schema | None",
     *,
     text: str,
@@ -182,14 +219,19 @@ def _samples(
     intensity: tuple[float, float] | None,
 ) -> "Unlabelled":
     """Read and encode the command's input."""
+    from bflnode.fl.serving.own_model import read_model_inputs
     from bflnode.fl.serving.unlabelled import encode_sentence, read_unlabelled, takes_text
 
-    preprocessing, path = predictor.model.manifest.preprocessing, OwnPath().convert(given, None, None)
+    preprocessing, path = predictor.preprocessing, OwnPath().convert(given, None, None)
     if is_sentence and (text or keep):
         raise click.UsageError("--text and --keep name columns of a table: leave them out with --sentence.")
     if is_sentence or (takes_text(preprocessing) and not (text or keep or _is_file_name(given))):
         return encode_sentence(given, preprocessing)
-    shape, answers = predictor.model.network.input_shape, predictor.dataset.answers if predictor.dataset else b""
+    shape, answers = predictor.input_shape, predictor.dataset.answers if predictor.dataset else b""
+    if shape is None:
+        if text or keep or intensity:
+            raise click.UsageError("this model takes prepared arrays: leave out --text, --keep and --intensity.")
+        return read_model_inputs(path)
     with reading_bar() as progress:
         return read_unlabelled(
             path,
@@ -213,7 +255,7 @@ def _is_file_name(given: str) -> bool:
 
 
 def _predictions(
-    predictor: Predictor,
+    predictor: "Predictor",
     samples: "Unlabelled",
     schema: "Schema | None",
     names: tuple[str, ...],

@@ -23,7 +23,6 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, notify, printable
 from bflnode.node.commands.proofs.proof import ANCHOR_KEYS, show_check_command, start_option, write_proof
-from bflnode.node.commands.training.chosen_model import recipe_cautions
 
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
@@ -105,6 +104,8 @@ def task_result(
     An analysis has no model: its result is printed, and the proof reproduces that table. If the analysis failed, the
     command says why and exits with code 1. --csv and --figures write files for all analyses of a plan that finished.
     """
+    from bflnode.node.operations.local_models import recipe_cautions
+
     from .analysis_output import FileRequest
     from .models import copy_model, export_model
 

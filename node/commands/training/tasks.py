@@ -106,7 +106,7 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
     """
     from bflnode.node.commands.console.task_report import NO_FILE, render_task
     from bflnode.node.commands.datasets.approval import local_queries
-    from bflnode.node.commands.training.chosen_model import recipe_cautions
+    from bflnode.node.operations.local_models import recipe_cautions
     from bflnode.node.stewardship.query_report import query_facts
 
     with reading(home) as reader:

@@ -35,8 +35,8 @@ IDLE = {"enabled": False}
 def network(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, edition: int = LATEST_EDITION, **changes: int
 ) -> testnet_homes.Testnet:
-    original: Callable[[int], Parameters] = testnet_homes._local_parameters
-    monkeypatch.setattr(testnet_homes, "_local_parameters", lambda count: replace(original(count), **changes))  # type: ignore[arg-type]  # by name
+    original: Callable[[int], Parameters] = testnet_homes.local_parameters
+    monkeypatch.setattr(testnet_homes, "local_parameters", lambda count: replace(original(count), **changes))  # type: ignore[arg-type]  # by name
     return small_network(tmp_path, edition=edition)
 
 

@@ -1,0 +1,73 @@
+"""Prediction and export of an own model: functions that `run_on_module` runs in the recipe's process.
+
+`counts` is the label prior, or empty for none. That process may have only NumPy and torch.
+"""
+
+import json
+from collections.abc import Sequence
+from typing import Any, cast
+
+import numpy as np
+import torch
+from torch import nn
+
+from bflnode.fl.models.inference import as_tensor, forward_in_batches, repeatable_torch
+from bflnode.fl.models.own_network import OwnClassifier, OwnModelError
+from bflnode.fl.tensors.bundles import unbundled
+from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.train.own_site import OwnSite, Response
+from bflnode.fl.train.prior import WithPrior, folded_tensors, with_prior
+
+from .program import ABOUT, EXAMPLES, Signature, exported_file
+
+
+def predict(site: OwnSite, tensors: Tensors, *, counts: Sequence[int]) -> Response:
+    """The outputs of the bundled `model` for the bundled `samples`."""
+    parts = unbundled(tensors)
+    inputs = cast(Any, parts["samples"]["inputs"])
+    site.network = site.network.checked(inputs)
+    module = _module(site, parts["model"], counts).to(site.config.device)
+    with repeatable_torch(site.config.threads):
+        return {}, {"outputs": forward_in_batches(module, module, inputs)}
+
+
+def personalise(site: OwnSite, tensors: Tensors, *, counts: Sequence[int]) -> Response:
+    """The exchanged tensors with the label prior in the head's bias."""
+    try:
+        return {}, folded_tensors(_module(site, tensors, counts))
+    except ValueError as error:
+        raise OwnModelError(str(error)) from None
+
+
+def state_dict(site: OwnSite, tensors: Tensors, *, counts: Sequence[int]) -> Response:
+    """All tensors of the user's class, including frozen and tied ones."""
+    _, folded = personalise(site, tensors, counts=counts)
+    return {}, site.network.with_tensors(folded).model.state_dict()
+
+
+def export(site: OwnSite, tensors: Tensors, *, counts: Sequence[int], form: str, about: dict[str, Any]) -> Response:
+    """A program's file, padded into an int64 array. `about["input_shape"]` is needed only at a site without data."""
+    module: nn.Module = _module(site, tensors, counts)
+    if site.path is None:
+        example = torch.zeros((EXAMPLES, *about["input_shape"]))
+    else:  # a program stores its example, so only the type and the shape of a real sample may be used
+        sample = as_tensor(site.data("train").inputs[:1])[0]
+        example = sample.new_zeros((EXAMPLES, *sample.shape))
+    kind, output = str(example.dtype).removeprefix("torch."), "outputs"
+    about |= {"input": f"{kind} (samples, ...), as the recipe's model takes it", "input_shape": example.shape[1:]}
+    if site.network.head is not None:
+        module, output = nn.Sequential(module, nn.Softmax(dim=1)), "probabilities"
+    signature = Signature({"input": example}, {0: torch.export.Dim.DYNAMIC}, output)
+    content = exported_file(module, signature, form, {ABOUT: json.dumps(about, ensure_ascii=False)})
+    return {"size_bytes": len(content)}, {"file": np.frombuffer(content + bytes(-len(content) % 8), "<i8")}
+
+
+def _module(site: OwnSite, tensors: Tensors, counts: Sequence[int]) -> OwnClassifier | WithPrior:
+    classifier = site.network.with_tensors(tensors)
+    classifier.register_forward_hook(_require_tensor)
+    return with_prior(classifier, counts) if counts else classifier
+
+
+def _require_tensor(_module: nn.Module, _inputs: object, output: object) -> None:
+    if not isinstance(output, torch.Tensor):
+        raise OwnModelError(f"the model returns a {type(output).__name__}, not one tensor: use `bflnode.load_model`")

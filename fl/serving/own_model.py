@@ -1,0 +1,113 @@
+"""Applies and exports an own model in its recipe's process, and so in its sandbox. This process needs no torch."""
+
+import io
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data.samples import DatasetError, as_float, read_npz
+from bflnode.fl.loaders.datasets import PREDICTION_INPUTS
+from bflnode.fl.recipes.installation import RecipeConfig, RecipeError
+from bflnode.fl.recipes.learner import RecipeLearner
+from bflnode.fl.recipes.own_model import run_on_module
+from bflnode.fl.scoring.comparison import Outputs
+from bflnode.fl.tensors.bundles import bundled
+from bflnode.fl.tensors.weights import Tensors, parse, serialize
+
+from .unlabelled import ARRAY_SUFFIX, Unlabelled
+
+STATE_DICT = "state-dict"
+"""The export format with all tensors of the user's class."""
+
+MAX_INPUT_VALUES = 2**22
+"""Per request. This leaves room in the response for a segmentation with 64 classes."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecipeRun:
+    """An installed recipe, with the site's dataset if it has one."""
+
+    learner: RecipeLearner
+    config: RecipeConfig
+    dataset: str
+    path: Path | None
+
+
+@dataclass(frozen=True, slots=True)
+class OwnModel:
+    """Weights of an own model, with a label prior if there are `counts`. Methods raise `RecipeError`."""
+
+    run: RecipeRun
+    tensors: Tensors
+    counts: tuple[int, ...] = ()
+
+    def outputs(self, inputs: NDArray[Any]) -> NDArray[Any]:
+        """The module's output for each sample."""
+        step, parts = max(1, MAX_INPUT_VALUES // inputs[0].size), []
+        for start in range(0, len(inputs), step):
+            batch = inputs[start : start + step]
+            samples = {"inputs": batch if batch.dtype == np.int64 else as_float(batch)}
+            found = self._call("predict", bundled({"model": self.tensors, "samples": samples}))[1].get("outputs")
+            if found is None or found.shape[:1] != batch.shape[:1]:
+                raise RecipeError("the model does not return one output for each sample: use `bflnode.load_model`")
+            parts.append(found)
+        return np.concatenate(parts)
+
+    def logits(self, inputs: NDArray[Any]) -> Outputs:
+        """A classifier's outputs, made finite as for a built-in one."""
+        found, module = self.outputs(inputs), self.run.learner.spec.module
+        if module is None or found.shape[1:] != (module.classes,):
+            raise RecipeError("the model does not return a logit for each class: try it with `bflnode recipe check`")
+        return np.nan_to_num(found, nan=0.0).astype(np.float64)
+
+    def outputs_file(self, samples: Unlabelled, model: str) -> bytes:
+        """An .npz with the `outputs`, the names of their `samples`, and the `model` that made them."""
+        file = io.BytesIO()
+        np.savez(file, outputs=self.outputs(samples.inputs), samples=list(map(str, samples.names)), model=model)
+        return file.getvalue()
+
+    def personalised_weights(self) -> bytes:
+        """Canonical weights that include the label prior."""
+        weights = serialize(self._call("personalise", self.tensors)[1] if self.counts else self.tensors)
+        parse(weights, self.run.learner.spec.table)
+        return weights
+
+    def export(self, form: str, about: dict[str, Any]) -> bytes:
+        """The file in the format `state-dict`, `torch` or `onnx`."""
+        if form == STATE_DICT:
+            from safetensors.numpy import save
+
+            return save(dict(self._call("state_dict", self.tensors)[1]))
+        if self.run.path is None and not about["input_shape"]:
+            raise RecipeError("the recipe states no INPUT_SHAPE: export at a site with data, or as a state-dict")
+        response, arrays = self._call("export", self.tensors, form=form, about=about)
+        if "file" not in arrays or not isinstance(response.get("size_bytes"), int):
+            raise RecipeError(f"the recipe returned no file: see {self.run.learner.installation.log}")
+        return arrays["file"].tobytes()[: response["size_bytes"]]
+
+    def _call(self, name: str, tensors: Tensors, **arguments: object) -> tuple[dict[str, Any], Tensors]:
+        run, function = self.run, f"{__package__}.own_calls:{name}"
+        installation = run.learner.installation
+        return run_on_module(installation, function, run.config, run.path, tensors, counts=self.counts, **arguments)
+
+
+def read_model_inputs(path: Path) -> Unlabelled:
+    """The array `inputs` of an .npz, unscaled, for a model whose preprocessing only its recipe knows.
+
+    Raises:
+        DatasetError: the file has no such array.
+    """
+    advice = f"save samples as the model takes them with numpy.savez(FILE, {PREDICTION_INPUTS}=samples)"
+    if path.suffix.lower() != ARRAY_SUFFIX:
+        raise DatasetError(f"bflnode does not know how to prepare {path} for this recipe's model: {advice}")
+    inputs = read_npz(path, (PREDICTION_INPUTS,)).get(PREDICTION_INPUTS)
+    if inputs is None or not inputs.ndim or not inputs.size or inputs.dtype.kind not in "fiu":
+        raise DatasetError(f"{path} has no array {PREDICTION_INPUTS!r} of numbers: {advice}")
+    if not np.isfinite(inputs).all():
+        raise DatasetError(f"{path}: inputs have a NaN or an infinity, clean the data first")
+    is_integer = inputs.dtype.kind != "f" and inputs.dtype != np.uint8
+    converted: NDArray[Any] = inputs.astype(np.int64) if is_integer else as_float(inputs)
+    return Unlabelled("sample", range(len(inputs)), converted)

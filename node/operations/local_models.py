@@ -1,0 +1,115 @@
+"""Finds a task's model at this site, and the local dataset that belongs to it."""
+
+import json
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.codec.record_json import parse_record
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.node.api.client import fetch_model
+from bflnode.node.api.errors import InspectionError
+from bflnode.node.api.learning_types import Model, Task
+from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.config.home import Home
+from bflnode.node.data.datasets import summary
+from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.queries.reader import Reader, open_reader
+from bflnode.node.state.privacy_ledger import bound_dataset
+from bflnode.node.workers.worker_protocol import Memory
+
+from .errors import OperationError
+
+FETCH_WAIT_S = 10.0
+"""How long a running node is given to fetch the model that it trains from next: a learning round has just ended."""
+
+POLL_S = 0.2
+
+
+def current_model(reader: Reader, **choice: Any) -> Model:
+    """The model that the node trains from next. A running node gets some time to fetch it."""
+    deadline = time.monotonic() + FETCH_WAIT_S
+    while (found := reader.model(**choice))["path"] is None and reader.is_running and time.monotonic() < deadline:
+        ask_peers(reader, found)
+        time.sleep(POLL_S)
+    return found
+
+
+def recipe_cautions(home: Home, found: Model | Task, task: str) -> list[str]:
+    """This site's warnings about a recipe's result, such as trained tensors that the model file lacks."""
+    if not found["needs_code_approval"]:
+        return []
+    warnings = RecipeStore(home).training_warnings(found["architecture"], bytes.fromhex(task))
+    return [f"At this site, {text}." for text in warnings]
+
+
+def ask_peers(reader: Reader, found: Model) -> None:
+    """Have a running node fetch a model from its peers. `stored_path` reports a failure."""
+    if url := reader.status()["rpc"]:
+        with suppress(InspectionError):
+            fetch_model(url, identifier=found["id"], task=found["task"])
+
+
+def stored_path(found: Model) -> str:
+    """The file of a model; it must be on this disk."""
+    if found["path"] is None:
+        raise OperationError(
+            f"the {found['origin']} ({found['id']}) is not on this disk: it was never fetched or has been pruned; "
+            "`bflnode model list` shows the stored models; a running node fetches its current model from its peers, "
+            f"and `bflnode task result {found['task'][:12]}` fetches the task's result"
+        )
+    return found["path"]
+
+
+def stored_memory(found: Model, *, is_wanted: bool | None) -> Memory | None:
+    """What predicts with the chosen model; `is_wanted` is None where it does if the task's clients do so."""
+    if is_wanted and found["memory"] is None:
+        raise OperationError(
+            f"--memory does not apply to the {found['origin']}: it needs the model that this node trains from next, "
+            "with the node's personalised or last revealed model on this disk; leave out --memory"
+        )
+    is_used = found["has_prior"] if is_wanted is None else is_wanted
+    return Memory(**found["memory"]) if found["memory"] and is_used else None
+
+
+def own_data(home: Home, found: Model) -> Path:
+    """The dataset bound to a model's task; without a binding, one that fits, or the first. The file may be missing.
+
+    Of a registered table, this is the task's view if it can be derived.
+    """
+    name = bound_dataset(home, found["task"])
+    try:
+        if name and not summary(dataset_file(home, name)).is_table:
+            return dataset_file(home, name)
+    except DatasetError:
+        return dataset_file(home, name)
+    with open_reader(home) as reader:
+        task = reader.task(reference=found["task"])
+    try:
+        return task_dataset(home, task, name)
+    except (DatasetError, UnknownArchitecture):
+        return dataset_file(home, name or FIRST)
+
+
+def dataset_file(home: Home, name: str) -> Path:
+    """The file of a named dataset; it may be missing."""
+    return DatasetStore.of(home.require()).path(name)
+
+
+def task_records(task: Task) -> tuple[TaskSpecification, Terms | None]:
+    """The specification and the terms in a node's response."""
+    specification = parse_record(TaskSpecification, json.dumps(task["specification"]), "task")
+    return specification, None if task["terms"] is None else parse_record(Terms, json.dumps(task["terms"]), "terms")
+
+
+def task_dataset(home: Home, task: Task, name: str = "") -> Path:
+    """The task's view of the named dataset, or of the first that fits; raises `DatasetError` if it does not fit."""
+    (specification, terms), store = task_records(task), DatasetStore.of(home.require())
+    if name and (misfit := store.misfit(name, specification, terms, is_named=True)):
+        raise DatasetError(f"{store.path(name)} {misfit}")
+    return store.view(name or store.fitting(specification, terms), terms)

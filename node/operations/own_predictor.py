@@ -1,0 +1,179 @@
+"""Runs a task's approved recipe for its owner, and applies an own model with this site's personalisation."""
+
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from bflnode.consensus.codec.keys import parse_account
+from bflnode.fl.data.manifest import ModuleSpec, Preprocessing
+from bflnode.fl.data.samples import Inputs, LabelledData, concatenated, load_shard, numbered_classes
+from bflnode.fl.images.labels import LabelOptions
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_processes
+from bflnode.fl.recipes.own_model import Measured, class_counts, evaluate_model
+from bflnode.fl.scoring.decision_rule import ModelFunction
+from bflnode.fl.serving.own_model import OwnModel, RecipeRun
+from bflnode.fl.tables.loading import TableOptions
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import parse
+from bflnode.node.api.learning_types import Model
+from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import load_configuration
+from bflnode.node.data.datasets import read_data, recipe_input
+from bflnode.node.data.model_files import checked_model, content_id, own_module, task_model_of
+from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.queries.reader import open_reader
+from bflnode.node.state.privacy_ledger import bound_dataset
+
+from .errors import OperationError
+from .local_models import dataset_file, stored_memory
+from .predictor import Predictor, choose_predictor, remembered_weights
+from .waiting import Notify
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OwnPredictor(Predictor):
+    """An own model in its recipe's process. `dataset` is None if the recipe reads the data itself."""
+
+    own: OwnModel
+    spec: ModuleSpec
+
+    @property
+    def class_counts(self) -> tuple[int, ...]:
+        """The training samples of each class in the label prior; empty without one."""
+        return self.own.counts
+
+    @property
+    def input_shape(self) -> tuple[int, int, int] | None:
+        """That of the imported data; None if only the recipe can prepare inputs."""
+        if self.dataset is not None:
+            return self.dataset.input_shape
+        shape = self.spec.input_shape
+        return shape if len(shape) == 3 and not self.spec.loads_data else None
+
+    @property
+    def preprocessing(self) -> Preprocessing:
+        """A recipe's task prescribes none, so this is the local dataset's."""
+        return (self.dataset or self.model.manifest).preprocessing
+
+    def function(self) -> ModelFunction:
+        """The function from inputs to logits."""
+        return self.own.logits
+
+    def require_inputs(self, inputs: Inputs) -> None:
+        """Refuse another shape than a classifier was trained on. The recipe's process tries any other."""
+        shape = (self.input_shape or self.spec.input_shape) if self.spec.classes else ()
+        if not inputs.size or shape not in ((), inputs.shape[1:]):
+            wanted = ", ".join(map(str, shape)) or "..."
+            raise OperationError(f"inputs of shape {inputs.shape} don't fit the model: give (samples, {wanted})")
+
+    def personalised_weights(self) -> bytes:
+        """Canonical weights that include the personalisation."""
+        return self.own.personalised_weights()
+
+    def export(self, content: bytes, form: str) -> bytes:
+        """The model in a format that needs no bflnode; `content` is the shared model's file."""
+        about = {
+            "id": content_id(checked_model(content)[0]),
+            "classes": self.spec.class_names or numbered_classes(self.spec.classes),
+            "is_personalised": any(self.to_json().values()),
+            "input_shape": self.spec.input_shape,
+        }
+        return self.own.export(form, about)
+
+    def read_labelled(self, home: Home, source: str, text: str, target: str) -> LabelledData:
+        """All samples of a file, prepared as the local dataset is; of a home's own dataset, only the test split."""
+        if self.input_shape is None or not self.spec.classes:
+            raise OperationError("this recipe evaluates only on its approved dataset: leave out --on and --data")
+        names, schema = (
+            self.spec.class_names or numbered_classes(self.spec.classes),
+            self.dataset and self.dataset.schema,
+        )
+        options = LoadOptions(
+            class_names=names,
+            input_shape=self.input_shape,
+            table=TableOptions(target=target, schema=Schema.from_bytes(schema) if schema else None),
+            preprocessing=self.preprocessing,
+            text=text,
+            labels=LabelOptions(target=target),
+        )
+        if not Path(source).exists() and dataset_file(home, source).is_file():
+            return read_data(str(dataset_file(home, source)), options).test
+        found = read_data(source, options)
+        return found.test if Path(source) == home.test_set else concatenated([found.train, found.test])
+
+    def evaluate(self) -> Measured:
+        """Evaluate on the dataset's test split, by the function that the node's reports come from."""
+        run = self.own.run
+        return evaluate_model(
+            run.learner, self.own.tensors, data_path(run), run.config, has_prior=bool(self.own.counts)
+        )
+
+
+@contextmanager
+def open_predictor(
+    home: Home, found: Model, prior: bool | None, memory: bool | None, notify: Notify
+) -> Iterator[Predictor]:
+    """`choose_predictor` for a built-in or an own model. The latter's process ends with the block."""
+    spec = own_module(found)
+    if spec is None:
+        yield choose_predictor(home, found, prior, memory, notify)
+        return
+    with open_recipe(home, found) as run:
+        is_personal = (found["has_prior"] and run.path is not None) if prior is None else prior
+        has_prior = is_personal and spec.classes > 0
+        counts = class_counts(run.learner.installation, data_path(run), run.config) if has_prior else ()
+        remembered = stored_memory(found, is_wanted=memory if is_personal else bool(memory))
+        model = task_model_of(found)
+        weights = remembered_weights(found, remembered, model, notify)
+        dataset = None if spec.loads_data or run.path is None else load_shard(run.path, exact=False)
+        own = OwnModel(run, parse(weights, model.table), counts)
+        yield OwnPredictor(model, weights, remembered is not None, dataset, None, False, own=own, spec=spec)
+
+
+def data_path(run: RecipeRun) -> Path:
+    """The dataset of a run; raises `OperationError` if it has none."""
+    if run.path is None:
+        raise OperationError("this needs a local dataset: approve one with `bflnode recipe add FOLDER --data NAME`")
+    return run.path
+
+
+@contextmanager
+def open_recipe(home: Home, found: Model) -> Iterator[RecipeRun]:
+    """A model's recipe as the owner has approved it, with the task's dataset; raises `DatasetError` if it is not."""
+    recipe, store = task_model_of(found).manifest.recipe, RecipeStore(home)
+    assert recipe is not None, "callers check the architecture id"
+    with open_reader(home) as reader:
+        task = reader.task(found["task"])
+    approvals = [one for one in store.approvals() if one.digest == recipe.digest]
+    default = FIRST if not approvals and dataset_file(home, FIRST).is_file() else ""  # for the refusal's advice
+    name = bound_dataset(home, found["task"]) or next((name for one in approvals for name in one.datasets), default)
+    requester = None if task["number"] < len(home.load_genesis().tasks) else parse_account(task["requester"])
+    installation = store.installation(
+        recipe.architecture_id, bytes.fromhex(task["id"]), requester, name or None, recipe.settings
+    )
+    training, settings = load_configuration(home).training, task["specification"]
+    config = RecipeConfig(
+        round=max(1, found["round"]),
+        epochs=settings["epochs"],
+        batch_size=settings["batch_size"],
+        learning_rate=settings["learning_rate_micro"] / 1e6,
+        device=training.device,
+        threads=training.threads,
+        rounds=settings["rounds"],
+    )
+    path = recipe_input(file) if name and (file := dataset_file(home, name)).is_file() else None
+    state, log = Path(installation.state), str(Path(installation.log).with_suffix(".eval.log"))
+    state.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    # The node may be training with the same state, which an evaluation must not change.
+    with tempfile.TemporaryDirectory(prefix="eval-", dir=state.parent) as copy:
+        if state.is_dir():
+            shutil.copytree(state, copy, symlinks=True, dirs_exist_ok=True)
+        try:
+            yield RecipeRun(recipe_learner(replace(installation, state=copy, log=log), recipe), config, name, path)
+        finally:
+            stop_processes(log)

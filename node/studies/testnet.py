@@ -1,0 +1,159 @@
+"""A testnet that a program starts on its own data, and uses like a single node."""
+
+import os
+import weakref
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Self
+
+from bflnode.fl.tables.schemas.schema_text import read_schema
+from bflnode.node.config.home import Home, expanded
+from bflnode.node.founding.sites import sites_in
+from bflnode.node.tasks.publish import Draft
+from bflnode.node.testnets import folder, processes
+from bflnode.node.testnets.consortium import approve_code, approve_task, make_consortium
+from bflnode.node.testnets.recipe_failures import training_failure
+from bflnode.node.testnets.run import launched
+from bflnode.node.testnets.site_data import Data, SiteDatasets, partition_dataset, read_sites
+from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.home_lock import running_pid
+
+from .errors import SettingsError, StudyError, translated
+from .sites import Sites
+from .study import Node, print_to_stderr
+from .task import PublishedTask, Report
+
+DEFAULT_ALPHA = folder.TestnetOptions().alpha
+
+
+class _AllSites(Sites):
+    """The owner of a testnet acts for every site. Tasks and results refer to this object, which keeps the testnet."""
+
+    def __init__(self, testnet: folder.Testnet, report: Report, stack: ExitStack, scratch: ExitStack) -> None:
+        super().__init__(testnet.homes[0], report)
+        self.testnet = testnet
+        self.stop = stack.close
+        scratch.push(stack)
+        weakref.finalize(self, scratch.close)
+
+    @property
+    def homes(self) -> Mapping[str, Home]:
+        return dict(zip(self.testnet.nodes, self.testnet.homes, strict=True))
+
+    @property
+    def defaults(self) -> Mapping[str, Any]:
+        return {"participants": len(self.testnet.nodes)}
+
+    def prepare(self, order: Draft) -> None:
+        if order.settings is not None and order.settings.needs_code_approval:
+            approve_code(self.testnet, expanded(order.settings.recipe))
+        for home in self.testnet.homes:  # an approval reads these, possibly before the node has fetched them
+            for content in filter(None, (order.manifest, order.schema, order.plan)):
+                BlobStore(home.blobs, is_shared=True).put(content)
+
+    def approve(self, task: PublishedTask, _code: Path | None = None, /) -> None:
+        for name, home in self.homes.items():
+            if running_pid(home.root) is None:
+                continue
+            try:
+                with translated():
+                    approve_task(home, task.id, self._report)
+            except StudyError as error:
+                task.cancel()
+                raise StudyError(f"task {task.name} was cancelled, because {name} cannot take part: {error}") from None
+        task.is_approved = True
+
+    def failures(self, task: str) -> dict[str, str]:
+        found = {name: training_failure(home, task) for name, home in self.homes.items()}
+        return {name: reason for name, reason in found.items() if reason}
+
+
+class Testnet(Node):
+    """Node processes on this machine. It publishes as its first site, and all sites approve its tasks and code.
+
+    The nodes stop at the end of a `with` block, with `close()`, or when this process ends in any way.
+
+    Attributes:
+        directory: has a home for each site. A temporary one lasts as long as this object or its training results.
+        nodes: each site's `Node`, by name.
+    """
+
+    __test__ = False  # pytest would collect it in a user's test module
+
+    def __init__(self, sites: _AllSites, report: Report) -> None:
+        super().__init__(sites.testnet.homes[0], report, sites)
+        self._stop = sites.stop
+        self.directory = sites.testnet.directory
+        self.nodes = {name: Node(home, report) for name, home in sites.homes.items()}
+
+    def close(self) -> None:
+        """Stop all nodes. Results stay readable."""
+        with translated():
+            self._stop()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"Testnet {self.directory}: {', '.join(self.nodes)}"
+
+
+def start_testnet(
+    data: Data | None = None,
+    sites: int | str | os.PathLike[str] | Mapping[str, Data] = 4,
+    *,
+    alpha: float | None = None,
+    seed: int = 0,
+    dictionary: str | Path | None = None,
+    config: Mapping[str, Any] | None = None,
+    directory: str | Path | None = None,
+    report: Callable[[str], object] = print_to_stderr,
+) -> Testnet:
+    """Start a node for each site, without a task.
+
+    Args:
+        data: a dataset to partition: a pair (inputs, labels), an image folder, an .npz file, or "digits".
+        sites: the number of parts. Without `data`: each site's dataset by name, or a folder with one for each site.
+        alpha: the Dirichlet concentration of the partition's label skew, 0.5 by default; 0 partitions evenly.
+        seed: the random seed of the partition and the train/test split.
+        dictionary: the file of the tables' data dictionary.
+        config: settings of every node by section, such as `{"training": {"sandbox": True}}`.
+        directory: a new folder in which the homes are kept; by default a temporary one.
+        report: as for `connect`.
+
+    Raises:
+        SettingsError: the data or an argument cannot be used.
+        StudyError: the folder is in use, `config` is invalid, or a node does not start.
+    """
+    if type(seed) is not int or seed < 0:
+        raise SettingsError(f"seed is {seed!r}: give a whole number from 0 on")
+    with translated(), ExitStack() as scratch, ExitStack() as stack:
+        datasets = _datasets(data, sites, alpha, seed, dictionary)
+        root = expanded(directory or scratch.enter_context(TemporaryDirectory(prefix="bflnode-"))).absolute()
+        if root.is_dir() and any(entry.name != folder.RUN_FOLDER for entry in root.iterdir()):
+            raise StudyError(f"{root} is not empty: remove it, or give another `directory` or none")
+        report(f"Starting {len(datasets)} nodes in {root}")
+        testnet, _ = stack.enter_context(launched(root, lambda: make_consortium(root, datasets, config or {}, report)))
+        processes.up(testnet)
+        return Testnet(_AllSites(testnet, report, stack.pop_all(), scratch.pop_all()), report)
+
+
+def _datasets(
+    data: Data | None, sites: object, alpha: float | None, seed: int, dictionary: str | Path | None
+) -> SiteDatasets:
+    if data is not None and not isinstance(data, Mapping) and isinstance(sites, int):
+        if dictionary is not None:
+            raise SettingsError("a table cannot be partitioned: give a table for each site in `sites`")
+        return partition_dataset(data, sites, DEFAULT_ALPHA if alpha is None else alpha, seed)
+    if data is not None or not isinstance(sites, str | os.PathLike | Mapping):
+        raise SettingsError('give a dataset and a number of sites, or only sites={"north": DATA, ...} or sites=FOLDER')
+    if alpha is not None:
+        raise SettingsError("`alpha` partitions one dataset, but these sites have their own: leave it out")
+    if not isinstance(sites, Mapping):
+        sites = {site.name: site.path.absolute() for site in sites_in(expanded(Path(sites)))}
+    return read_sites(sites, None if dictionary is None else read_schema(expanded(dictionary)), seed)

@@ -1,0 +1,238 @@
+"""A training task on the chain: its progress, its models and its tables."""
+
+import math
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from statistics import fmean
+from typing import TYPE_CHECKING
+
+from bflnode.node.api.errors import QuestionError
+from bflnode.node.api.learning_types import ENDED, JournalEntry, Model, Task, TaskLine
+from bflnode.node.api.named_metrics import format_metric
+from bflnode.node.api.selection_types import BEST
+from bflnode.node.config.account_names import known_names, with_names
+from bflnode.node.config.home import Home, expanded
+from bflnode.node.config.settings import load_configuration
+from bflnode.node.data.model_files import complete_description, load_model, with_description
+from bflnode.node.formatting import printable
+from bflnode.node.operations.local_models import current_model, recipe_cautions, stored_path, task_records
+from bflnode.node.operations.own_predictor import open_predictor
+from bflnode.node.operations.results import fetch_result
+from bflnode.node.queries.reader import Reader, open_reader
+from bflnode.node.reports.result_table import ResultTable
+from bflnode.node.runtime.health import Cause
+from bflnode.node.task_profile import task_profile
+from bflnode.node.testnets.run import MEASURING_DEADLINE_S
+from bflnode.storage.durable import atomic_file
+
+from .errors import StudyError, translated
+from .sites import Sites
+from .task import POLL_S, PublishedTask, Report
+from .training_tables import cluster_table, metric_table, pay_table, scores_of
+
+if TYPE_CHECKING:
+    from bflnode.fl.serving.loaded_model import LoadedModel
+
+FAILURE_POLL_S = 3.0
+"""Between two searches for sites that cannot train, each of which queries every node."""
+
+
+class TrainingTask(PublishedTask):
+    """A published task that trains a model. `code` is the folder of its recipe, if this program has named one."""
+
+    _LOOKUP = "training"
+
+    def __init__(self, sites: Sites, task: TaskLine, report: Report, code: Path | None = None) -> None:
+        super().__init__(sites.home, task, report)
+        self._sites, self.code = sites, code
+        self._reported: set[str] = set()
+        self._checked = time.monotonic()
+        self._scored = 0, ""
+
+    def wait(self, timeout: float | None = None) -> "TrainingResults":
+        """Report each round until all pay is settled, and return the results. An interrupt does not stop the task.
+
+        Raises:
+            StudyError: the task ended without a model, or too few sites of a testnet can train.
+            TimeoutError: `timeout` seconds have passed.
+            UnreachableError: the task has not ended, and the node is stopped.
+        """
+        task = self._wait(self._outcome, timeout)
+        deadline = time.monotonic() + min(MEASURING_DEADLINE_S, math.inf if timeout is None else timeout)
+        with translated():
+            for name, home in self._sites.homes.items():
+                if problem := self._await_site(home, deadline):
+                    self._report(printable(f"Warning: the last metrics of {name} are incomplete: {problem}."))
+                for caution in recipe_cautions(home, task, self.id):
+                    self._report(printable(f"Warning from {name}: {caution}"))
+        for remark in task.get("remarks", ()):
+            self._report(printable(with_names(remark, known_names(self._home))))
+        self._report(printable(f"{self.name}: {task['status']}{self._score_text(min(task['round'], task['rounds']))}"))
+        return TrainingResults(self._sites, task, self._report, self.code)
+
+    def _outcome(self, reader: Reader, task: Task) -> Task | str:
+        if task["status"] == "valuing":
+            return "evaluating the sites' contributions"
+        if not any(one["status"] == "settled" for one in reader.rounds(task=self.id)):
+            reason = printable(task["status_reason"]) or f"see `bflnode task show {self.number}`"
+            raise StudyError(f"task {self.name} is {task['status']} without a trained model: {reason}")
+        if task["terms"] is not None and reader.is_running and not reader.result(task=self.id)["is_stored"]:
+            return "fetching the model"
+        return task
+
+    def _await_site(self, home: Home, deadline: float) -> str:
+        """Wait for a site's last metrics and model, which follow the last block; returns the reason if it lacks any."""
+        trains_baseline, problem = load_configuration(home).training.control, ""
+        with open_reader(home) as reader:
+            while reader.is_running and not problem and not _has_measured(reader, self.id, trains_baseline):
+                warnings = reader.health().get("warnings", ())
+                overdue = "it is still evaluating, so call wait() again" if time.monotonic() > deadline else ""
+                problem = next((one["text"] for one in warnings if one["cause"] == Cause.EVALUATION.value), overdue)
+                time.sleep(0 if problem else POLL_S)
+            if reader.is_running and reader.journal(1, self.id):
+                current_model(reader, task=self.id)
+        return problem
+
+    def _check(self, task: Task) -> None:
+        if time.monotonic() < self._checked + FAILURE_POLL_S:
+            return
+        failures, self._checked = self._sites.failures(self.id), time.monotonic()
+        for name in sorted(failures.keys() - self._reported):
+            self._reported.add(name)
+            self._report(f"Warning: {name} cannot train: {failures[name].splitlines()[0]}")
+        if failures and len(self._sites.homes) - len(failures) < task["specification"]["clients_min"]:
+            self.cancel()
+            name, reason = min(failures.items())
+            raise StudyError(f"task {self.name} was cancelled, because too few sites can train. {name}: {reason}")
+
+    def _approval_flags(self, task: Task) -> str:
+        needs_exact = task_profile(*task_records(task)).needs_exact_consent
+        return " --exact" * needs_exact + " --share-metrics" * bool(task.get("selection"))
+
+    def _round_text(self, task: Task) -> str:
+        if task["round"] > task["rounds"]:
+            return "evaluating the last model"
+        if self._scored[0] != task["round"]:
+            self._scored = task["round"], self._score_text(task["round"] - 1)
+        return f"round {task['round']} of {task['rounds']}{self._scored[1]}"
+
+    def _score_text(self, number: int) -> str:
+        """The readable sites' mean metric after a round; empty if they have none."""
+        scores = []
+        for home in self._sites.homes.values():
+            with suppress(QuestionError), open_reader(home) as reader:
+                entries = (one for one in reader.journal(task=self.id) if one["number"] == number)
+                scores += [scores_of(one).get("personalised", {}) for one in entries]
+        for metric in ("accuracy", "loss"):
+            if values := [one[metric] for one in scores if one.get(metric) is not None]:
+                return f"; test {metric} {format_metric(metric, fmean(values))}"
+        return ""
+
+
+def _has_measured(reader: Reader, identifier: str, trains_baseline: bool) -> bool:
+    task = reader.task(reference=identifier)
+    if task["status"] not in ENDED:
+        return False
+    specification, terms = task_records(task)
+    profile, last = task_profile(specification, terms), reader.rounds(identifier, 1)[-1]
+    number = last["number"] - bool(task.get("selection"))  # with `select`, the last round only evaluates
+    entries = [one for one in reader.journal(task=identifier) if one["number"] == number]
+    if not entries or last["status"] != "settled" or task["is_cancelled"]:
+        return True
+    entry = entries[-1]
+    if profile.scores_after_round or (terms is not None and any(terms.schema)):
+        return entry["comparison"] is not None
+    is_expected = trains_baseline and profile.trains_baseline and entry["metrics"].get("post")
+    return not is_expected or bool(entry["metrics"].get("control"))
+
+
+class TrainingResults:
+    """The models and tables of a training task. They are read from the homes, whose nodes may be stopped.
+
+    Test metrics and personalised models never leave a site, so a real node has only its own.
+    """
+
+    def __init__(self, sites: Sites, task: Task, report: Report, code: Path | None) -> None:
+        self._sites, self._task, self._report, self._code = sites, task, report, code
+        self.name = task["name"]
+
+    def model(self, site: str | None = None, *, best: bool = False) -> "LoadedModel":
+        """The global model as a torch module, or a site's personalised model. An own model's code runs in this process.
+
+        Args:
+            site: a name from the table `accuracy()`.
+            best: take the global model of the round that `select` chose, instead of the last.
+        """
+        content = self._file(site, best)
+        with translated():
+            return load_model(content, "", self._code, self._sites.home)
+
+    def save(self, file: str | Path, site: str | None = None, *, best: bool = False, force: bool = False) -> Path:
+        """Write that model for `bflnode.load_model`; raises `FileExistsError` if the file has other content."""
+        path, content = expanded(file), self._file(site, best)
+        if path.exists() and not (path.is_file() and (force or path.read_bytes() == content)):
+            raise FileExistsError(f"{path} already exists: choose another name, or give force=True")
+        with atomic_file(path) as stream:
+            stream.write(content)
+        return path
+
+    def accuracy(self, metric: str = "") -> ResultTable:
+        """Each site's last test accuracy, or another metric, beside its local-only baseline."""
+        entries = self._entries()
+        trained = [(site, entry) for site, entry in entries if "personalised" in scores_of(entry)]
+        return metric_table(list(dict(trained or entries).items()), metric)
+
+    def history(self, metric: str = "") -> ResultTable:
+        """The same table for every round that the sites have kept."""
+        return metric_table(self._entries(), metric)
+
+    def clusters(self) -> ResultTable:
+        """Each site's cluster in each round. Clusters are numbered anew in every round."""
+        return self._chain_table(cluster_table)
+
+    def pay(self) -> ResultTable:
+        """Each member's net pay in tokens; with Shapley pay, also for its contribution and for evaluating all."""
+        return self._chain_table(pay_table)
+
+    def _chain_table(self, build: Callable[[Reader, str, Mapping[str, str]], ResultTable]) -> ResultTable:
+        with translated(), open_reader(self._sites.home) as reader:
+            return build(reader, self._task["id"], known_names(self._sites.home))
+
+    def _entries(self) -> list[tuple[str, JournalEntry]]:
+        entries = []
+        for name, home in self._sites.homes.items():
+            with translated(), open_reader(home) as reader:
+                if any(one["id"] == self._task["id"] for one in reader.tasks()):
+                    last_attempts = {one["number"]: one for one in reader.journal(task=self._task["id"])}
+                    entries += [(name, entry) for entry in last_attempts.values() if scores_of(entry)]
+        return entries
+
+    def _file(self, site: str | None, best: bool) -> bytes:
+        if best and (site is not None or not self._task.get("selection")):
+            raise StudyError("only the global model of a task with `select` has a best round: leave out `best`")
+        homes = self._sites.homes
+        if site is not None and site not in homes:
+            raise StudyError(f"the personalised model of {site!r} is not here: choose from {', '.join(homes)}")
+        with translated():
+            if site is None:
+                with open_reader(self._sites.home) as reader:
+                    return self._described(fetch_result(reader, self._task["id"], BEST if best else "", self._report))
+            with open_reader(homes[site]) as reader:
+                found = current_model(reader, task=self._task["id"])
+            content = self._described(found)
+            if not found["has_prior"]:
+                return content
+            with open_predictor(homes[site], found, None, None, self._report) as predictor:
+                if warning := predictor.absent_classes_warning("without a site"):
+                    self._report(f"Warning: {warning}.")
+                return predictor.personalised_file(content)
+
+    def _described(self, found: Model) -> bytes:
+        for caution in found.get("cautions", ()):
+            self._report(printable(caution))
+        return with_description(Path(stored_path(found)).read_bytes(), complete_description(found, ()))
+
+    def __repr__(self) -> str:
+        return f"<Results of {self.name}: model(), accuracy(), history(), clusters(), pay()>"

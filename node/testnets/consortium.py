@@ -1,0 +1,120 @@
+"""A testnet that starts without a task. Its owner publishes tasks later, and approves them for every site."""
+
+import secrets
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from bflnode.consensus.chain.block import Validator
+from bflnode.consensus.chain.genesis import NO_ADMISSION_KEY, Genesis, GenesisAccount, Mode, format_genesis
+from bflnode.consensus.codec.types import Hash
+from bflnode.node.clock import now_ms
+from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.config.home import Home, HomeError, make_home
+from bflnode.node.config.settings import change_settings, initialise_settings, load_configuration
+from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.founding.first_member import MEMBER_TOKENS, VALIDATOR_STAKE
+from bflnode.node.founding.home_setup import HomeSetup, set_up_home
+from bflnode.node.operations.waiting import WAIT_S, Notify
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.owner.enrolment import Consent
+from bflnode.node.privacy.owner.importing import store_dataset
+from bflnode.node.privacy.owner.risk_list import EXACT, task_risks
+from bflnode.node.privacy.owner.setup import genesis_context
+from bflnode.node.queries.reader import open_reader
+from bflnode.node.state.privacy_ledger import Approval
+from bflnode.node.stewardship.approvals import Choices, load_gate, prepare_approval
+from bflnode.node.tasks.recipe_task import recipe_errors
+
+from .folder import Testnet, TestnetOptions, free_ports, nothing_half_made, save_testnet, warn_of_memory
+from .homes import local_parameters, node_settings, peer_address, share_names
+from .processes import TestnetError, poll
+from .site_data import SiteDatasets
+
+MAX_VALIDATORS = 4
+"""The fewest that tolerate a stopped one. Further sites only train, since each validator repeats the aggregation."""
+
+
+def make_consortium(directory: Path, datasets: SiteDatasets, config: Mapping[str, Any], notify: Notify) -> Testnet:
+    """Make a home for each site, with the node settings in `config`. The homes set no limit on the privacy budget.
+
+    Raises:
+        HomeError, DatasetError: the folder, a setting or a dataset cannot be used.
+    """
+    validators = min(len(datasets), MAX_VALIDATORS)
+    options = TestnetOptions(validators=validators, clients=len(datasets) - validators)
+    testnet = Testnet(directory, options, tuple(datasets))
+    warn_of_memory(options.nodes)
+    try:
+        with nothing_half_made(directory):
+            homes = [make_home(home.root) for home in testnet.homes]
+            genesis = _genesis(testnet)
+            testnet.genesis_file.write_text(format_genesis(genesis), encoding="utf-8")
+            ports, peers = iter(free_ports(0, 2 * options.nodes)), list[str]()
+            for home, dataset in zip(homes, datasets.values(), strict=True):
+                own_ports = next(ports), next(ports)
+                initialise_settings(home, node_settings(home, own_ports, options))
+                change_settings(home, {"training": {"epsilon": 0}})
+                change_settings(home, config)
+                load_configuration(home)
+                stored = store_dataset(DatasetStore(home), genesis_context(home, genesis), FIRST, dataset)
+                for warning in stored.warnings:
+                    notify(f"Warning from {home.root.name}: {warning}")
+                setup = HomeSetup(peers=tuple(peers[:validators]), approval=Approval.MANUAL)
+                set_up_home(home, testnet.genesis_file, setup)
+                peers.append(peer_address(home, own_ports[0]))
+            share_names(testnet)
+            save_testnet(testnet)
+    except OSError as error:
+        raise HomeError(f"cannot make a testnet in {directory}: {error.strerror}: {error.filename}") from error
+    return testnet
+
+
+def _genesis(testnet: Testnet) -> Genesis:
+    accounts = [home.load_account() for home in testnet.homes]
+    return Genesis(
+        name="testnet",
+        time_ms=now_ms(),
+        mode=Mode.CACC,
+        parameters=local_parameters(testnet.options),
+        accounts=tuple(GenesisAccount(account, MEMBER_TOKENS) for account in sorted(accounts)),
+        validators=tuple(Validator(one, VALIDATOR_STAKE) for one in sorted(accounts[: testnet.options.validators])),
+        queue=(),
+        admission_key=NO_ADMISSION_KEY,
+        admission_pool=0,
+        tasks=(),
+        beacon=Hash(secrets.token_bytes(32)),
+        edition=testnet.options.edition,
+        members=tuple(sorted(accounts)),
+        has_fixed_validators=True,
+    )
+
+
+def approve_code(testnet: Testnet, folder: Path) -> None:
+    """Approve a recipe at every site, for training and for validation; raises `OrderError`."""
+    for index, home in enumerate(testnet.homes):
+        place = {"partition-id": index, "num-partitions": len(testnet.nodes)}
+        with recipe_errors(f"{home.root.name}: "):
+            RecipeStore(home).add(folder, [FIRST], validates=True, node_config=place)
+
+
+def approve_task(home: Home, identifier: str, notify: Notify) -> None:
+    """Approve a task with all its risks, unless the site has decided on it.
+
+    Raises:
+        DatasetError, HomeError: the site's dataset does not fit, or its policy refuses the task.
+        TestnetError: the task has not reached the node.
+    """
+    with open_reader(home) as reader:
+        if poll(lambda: any(one["id"] == identifier for one in reader.tasks()) or None, WAIT_S) is None:
+            raise TestnetError(f"{home.root.name} has not received the task: see {home.log_file}")
+        gate, context = load_gate(home, reader)
+    task = context.task(identifier)
+    if task is None or not task.is_open or gate.ledger.decision(identifier) is not None:
+        return
+    risks = [risk for risk in task_risks(gate, context, task, FIRST) if risk.is_required]
+    consent = Consent.EXACT if task.profile.needs_exact_consent else Consent.NONE
+    named = tuple(risk.name for risk in risks if risk.name != EXACT)
+    prepare_approval(gate, context, task, Choices(FIRST, consent, named)).record()
+    if named:
+        notify(f"{home.root.name} accepted risks that a real site may refuse: {', '.join(named)}")

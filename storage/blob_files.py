@@ -69,7 +69,7 @@ class Download:
         """Indexes of the chunks that are still to be written, ascending."""
         return tuple(index for index in range(len(self.manifest.chunks)) if index not in self._present)
 
-    def write_chunk(self, index: int, data: bytes) -> None:
+    def write_chunk(self, index: int, data: bytes | memoryview) -> None:
         """Check one chunk and keep it; any order, and again is harmless.
 
         Raises:
@@ -193,6 +193,11 @@ def read_pieces(path: Path) -> Iterator[bytes]:
             yield piece
 
 
+def chunks_in(data: bytes) -> list[memoryview]:
+    """Views of the consecutive chunks in `data`. Empty data gives one empty chunk, which no manifest accepts."""
+    return [memoryview(data)[start : start + CHUNK_BYTES] for start in range(0, max(1, len(data)), CHUNK_BYTES)]
+
+
 def good_chunks(descriptor: int, manifest: BlobManifest) -> set[int]:
     """Indexes of the chunks in a partial file that are what the manifest says."""
     size = os.fstat(descriptor).st_size
@@ -206,7 +211,7 @@ def good_chunks(descriptor: int, manifest: BlobManifest) -> set[int]:
     return present
 
 
-def _write_all(descriptor: int, data: bytes, offset: int) -> None:
+def _write_all(descriptor: int, data: bytes | memoryview, offset: int) -> None:
     view = memoryview(data)
     while view:
         written = os.pwrite(descriptor, view, offset)

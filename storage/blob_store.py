@@ -38,6 +38,7 @@ from .blob_files import (
     PartialFile,
     StagedBlob,
     Version,
+    chunks_in,
     good_chunks,
     publish,
     read_pieces,
@@ -284,8 +285,8 @@ class BlobStore:
         with file:
             return self._check(blob, iter(lambda: file.read(COPY_BYTES), b""))
 
-    def read_chunk(self, blob: BlobId, index: int, *, trusts_fresh: bool = False) -> bytes:
-        """One chunk of a blob, checked; with `trusts_fresh` only if the blob was hashed over `FRESH_S` ago.
+    def read_chunk(self, blob: BlobId, index: int, *, trusts_fresh: bool = False, count: int = 1) -> bytes:
+        """Up to `count` chunks of a blob, checked; with `trusts_fresh` only if it was hashed over `FRESH_S` ago.
 
         Raises:
             MissingError: the blob isn't here; a CorruptBlobError if it was found corrupt and has been moved aside.
@@ -298,7 +299,7 @@ class BlobStore:
         with self._reading(blob):
             descriptor = os.open(self._file(blob), os.O_RDONLY | os.O_CLOEXEC)
             try:
-                chunk = os.pread(descriptor, CHUNK_BYTES, max(0, index) * CHUNK_BYTES)
+                chunk = os.pread(descriptor, count * CHUNK_BYTES, max(0, index) * CHUNK_BYTES)
             finally:
                 os.close(descriptor)
         if (
@@ -310,7 +311,8 @@ class BlobStore:
         ):
             return chunk
         try:
-            manifest.verify_chunk(index, chunk)
+            for position, piece in enumerate(chunks_in(chunk), index):
+                manifest.verify_chunk(position, piece)
         except Rejection as rejection:
             if not 0 <= index < len(manifest.chunks):
                 raise

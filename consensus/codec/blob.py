@@ -75,7 +75,7 @@ class BlobManifest(Record):
         if self.id != blob:
             raise Rejection(Reason.WRONG_HASH, manifest_of=self.id, expected=blob)
 
-    def verify_chunk(self, index: int, data: bytes) -> None:
+    def verify_chunk(self, index: int, data: bytes | memoryview) -> None:
         """Check one chunk.
 
         Raises:

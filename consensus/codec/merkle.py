@@ -17,7 +17,7 @@ MAX_PROOF_HASHES = 64
 """Longest inclusion proof: a tree of 2**64 leaves, more than any of ours can have."""
 
 
-def leaf_hash(leaf: bytes) -> Hash:
+def leaf_hash(leaf: bytes | memoryview) -> Hash:
     """Hash of one leaf's bytes."""
     digest = sha256(b"\0")
     digest.update(leaf)  # a blob's chunk is too large to copy for one byte

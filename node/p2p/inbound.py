@@ -100,9 +100,7 @@ class Inbound:
                 self._traffic.received(protocol, size)
                 if not is_admitted:
                     continue
-                answer = await self._answer(protocol, sender, data)
-                await frames.send(answer)
-                self._traffic.sent(protocol, len(answer))
+                await self._respond(frames, protocol, sender, data)
         except Rejection as rejection:
             self._charge(sender, str(rejection), VIOLATION_COST, rejection.reason)
         except TransportError as error:
@@ -126,6 +124,11 @@ class Inbound:
             await trio.sleep(delay_s)
         return True
 
+    async def admit_more(self, sender: PeerId, protocol: str, requests: int) -> None:
+        """Count further requests against a peer's rate limit, and wait until they are allowed."""
+        for _ in range(requests):
+            await self._admit(sender, protocol, 0)
+
     async def admit_gossip(self, sender: ID, size_bytes: int) -> None:
         """Wait until a peer's RPC of gossip may be taken."""
         await self._admit(PeerId(sender.to_base58()), GOSSIP, size_bytes)
@@ -133,23 +136,29 @@ class Inbound:
     def _inbound(self, stream: INetStream) -> tuple[PeerId, str, FrameStream]:
         return PeerId(stream.muxed_conn.peer_id.to_base58()), str(stream.get_protocol()), FrameStream(stream)
 
-    async def _answer(self, protocol: str, sender: PeerId, data: bytes) -> bytes:
+    async def _respond(self, frames: FrameStream, protocol: str, sender: PeerId, data: bytes) -> None:
+        """Answer one request. The answer is freed on return, so an idle stream holds no memory."""
+        status, body = await self._answer(protocol, sender, data)
+        await frames.send_answer(status, body)
+        self._traffic.sent(protocol, 1 + len(body))
+
+    async def _answer(self, protocol: str, sender: PeerId, data: bytes) -> tuple[AnswerStatus, bytes]:
         try:
             with trio.fail_after(ANSWER_TIMEOUT_S):
                 body = await self._handlers.on_request(protocol, sender, data)
             if len(body) <= MAX_ANSWER_BYTES:
                 self.failures.clear(protocol, sender)
-                return bytes([AnswerStatus.OK]) + body
+                return AnswerStatus.OK, body
             logger.error("answer to %s has %d bytes, more than %d", protocol, len(body), MAX_ANSWER_BYTES)
         except Rejection as rejection:
             self._traffic.refused[rejection.reason.value] += 1
-            return bytes([AnswerStatus.REFUSED]) + str(rejection).encode()[:MAX_REASON_BYTES]
+            return AnswerStatus.REFUSED, str(rejection).encode()[:MAX_REASON_BYTES]
         except trio.TooSlowError:
-            return bytes([AnswerStatus.FAILED]) + b"no answer in time"
+            return AnswerStatus.FAILED, b"no answer in time"
         except Exception as error:  # the daemon's edge: bytes of a peer met a bug of ours
             logger.exception("request handler failed on %s of %s", protocol, sender)
             self.failures.record(protocol, sender, error)
-        return bytes([AnswerStatus.FAILED]) + b"internal error"
+        return AnswerStatus.FAILED, b"internal error"
 
     def deliver_gossip(self, forwarder: ID, message: rpc_pb2.Message) -> None:
         """Take a gossip message; raises `ValidationError` where it must not be forwarded."""

@@ -156,6 +156,9 @@ or certificates for a round, and hundreds of votes at once only where somebody l
 chunks, and a member may fetch the largest blob at once, then 1 Gbit/s. A status says where a peer is now, so an old one
 is worth nothing; everything else waits."""
 
+MAX_RANGE_CHUNKS = 4
+"""Chunks in one response: 1 MiB, which is no more than a block, and occupies the event loop for about 2 ms."""
+
 MAX_BUNDLED = 256
 """Blobs in one answer: a model of each client of the largest learning round."""
 
@@ -350,10 +353,11 @@ class ManifestRequest(Record):
 
 @dataclass(frozen=True, slots=True)
 class ChunkRequest(Record):
-    """Asks for one chunk of a blob."""
+    """Asks for consecutive chunks of a blob. Nodes before protocol version 7 refuse a `count` as malformed."""
 
     blob: BlobId
     index: Unsigned
+    count: Annotated[int, Between(1, MAX_RANGE_CHUNKS)] = 1
 
 
 @dataclass(frozen=True, slots=True)

@@ -434,6 +434,10 @@ class Network:
             self._misdeeds.charge(peer, str(rejection))
             raise TransportError(f"{peer} answered {protocol} with {rejection}") from rejection
 
+    async def admit_more(self, peer: PeerId, protocol: str, requests: int) -> None:
+        """Apply the rate limit to a request that does the work of this many further ones."""
+        await self._inbound.admit_more(peer, protocol, requests)
+
     def punish(self, peer: PeerId, reason: str) -> None:
         """Count a misdeed that costs as much as a protocol violation; at four in a row the peer is banned."""
         self._misdeeds.charge(peer, reason)

@@ -112,7 +112,7 @@ class Switchboard:
         if self.peers.get(sender) is None:
             raise Rejection(Reason.NOT_GREETED, protocol=protocol)
         if protocol == CHUNKS:
-            return await self.exchange.answer_chunk(data, self.serving)
+            return await self.exchange.answer_chunk(data, self.serving, sender)
         if protocol in _FROM_DISK:
             return await trio.to_thread.run_sync(_FROM_DISK[protocol], self, data, limiter=self.serving)
         if protocol in _FROM_MEMORY:

@@ -151,7 +151,7 @@ class RelayingExchange(Exchange):
             self._searches.pop(blob).set()
 
     async def pass_on(self, protocol: str, sender: PeerId, data: bytes) -> bytes:
-        """Answer a MANIFESTS or CHUNKS request for a blob that is not stored here.
+        """Answer a MANIFESTS or CHUNKS request for a blob that is not stored here; of a range, with its first chunk.
 
         Raises:
             Rejection: the sender has not located the blob, or its holder does not deliver.

@@ -15,7 +15,8 @@ from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_CHUNKS, MAX_MANIFEST_B
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId
 from bflnode.node.p2p.messages import CHUNKS, MANIFESTS, ChunkRequest, ManifestRequest
-from bflnode.node.p2p.network import Network, PeerId, TransportError
+from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportError
+from bflnode.storage.allocator import reuse_large_buffers
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import CorruptBlobError, MissingError
 
@@ -57,6 +58,7 @@ class Exchange:
 
         `heard_s` is when the last chunk came, of whichever blob; `bundles` gathers small ones.
         """
+        reuse_large_buffers()
         self.bundles = Bundles(network, blobs)
         self.heard_s = float("-inf")
         self._network = network
@@ -212,6 +214,7 @@ class Exchange:
             slowest_chunk_s=SLOWEST_CHUNK_S,
             window=self._window,
             holder=peers[0],
+            request_range=lambda peer, index, count: self._request_range(peer, blob, index, count),
         )
         if not await Transfer(download, peers, outlets).run():
             return False
@@ -224,10 +227,20 @@ class Exchange:
             self._windows[peer] = AdaptiveWindow()
         return self._windows[peer]
 
-    async def _request_chunk(self, peer: PeerId, blob: BlobId, index: int) -> bytes:
-        request = ChunkRequest(blob, index).to_bytes()
+    async def _request_range(self, peer: PeerId, blob: BlobId, index: int, count: int) -> bytes:
+        """Consecutive chunks; only the first from a peer that does not know ranges."""
+        try:
+            return await self._request_chunk(peer, blob, index, count)
+        except RemoteRefusal as refusal:
+            if not refusal.reason.startswith(Reason.MALFORMED):
+                raise
+        self._window(peer).serves_ranges = False
+        return await self._request_chunk(peer, blob, index)
+
+    async def _request_chunk(self, peer: PeerId, blob: BlobId, index: int, count: int = 1) -> bytes:
+        request = ChunkRequest(blob, index, count).to_bytes()
         chunk = await self._network.request(
-            peer, CHUNKS, request, timeout_s=REQUEST_TIMEOUT_S, max_response_bytes=CHUNK_BYTES
+            peer, CHUNKS, request, timeout_s=REQUEST_TIMEOUT_S, max_response_bytes=count * CHUNK_BYTES
         )
         self.heard_s = trio.current_time()
         return chunk
@@ -242,15 +255,19 @@ class Exchange:
         request = ManifestRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
         return self._manifest(request.blob).to_bytes()
 
-    async def answer_chunk(self, data: bytes, threads: trio.CapacityLimiter) -> bytes:
-        """Answer a CHUNKS request, from memory where the same one was answered just now; else as `serve_chunk`."""
-        chunk = self._recent.get(data)
-        if chunk is None:
-            request = ChunkRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
-            if self._blobs.is_cached(request.blob, request.index):  # a thread costs more than copying the chunk
-                chunk = self.serve_chunk(data)
-            else:
-                chunk = await trio.to_thread.run_sync(self.serve_chunk, data, limiter=threads)
+    async def answer_chunk(self, data: bytes, threads: trio.CapacityLimiter, sender: PeerId | None = None) -> bytes:
+        """Answer a CHUNKS request as `serve_chunk`. Each chunk of a range counts against the sender's rate limit."""
+        if data in self._recent:
+            return self._recent[data]
+        request = ChunkRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
+        if sender is not None:
+            await self._network.admit_more(sender, CHUNKS, request.count - 1)
+        ends = {request.index, request.index + request.count - 1}
+        if all(self._blobs.is_cached(request.blob, index) for index in ends):  # a thread costs more than the copy
+            chunk = self.serve_chunk(data)
+        else:
+            chunk = await trio.to_thread.run_sync(self.serve_chunk, data, limiter=threads)
+        if request.count == 1:
             self._recent[data] = chunk
             if len(self._recent) > MAX_RECENT:
                 del self._recent[next(iter(self._recent))]
@@ -267,7 +284,8 @@ class Exchange:
         try:
             if request.index >= MAX_CHUNKS:  # its offset may be no valid file position; `read_chunk` checks the others
                 raise Rejection(Reason.LIMIT, chunk=request.index, chunks=len(self._manifest(request.blob).chunks))
-            return self._store_of(request.blob).read_chunk(request.blob, request.index, trusts_fresh=True)
+            store = self._store_of(request.blob)
+            return store.read_chunk(request.blob, request.index, trusts_fresh=True, count=request.count)
         except MissingError as error:
             raise _not_here(request.blob, error) from error
 

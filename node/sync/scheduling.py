@@ -14,6 +14,8 @@ from dataclasses import dataclass, field
 
 import trio
 
+from bflnode.node.p2p.messages import MAX_RANGE_CHUNKS
+
 DOWNLOAD_TASK: ContextVar[Hashable] = ContextVar("download_task", default=None)
 """The id of the task for which the current trio task and its children download; None for the node's other files."""
 
@@ -73,29 +75,37 @@ class Slots:
 
 @dataclass(slots=True, eq=False)
 class Permit:
-    """The right to have one request in flight; `position` counts those in flight when it was granted, with itself."""
+    """The right to have one request in flight.
+
+    Attributes:
+        position: the chunks in flight when it was granted, with its own.
+        chunks: the number that the request may ask for.
+    """
 
     task: Hashable
     granted: trio.Event = field(default_factory=trio.Event)
     granted_s: float = 0.0
     position: int = 0
+    chunks: int = 1
 
 
 class Window:
-    """A fixed limit on the requests in flight to one peer. A task that has none in flight may always send one.
+    """A fixed limit on the chunks in flight from one peer. A task that has none in flight may always request one.
 
     Attributes:
         size: the limit, in chunks.
+        serves_ranges: false once the peer has answered a request for several chunks with fewer.
     """
 
     def __init__(self, size: float = INITIAL_WINDOW) -> None:
         self.size = size
+        self.serves_ranges = True
         self._in_flight: Counter[Hashable] = Counter()
         self._waiting: list[Permit] = []
 
-    async def acquire(self) -> Permit:
-        """Wait for room; the permit must be released."""
-        permit = Permit(DOWNLOAD_TASK.get())
+    async def acquire(self, chunks: int = 1) -> Permit:
+        """Wait for room for up to this many chunks; the permit must be released."""
+        permit = Permit(DOWNLOAD_TASK.get(), chunks=chunks)
         self._waiting.append(permit)
         self._grant()
         if not permit.granted.is_set():
@@ -111,19 +121,28 @@ class Window:
         return permit
 
     def release(self, permit: Permit, *, has_chunk: bool = False) -> None:  # noqa: ARG002 - for subclasses
-        """Return a permit; `has_chunk` says that its request was answered with a full chunk."""
-        self._in_flight[permit.task] -= 1
+        """Return a permit; `has_chunk` says that its request was answered with all its chunks."""
+        self._in_flight[permit.task] -= permit.chunks
         if not self._in_flight[permit.task]:
             del self._in_flight[permit.task]
         self._grant()
 
+    def _range_chunks(self) -> int:
+        """Ranges are for links that have proved fast, and leave room for a second request."""
+        if not self.serves_ranges or self.size <= INITIAL_WINDOW:
+            return 1
+        return min(MAX_RANGE_CHUNKS, int(self.size / 2))
+
     def _grant(self) -> None:
         while self._waiting:
             permit = min(self._waiting, key=lambda waiting: self._in_flight[waiting.task])
-            if self._in_flight[permit.task] and self._in_flight.total() + 1 > self.size:
+            chunks = min(permit.chunks, self._range_chunks())
+            has_room = self._in_flight.total() + chunks <= self.size
+            if self._in_flight[permit.task] and not has_room:
                 return
+            permit.chunks = chunks if has_room else 1
             self._waiting.remove(permit)
-            self._in_flight[permit.task] += 1
+            self._in_flight[permit.task] += permit.chunks
             permit.position = self._in_flight.total()
             permit.granted.set()
 
@@ -159,7 +178,7 @@ class AdaptiveWindow(Window):
         wanted_s = 2 * self._shortest_s + JITTER_S
         target = permit.position * wanted_s / latency_s
         if latency_s > wanted_s + JITTER_S:
-            self.size = max(MIN_WINDOW, self.size - 0.5, min(self.size, target))
+            self.size = max(MIN_WINDOW, self.size - permit.chunks / 2, min(self.size, target))
         elif has_chunk and target > self.size:
-            self.size = min(MAX_WINDOW, self.size + 2, target)
+            self.size = min(MAX_WINDOW, self.size + 2 * permit.chunks, target)
         super().release(permit)

@@ -11,17 +11,16 @@ Which blobs are wanted, and from whom they might come, is `exchange`'s.
 import logging
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
-from functools import partial
 
 import trio
 
 from bflnode.consensus.codec.blob import CHUNK_BYTES
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.node.p2p.network import PeerId, TransportError
-from bflnode.storage.blob_files import Download
+from bflnode.storage.blob_files import Download, chunks_in
 from bflnode.storage.errors import StorageError
 
-from .scheduling import Window
+from .scheduling import Permit, Window
 
 _log = logging.getLogger(__name__)
 
@@ -55,6 +54,7 @@ class Outlets:
         slowest_chunk_s: see `SLOWEST_CHUNK_S`.
         window: gives a peer's window, shared by all transfers; without it, each source has `CHUNKS_IN_FLIGHT`.
         holder: a peer that is known to have the blob, because it sent the manifest.
+        request_range: like `request`, for a number of consecutive chunks. The answer may have fewer.
     """
 
     request: Callable[[PeerId, int], Awaitable[bytes]]
@@ -63,6 +63,7 @@ class Outlets:
     slowest_chunk_s: float = SLOWEST_CHUNK_S
     window: Callable[[PeerId], Window] | None = None
     holder: PeerId | None = None
+    request_range: Callable[[PeerId, int, int], Awaitable[bytes]] | None = None
 
 
 @dataclass(slots=True)
@@ -146,22 +147,32 @@ class Transfer:
                 await self._wait()
                 continue
             window = self._outlets.window(source.id) if self._outlets.window else source.window
-            permit = await window.acquire()
-            if (index := self._claim(source)) is None:
-                window.release(permit)
+            uses_ranges = has_blob and self._outlets.request_range is not None
+            permit = await window.acquire(max(1, len(self._unclaimed)) if uses_ranges else 1)
+            if claimed := self._claim(source, permit.chunks):
+                source.requests += len(claimed)
+                nursery.start_soon(self._ask, source, claimed, window, permit, nursery.cancel_scope)
             else:
-                source.requests += 1
-                nursery.start_soon(self._ask, source, index, partial(window.release, permit), nursery.cancel_scope)
+                window.release(permit)
         nursery.cancel_scope.cancel()
 
-    async def _ask(self, source: _Source, index: int, release: Callable[..., None], scope: trio.CancelScope) -> None:
-        """Fetch one chunk, and release its place in the window."""
+    async def _ask(
+        self, source: _Source, claimed: range, window: Window, permit: Permit, scope: trio.CancelScope
+    ) -> None:
+        """Fetch consecutive chunks, and release their place in the window."""
         data = b""
         try:
-            data = await self._outlets.request(source.id, index)
-            self._take(index, data, source)
+            if len(claimed) > 1 and self._outlets.request_range is not None:
+                data = await self._outlets.request_range(source.id, claimed.start, len(claimed))
+            else:
+                data = await self._outlets.request(source.id, claimed.start)
+            chunks = chunks_in(data)
+            if len(chunks) < len(claimed):
+                window.serves_ranges = False
+            for index, chunk in zip(claimed, chunks, strict=False):
+                self._take(index, chunk, source)
         except TransportError as error:
-            _log.debug("chunk %d could not be fetched from %s: %s", index, source.id, error)
+            _log.debug("chunk %d could not be fetched from %s: %s", claimed.start, source.id, error)
             source.is_dropped = True
         except Rejection as rejection:
             self._outlets.punish(source.id, f"blob {self._download.blob.hex()[:12]}: {rejection}")
@@ -170,8 +181,9 @@ class Transfer:
             self._failure = error
             source.is_dropped = True
         finally:
-            release(has_chunk=len(data) == CHUNK_BYTES)
-            self._release(index, source)
+            window.release(permit, has_chunk=len(data) == permit.chunks * CHUNK_BYTES)
+            for index in reversed(claimed):
+                self._release(index, source)
         if source.is_dropped or self._is_complete:
             scope.cancel()
 
@@ -189,15 +201,21 @@ class Transfer:
         ]
         return min(late)[1] if late else None
 
-    def _claim(self, source: _Source) -> int | None:
-        index = self._next_chunk(source)
-        if self._unclaimed:
+    def _claim(self, source: _Source, most: int) -> range:
+        """Claim up to `most` consecutive chunks, or one that another peer is late with."""
+        first = self._next_chunk(source)
+        if first is None:
+            return range(0)
+        if not self._unclaimed:
+            self._claims[first].peers.append(source.id)
+            return range(first, first + 1)
+        end = first
+        while end < first + most and self._unclaimed and self._unclaimed[-1] == end:
             self._claims[self._unclaimed.pop()] = _Claim([source.id], trio.current_time())
-        elif index is not None:
-            self._claims[index].peers.append(source.id)
-        return index
+            end += 1
+        return range(first, end)
 
-    def _take(self, index: int, data: bytes, source: _Source) -> None:
+    def _take(self, index: int, data: memoryview, source: _Source) -> None:
         """Check and write a chunk; another peer may have been quicker.
 
         Raises:

@@ -167,6 +167,7 @@ class Pipeline:
                 return
             self._was_answered = True
             self._sent.popleft().finish(answer)
+            del answer  # an idle stream would keep it in memory
 
     def _fail(self, failure: Exception | None) -> None:
         """End the stream. One that has answered before may have died while idle, so its requests are repeated once."""

@@ -45,7 +45,7 @@ MAX_REQUEST_BYTES = 64 * 1024
 """A request names what it wants; a transaction of 64 KiB goes as a push."""
 
 MAX_ANSWER_BYTES = 2 * 1024 * 1024
-"""A block and its commit, or a 256 KiB chunk with its path."""
+"""A block and its commit, or a range of chunks."""
 
 MAX_REASON_BYTES = 512
 """A refusal is one sentence."""
@@ -142,8 +142,15 @@ class FrameStream:
         Raises:
             TransportError: the stream broke.
         """
+        await self._write(b"".join(framed(frame) for frame in frames))
+
+    async def send_answer(self, status: AnswerStatus, body: bytes) -> None:
+        """Send the frame of an answer, copying its body only once. Raises as `send`."""
+        await self._write((1 + len(body)).to_bytes(LENGTH_BYTES, "big") + bytes([status]) + body)
+
+    async def _write(self, data: bytes) -> None:
         try:
-            await write_fully(self._stream, b"".join(framed(frame) for frame in frames))
+            await write_fully(self._stream, data)
         except LIBRARY_FAILURES as failure:
             raise TransportError(f"the stream broke while sending: {_cause(failure)}") from failure
 

@@ -48,6 +48,9 @@ YAMUX_HEADER_BYTES = HEADER.size
 MAX_DATA_BYTES = MAX_PLAIN_BYTES - YAMUX_HEADER_BYTES
 """Sent in one frame: it fits one message of Noise."""
 
+FRAMES_PER_WRITE = 6
+"""Frames that are encrypted and written together, while they are in the processor's cache."""
+
 READ_SIZE = 256 * 1024
 """The window with which each stream begins, by the specification."""
 
@@ -204,7 +207,7 @@ class YamuxStream(IMuxedStream):
             self._granted += free
             self._send(WINDOW_UPDATE, 0, free)
 
-    def take_in(self, data: bytes) -> None:
+    def take_in(self, data: bytes | memoryview) -> None:
         """Keep what the peer sent until somebody reads it.
 
         Raises:
@@ -267,6 +270,9 @@ class YamuxStream(IMuxedStream):
             position += len(piece)
             flags, self._flags = self._flags, 0
             frames.append(HEADER.pack(0, DATA, flags, self.stream_id, len(piece)) + piece)
+            if len(frames) == FRAMES_PER_WRITE:
+                self._connection.send_frames(frames)
+                frames = []
         if frames:
             self._connection.send_frames(frames)
         return position
@@ -441,7 +447,7 @@ class YamuxConnection(IMuxedConn):
         position = 0
         while position < len(data):
             if self._body_bytes:
-                piece = data[position : position + self._body_bytes]
+                piece = memoryview(data)[position : position + self._body_bytes]
                 position += len(piece)
                 self._body_bytes -= len(piece)
                 self._take_piece(piece)
@@ -474,7 +480,7 @@ class YamuxConnection(IMuxedConn):
             self.send(GO_AWAY, 0, 0, PROTOCOL_ERROR)
         self.abandon(fault)
 
-    def _take_piece(self, piece: bytes) -> None:
+    def _take_piece(self, piece: memoryview) -> None:
         stream = self._body_stream
         if stream is None or stream.is_reset:
             return

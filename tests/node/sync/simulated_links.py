@@ -11,12 +11,12 @@ from types import SimpleNamespace
 import trio
 
 from bflnode.consensus.codec.blob import CHUNK_BYTES, BlobManifest, chunk_count
-from bflnode.node.p2p.messages import MANIFESTS, ManifestRequest
+from bflnode.node.p2p.messages import MANIFESTS, ChunkRequest, ManifestRequest
 from bflnode.node.p2p.network import RemoteRefusal, TransportError
 from bflnode.node.sync.exchange import Exchange
 from bflnode.node.sync.scheduling import DOWNLOAD_TASK
 
-CHUNK = bytes(CHUNK_BYTES)
+RANGES = {count: bytes(count * CHUNK_BYTES) for count in range(1, 5)}
 
 
 class SimulatedLinks:
@@ -71,15 +71,16 @@ class Host:
         if blob not in self.links.hosts[peer].stored:
             await trio.sleep(self.links.round_trip_s)
             raise RemoteRefusal(peer, "unknown-blob")
-        answer = self.links.manifests[blob].to_bytes() if protocol == MANIFESTS else CHUNK
-        self.in_flight += 1
+        count = 1 if protocol == MANIFESTS else ChunkRequest.from_bytes(data, max_bytes=99).count
+        answer = self.links.manifests[blob].to_bytes() if protocol == MANIFESTS else RANGES[count]
+        self.in_flight += count
         self.most_in_flight = max(self.most_in_flight, self.in_flight)
         try:
             with trio.move_on_after(timeout_s):
                 await self.links.answer(peer, self.name, len(answer))
                 return answer
         finally:
-            self.in_flight -= 1
+            self.in_flight -= count
         raise TransportError("no answer in time")
 
     def punish(self, peer, reason):

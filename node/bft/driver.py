@@ -532,10 +532,9 @@ class AgreementDriver:
         with trio.move_on_after(LONGEST_COMPANY * parameters.propose_timeout_ms / 1000):
             while acts < (acts := self._mempool.count_acts()):  # noqa: ASYNC110 - that nobody acts is no event
                 await trio.sleep(len(current_validators(self._chain.tree)) * COMPANY_S)
-        begin_s = max(self.decided_s + parameters.block_interval_ms / 1000, trio.current_time())
-        await trio.sleep_until(begin_s)
+        await self._wait_for_interval()
         attendance, time_ms = current_attendance(self._chain.tree), self.moment.proposed_ms(round_)
-        with trio.move_on_at(begin_s + min(PATIENCE_MS, parameters.vote_timeout_ms) / 1000):
+        with trio.move_on_after(min(PATIENCE_MS, parameters.vote_timeout_ms) / 1000):
             while self._reception.decided.should_wait(attendance, parameters, time_ms):
                 await self._late_precommit.wait()
         if self._is_over() or self._machine.round != round_:
@@ -544,6 +543,17 @@ class AgreementDriver:
             self._account, round_=round_, time_ms=self.moment.proposed_ms(round_), candidates=self._mempool.candidates()
         )
         await self._send.send(BlockBuilt(block))
+
+    async def _wait_for_interval(self) -> None:
+        """Wait for the block interval. It counts from the last block's decision while a precommit is missing.
+
+        With all precommits, it counts from that block's header time, and so includes the time spent on its consensus.
+        """
+        interval_ms = self._chain.genesis.parameters.block_interval_ms
+        with trio.move_on_at(self.decided_s + interval_ms / 1000):
+            await trio.sleep(max(0, self._chain.tip_time_ms + interval_ms - self._outlets.now_ms()) / 1000)
+            while not self._reception.decided.is_complete:
+                await self._late_precommit.wait()
 
     async def _append(self, block: Block, commit: BlockCommit) -> None:
         await self._chain.append(block, commit)

@@ -44,6 +44,12 @@ class DecidedVotes:
         """The commit with every precommit for the block that is known."""
         return self._book.commit(self._last.height, self._last.round, self._last.block_id)
 
+    @property
+    def is_complete(self) -> bool:
+        """Whether every validator's precommit for the decided block is known."""
+        last = self._last
+        return len(self._book.votes_for(last.round, VoteKind.PRECOMMIT, last.block_id)) == len(self.validators)
+
     def precommit_of(self, account: AccountId) -> Vote | None:
         """The precommit of a validator for the decided block, where it is known."""
         last = self._last

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 
 from bflnode.consensus.chain import block as block_records
 from bflnode.consensus.chain.block import (
@@ -597,3 +598,21 @@ async def test_hostile_leaders_one_after_the_other_do_not_run_ahead_of_the_clock
         assert site.chain.tip_time_ms == ahead.header.time_ms, "what the others agreed on is followed by any clock"
         assert not await prevotes(site, 2, site.chain.tip_time_ms + 5_000)
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("present", "wait_s"), [(4, 10), (3, 100)])
+async def test_the_block_interval_includes_consensus_unless_a_precommit_is_missing(tmp_path, present, wait_s) -> None:
+    async with sites(tmp_path, genesis_of(4), present) as (_, made):
+        await include(made)
+        driver, chain = made[0].driver, made[0].chain
+        await eventually(lambda: len(driver._reception.decided.commit.signatures) == present)
+    chain.genesis = replace(chain.genesis, parameters=replace(PARAMETERS, block_interval_ms=100_000))
+    driver._outlets = replace(driver._outlets, now_ms=lambda: chain.tip_time_ms + 90_000)
+
+    async def waited_s() -> float:
+        driver.decided_s = 0.0
+        await driver._wait_for_interval()
+        return trio.current_time()
+
+    clock = trio.testing.MockClock(autojump_threshold=0)
+    assert await trio.to_thread.run_sync(lambda: trio.run(waited_s, clock=clock)) == wait_s

@@ -85,6 +85,7 @@ class RecipeProcess:
                     start_new_session=True,
                 )
             self._cleanup = cleanup.pop_all()
+        self._skips_evaluation = False
         self._used_at = time.monotonic()
 
     @property
@@ -93,8 +94,22 @@ class RecipeProcess:
         return self._supervisor.poll() is None and time.monotonic() - self._used_at < IDLE_S
 
     def request(self, header: dict[str, Any], arrays: Arrays, timeout_s: float) -> tuple[dict[str, Any], Arrays]:
-        """Send a request and wait for the response; raises as `Channel` does."""
+        """Send a request and wait for the response; raises as `Channel` does.
+
+        A recipe that skipped its last optional evaluation gets the model for the next one only if it asks for it.
+        """
         self._channel.deadline = time.monotonic() + timeout_s
+        if not header.get("is_optional"):
+            return self._exchange(header, arrays)
+        if self._skips_evaluation:
+            response, returned = self._exchange({**header, "is_without_tensors": True}, {})
+            if not response.get("needs_tensors"):
+                return response, returned
+        response, returned = self._exchange(header, arrays)
+        self._skips_evaluation = bool(response.get("is_skipped"))
+        return response, returned
+
+    def _exchange(self, header: dict[str, Any], arrays: Arrays) -> tuple[dict[str, Any], Arrays]:
         self._channel.send(header, arrays)
         response = self._channel.receive(MAX_MODELS if header.get("function") else 1)
         self._used_at = time.monotonic()

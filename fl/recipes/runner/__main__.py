@@ -97,8 +97,11 @@ def _adapter_answer(adapter: Adapter, request: dict[str, Any], tensors: OwnedArr
     if not request["is_optional"]:
         return {"metrics": adapter.evaluate(tensors, data, config)}, {}
     with suppress(NoEvaluation):
-        if adapter.evaluates(data, config):
-            return {"metrics": adapter.evaluate(tensors, data, config), "samples": adapter.test_samples}, {}
+        if not adapter.evaluates(data, config):
+            return {"metrics": {}, "is_skipped": True}, {}
+        if request.get("is_without_tensors"):
+            return {"needs_tensors": True}, {}
+        return {"metrics": adapter.evaluate(tensors, data, config), "samples": adapter.test_samples}, {}
     return {"metrics": {}}, {}
 
 

@@ -149,3 +149,21 @@ def test_killed_parent_leaves_the_stack_but_no_process_or_copy(tmp_path):
 def test_an_undefined_metric_is_left_out(tmp_path, digits_file):
     learner = learner_in(tmp_path, in_evaluate="metrics['auc'] = np.nan")
     assert list(learner.evaluate(ZEROS, digits_file, FIRST)) == ["loss", "error_rate"]
+
+
+def test_a_recipe_that_skips_evaluation_gets_no_model_until_it_evaluates(tmp_path, digits_file, monkeypatch):
+    folder = tiny_recipe(tmp_path / "tiny", in_train="globals()['evaluate'] = later")
+    with (folder / "recipe.py").open("a") as source:
+        source.write("later, evaluate = evaluate, None\n")
+    learner, send, sent = recipe_learner(installed(folder), tiny_spec(folder)), process.Channel.send, []
+
+    def counting(channel, header, arrays):
+        sent.append(len(arrays))
+        send(channel, header, arrays)
+
+    monkeypatch.setattr(process.Channel, "send", counting)
+    assert [learner.measure(ZEROS, digits_file, FIRST) for _ in range(3)] == [{}] * 3
+    learner.train(ZEROS, digits_file, FIRST)
+    for _ in range(2):
+        assert learner.measure(ZEROS, digits_file, SECOND)["loss"] == pytest.approx(np.log(10))
+    assert sent == [2, 0, 0, 2, 0, 2, 2]

@@ -14,7 +14,10 @@ _PIDFD_OPEN = 434
 
 _MAX_PID = 2**31 - 1
 
-_syscall = ctypes.CDLL(None, use_errno=True).syscall
+_SYNC_FILE_RANGE_WRITE = 2
+
+_libc = ctypes.CDLL(None, use_errno=True)
+_syscall = _libc.syscall
 _syscall.restype = ctypes.c_long
 
 
@@ -28,6 +31,11 @@ def pidfd_open(pid: int) -> int:
 def pidfd_send_signal(descriptor: int, number: int) -> None:
     """Signal the process of a descriptor, with the errors of `signal.pidfd_send_signal`."""
     _call(_PIDFD_SEND_SIGNAL, descriptor, number, 0, 0)
+
+
+def start_writeback(descriptor: int) -> None:
+    """Start writing a file's changed pages to the disk, without waiting. A later fsync reports any error."""
+    _libc.sync_file_range(descriptor, ctypes.c_int64(0), ctypes.c_int64(0), _SYNC_FILE_RANGE_WRITE)
 
 
 def _call(*arguments: int) -> int:

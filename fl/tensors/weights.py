@@ -227,8 +227,13 @@ def parse(data: bytes | memoryview, table: TensorTable) -> dict[str, Tensor]:
     Raises:
         InvalidWeights: with the rule that is broken.
     """
+    check_weights(memoryview(data), table)
+    return tensor_views(data, table)
+
+
+def tensor_views(data: bytes | memoryview, table: TensorTable) -> dict[str, Tensor]:
+    """`parse` without its checks, for bytes that have passed them."""
     readable = memoryview(data).toreadonly()
-    check_weights(readable, table)
     return {
         spec.name: np.frombuffer(readable, dtype, elements, offset).reshape(spec.shape)
         for spec, (dtype, elements, offset) in zip(table.tensors, table.layout.places, strict=True)

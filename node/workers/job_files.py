@@ -5,25 +5,34 @@ import os
 import shutil
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
+from typing import BinaryIO
 
 from bflnode.fl.aggregate.screen import clipped_model
 from bflnode.fl.data.samples import LabelledData, load_shard
 from bflnode.fl.models.task_model import TaskModel, compressed_format
 from bflnode.fl.tensors.compression import DecodedModel, is_compressed, residual_table
 from bflnode.fl.tensors.parts import ComputedModel, LazyTensors, Part, assemble, part_of, placed
-from bflnode.fl.tensors.weights import InvalidWeights, Tensors, TensorTable, parse
+from bflnode.fl.tensors.weights import InvalidWeights, Tensors, TensorTable, check_weights, parse, tensor_views
 from bflnode.fl.train.clipping import clipped
 from bflnode.fl.train.interpolation import between
 from bflnode.fl.train.momentum import looked_ahead
+from bflnode.storage.blob_files import Version, version_of
 from bflnode.storage.durable import atomic_file
 from bflnode.storage.errors import disk_errors
+from bflnode.storage.system_calls import start_writeback
 
 from .worker_protocol import Clip, LookAhead, Memory, Start
 
 PARTIAL_SUFFIX = ".partial"
 """A fixed name, so that what a killed worker leaves is overwritten by the next attempt instead of piling up."""
+
+LARGE_BYTES = 4 * 1024 * 1024
+"""A larger file is checked only once while it is unchanged, and is written to the disk in pieces of this size."""
+
+MAX_CHECKED_FILES = 1024
+"""The models of the largest round, with their base models."""
 
 
 def read_prior(path: str) -> LabelledData | None:
@@ -92,7 +101,16 @@ def _read_model(path: str, chosen: TaskModel, base: Tensors | None = None) -> Te
     with _naming(Path(path)):
         if base is not None and is_compressed(data):
             return DecodedModel(compressed_format(chosen), data, base)
-        return parse(data, chosen.table)
+        if len(data) <= LARGE_BYTES:
+            return parse(data, chosen.table)
+        _check_file(path, version_of(Path(path)), chosen.table)
+        return tensor_views(data, chosen.table)
+
+
+@lru_cache(maxsize=MAX_CHECKED_FILES)
+def _check_file(path: str, _version: Version, table: TensorTable) -> None:
+    """Cached, because screening, comparing and aggregating each read all models of a round."""
+    check_weights(_map(Path(path)), table)
 
 
 def read_tensors(path: str, table: TensorTable) -> Tensors:
@@ -108,7 +126,7 @@ def model_bytes(model: Tensors, chosen: TaskModel) -> memoryview:
 
 def in_memory(model: Tensors, chosen: TaskModel) -> Tensors:
     """A model with all its parts computed once, for a caller that reads it often."""
-    return parse(model_bytes(model, chosen), chosen.table) if isinstance(model, LazyTensors) else model
+    return tensor_views(model_bytes(model, chosen), chosen.table) if isinstance(model, LazyTensors) else model
 
 
 def read_residual(path: str, chosen: TaskModel) -> Tensors | None:
@@ -172,7 +190,18 @@ def write_result(path: Path, data: bytes | memoryview) -> int:
 def write_pieces(path: Path, pieces: Iterable[bytes | memoryview]) -> None:
     """`write_result` for content that is computed piece by piece."""
     with disk_errors(path, "writing the result of a job"), atomic_file(path, suffix=PARTIAL_SUFFIX) as file:
-        file.writelines(pieces)
+        for piece in pieces:
+            _write_behind(file, piece)
+
+
+def _write_behind(file: BinaryIO, data: bytes | memoryview) -> None:
+    """Write, and let the disk work while the rest is computed, so that the final fsync has little to wait for."""
+    rest = memoryview(data).cast("B")
+    while len(rest) >= (room := LARGE_BYTES - file.tell() % LARGE_BYTES):
+        file.write(rest[:room])
+        start_writeback(file.fileno())
+        rest = rest[room:]
+    file.write(rest)
 
 
 def write_models(paths: Sequence[Path], table: TensorTable, pieces: Iterable[tuple[Part, Iterable[Tensors]]]) -> None:
@@ -186,7 +215,7 @@ def write_models(paths: Sequence[Path], table: TensorTable, pieces: Iterable[tup
             for file, tensors in zip(files, models, strict=False):
                 for offset, piece in placed(table, part, tensors):
                     file.seek(offset)
-                    file.write(piece)
+                    _write_behind(file, piece)
 
 
 def repeat_result(source: Path, path: Path) -> None:

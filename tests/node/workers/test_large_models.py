@@ -22,6 +22,7 @@ from bflnode.fl.tensors import parts
 from bflnode.fl.tensors.compression import DecodedModel, compress
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.workers import valuation_jobs
+from bflnode.node.workers.job_files import LARGE_BYTES, read_models, write_result
 from bflnode.node.workers.worker_jobs import rule_of, run_job
 from bflnode.node.workers.worker_protocol import (
     AggregateJob,
@@ -183,3 +184,13 @@ def test_secure_fedavg_holds_no_whole_model_and_refuses_a_spoilt_sum(tmp_path):
     (tmp_path / "1").write_bytes(vectors[1][:-24] + (2**62).to_bytes(8, "little") + vectors[1][-16:])
     assert run(job).outcome == SumOutcome.SPOILT
     assert not list(tmp_path.glob("output*"))
+
+
+def test_a_large_file_is_written_whole_and_checked_again_after_a_change(tmp_path):
+    path, weights = tmp_path / "model", LARGE.network.initial_weights(1)
+    assert write_result(path, weights) > 2 * LARGE_BYTES
+    for _ in range(2):
+        assert serialize(read_models([str(path)], LARGE)[0][0]) == weights
+    write_result(path, weights[:-4] + np.float32("nan").tobytes())
+    with pytest.raises(ValueError, match="model: not finite"):
+        read_models([str(path)], LARGE)

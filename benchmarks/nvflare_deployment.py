@@ -13,6 +13,8 @@ and trains for one epoch on 64 digits.
 
 A round lasts from the moment at which the first site receives its model to that moment of the next round. So the first
 round, which warms up, and the last are not timed. The sides take turns, and each repeat gives one ratio of medians.
+
+With --mbit, each site and NVFlare's server is a network namespace with a link of that rate in each direction.
 """
 
 import json
@@ -20,15 +22,20 @@ import shutil
 import signal
 import statistics
 import tempfile
+from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass
+from functools import partial
 from itertools import pairwise, product
 from pathlib import Path
 from typing import Any
 
 import click
 
-from .deployment.bflnode_side import prepare_testnet, run_bflnode
+from tests.partitions.namespaces import Machine, is_inside
+
+from .deployment.bflnode_side import prepare_testnet, run_bflnode, run_on_hosts
+from .deployment.links import limited_hosts
 from .deployment.nvflare_side import run_nvflare
 from .deployment.timeline import read_lines
 
@@ -49,17 +56,25 @@ class Measured:
     losses: list[float]
 
 
-def compare(model: str, sides: list[str], rounds: int, environment: Path, root: Path) -> list[Measured]:
+def compare(
+    model: str, sides: list[str], rounds: int, environment: Path, root: Path, hosts: Sequence[Machine] = ()
+) -> list[Measured]:
     """Run bflnode, whose testnet has the partitions, and then NVFlare's sides."""
+
+    def is_done(side: str) -> bool:
+        calls = root / side / "calls.jsonl"
+        return calls.exists() and calls.read_text().count(f'"round": {rounds},') == SITES
+
     _copy_job(root / "bflnode", {"model": model, "rounds": rounds, "shards": [], "interval_s": 0})
     testnet = prepare_testnet(root / "bflnode", environment, SITES, rounds, {})
-    run_bflnode(testnet, root / "bflnode" / "model.safetensors")
+    if hosts:
+        run_on_hosts(testnet, hosts[:SITES], partial(is_done, "bflnode"))
+    else:
+        run_bflnode(testnet, root / "bflnode" / "model.safetensors")
     shards = [str(home.shard) for home in testnet.homes]
     for side in sides:
         _copy_job(root / side, {"model": model, "rounds": rounds, "shards": shards, "interval_s": INTERVALS_S[side]})
-        calls = root / side / "calls.jsonl"
-        calls.touch()
-        run_nvflare(root / side, environment, SITES, lambda file=calls: file.read_text().count("\n") == SITES * rounds)
+        run_nvflare(root / side, environment, SITES, partial(is_done, side), hosts)
     return [_summary(model, side, read_lines(root / side / "calls.jsonl"), rounds) for side in ("bflnode", *sides)]
 
 
@@ -90,7 +105,8 @@ def show(results: list[Measured]) -> None:
         click.echo(
             f"{model:9} {side:14} {statistics.median(times):6.2f} s per round ({min(times):.2f} to {max(times):.2f}), "
             f"{statistics.median(run.script_s for run in runs):.2f} s in the script, loss {runs[0].losses[-1]:.6f}, "
-            f"bflnode's time as a multiple: {min(ratios):.2f} to {max(ratios):.2f}"
+            f"bflnode's time as a multiple: {statistics.median(ratios):.2f} "
+            f"(median of {len(ratios)} pairs, {min(ratios):.2f} to {max(ratios):.2f})"
         )
 
 
@@ -104,17 +120,29 @@ def show(results: list[Measured]) -> None:
 @click.option("--model", "models", type=click.Choice(["cnn", "resnet18"]), multiple=True, default=["cnn", "resnet18"])
 @click.option("--side", "sides", type=click.Choice(list(INTERVALS_S)), multiple=True, default=list(INTERVALS_S))
 @click.option("--rounds", type=click.IntRange(3), default=5, show_default=True, help="Rounds; two are not timed.")
-@click.option("--repeats", type=click.IntRange(1), default=2, show_default=True, help="Runs of each side.")
+@click.option("--repeats", type=click.IntRange(1), default=5, show_default=True, help="Runs of each side.")
+@click.option("--mbit", type=click.IntRange(1), help="Limit each host's link to this many Mbit/s.")
 @click.option("--keep", type=click.Path(path_type=Path), help="Keep testnets and logs below this new folder.")
 def main(
-    *, python: Path, models: tuple[str, ...], sides: tuple[str, ...], rounds: int, repeats: int, keep: Path | None
+    *,
+    python: Path,
+    models: tuple[str, ...],
+    sides: tuple[str, ...],
+    rounds: int,
+    repeats: int,
+    mbit: int | None,
+    keep: Path | None,
 ) -> None:
+    if not is_inside():
+        raise click.ClickException("NVFlare listens on all interfaces: run this in a new namespace, with `unshare -rn`")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     results = []
     for repeat, model in product(range(repeats), models):
         with ExitStack() as stack:
             root = keep or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bflnode-bench-")))
-            for one in compare(model, list(sides), rounds, python.absolute(), root.absolute() / f"{model}-{repeat}"):
+            hosts = stack.enter_context(limited_hosts(SITES + 1, mbit)) if mbit else ()
+            folder = root.absolute() / f"{model}-{repeat}"
+            for one in compare(model, list(sides), rounds, python.absolute(), folder, hosts):
                 click.echo(json.dumps(asdict(one)), err=True)
                 results.append(one)
     show(results)

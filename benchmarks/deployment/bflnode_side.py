@@ -1,20 +1,27 @@
 """Runs the app as the recipe of a testnet, in which every site is both a client and a validator."""
 
+import os
 import subprocess
 import sys
 import time
-from collections.abc import Mapping
+import tomllib
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import click
+import tomli_w
 
 from benchmarks.network import read_rounds
 from bflnode.node.tasks.task_file import nest
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import Testnet, TestnetOptions
-from bflnode.node.testnets.homes import SPARE_SHARDS, make_testnet
+from bflnode.node.testnets.homes import SPARE_SHARDS, make_testnet, peer_address
 from bflnode.node.testnets.recipe_failures import RecipeFailures
+from tests.partitions.namespaces import Machine
+
+from .flower_side import supervised, wait_until
 
 SAMPLES_PER_SITE = 64
 """Four steps per round, so that training does not hide the runtime."""
@@ -56,6 +63,30 @@ def run_bflnode(testnet: Testnet, model_file: Path) -> list[float]:
         subprocess.run([sys.executable, "-P", "-m", "bflnode.node.cli", *export], check=True, stdout=subprocess.DEVNULL)
     finally:
         processes.down(testnet)
+    return _round_ends(testnet)
+
+
+def run_on_hosts(testnet: Testnet, hosts: Sequence[Machine], is_done: Callable[[], bool]) -> None:
+    """Run each node on its own host until `is_done`."""
+    peers: list[str] = []
+    with ExitStack() as stack:
+        running = []
+        for home, host in zip(testnet.homes, hosts, strict=True):
+            settings = tomllib.loads(home.configuration_file.read_text())
+            settings["p2p"] |= {"host": host.address, "persistent_peers": peers}
+            home.configuration_file.write_text(tomli_w.dumps(settings))
+            peers.append(peer_address(home, settings["p2p"]["port"], host.address))
+            command = host.command(sys.executable, "-P", "-m", "bflnode.node.cli", "start", "--home", str(home.root))
+            work = home.log_file.with_suffix("")  # the supervisor deletes it, and writes the log beside it
+            work.mkdir(parents=True)
+            running.append(stack.enter_context(supervised(command, work, os.environ)))
+        wait_until(is_done, running, testnet.homes[0].root.parent)
+    _round_ends(testnet)
+
+
+def _round_ends(testnet: Testnet) -> list[float]:
+    """The header times at which a stopped testnet settled its rounds, each of which must include all sites."""
+    first = testnet.homes[0]
     rounds = read_rounds(first)[0]
     if any(settled.aggregation is None or len(settled.included) < len(testnet.homes) for settled in rounds):
         raise click.ClickException(f"a round did not aggregate all sites: use --keep, and see {first.log_file}")

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -73,6 +74,7 @@ def run_flower(folder: Path, environment: Path, shards: Sequence[Path], variable
 @contextmanager
 def supervised(command: list[str], home: Path, variables: Mapping[str, str]) -> Iterator[subprocess.Popen[bytes]]:
     """The supervisor of recipes ends a program with all its descendants, even if this process is killed."""
+    command = [shutil.which(command[0]) or command[0], *command[1:]]
     with home.with_suffix(".log").open("wb") as log:
         process = subprocess.Popen(
             [sys.executable, "-I", "-S", supervisor.__file__, str(os.getpid()), str(home), *command],
@@ -101,6 +103,6 @@ def wait_until(is_done: Callable[[], bool], running: Sequence[subprocess.Popen[b
         time.sleep(LOOK_S)
 
 
-def is_listening(port: int) -> bool:
+def is_listening(port: int, host: str = HOST) -> bool:
     with socket.socket() as connection:
-        return connection.connect_ex((HOST, port)) == 0
+        return connection.connect_ex((host, port)) == 0

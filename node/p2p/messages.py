@@ -353,7 +353,18 @@ class ManifestRequest(Record):
 
 @dataclass(frozen=True, slots=True)
 class ChunkRequest(Record):
-    """Asks for consecutive chunks of a blob. Nodes before protocol version 7 refuse a `count` as malformed."""
+    """Asks for one chunk of a blob."""
+
+    blob: BlobId
+    index: Unsigned
+
+
+@dataclass(frozen=True, slots=True)
+class RangeRequest(Record):
+    """Asks for consecutive chunks of a blob. For one chunk, it has the bytes of a `ChunkRequest`.
+
+    Nodes before protocol version 7 refuse a larger count as malformed, so the sender must be able to do without it.
+    """
 
     blob: BlobId
     index: Unsigned

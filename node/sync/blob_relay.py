@@ -23,9 +23,9 @@ from bflnode.node.p2p.messages import (
     LOCATE,
     MAX_ACCOUNT_LIST_BYTES,
     MAX_LISTED_ACCOUNTS,
-    ChunkRequest,
     LocateRequest,
     ManifestRequest,
+    RangeRequest,
 )
 from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportError
 from bflnode.node.p2p.peers import Peers
@@ -156,9 +156,9 @@ class RelayingExchange(Exchange):
         Raises:
             Rejection: the sender has not located the blob, or its holder does not deliver.
         """
-        request: ChunkRequest | ManifestRequest
+        request: RangeRequest | ManifestRequest
         if protocol == CHUNKS:
-            request = ChunkRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
+            request = RangeRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
         else:
             request = ManifestRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
         route = self._routes.get(request.blob)

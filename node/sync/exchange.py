@@ -14,7 +14,7 @@ import trio
 from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_CHUNKS, MAX_MANIFEST_BYTES, BlobManifest, manifest_of
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId
-from bflnode.node.p2p.messages import CHUNKS, MANIFESTS, ChunkRequest, ManifestRequest
+from bflnode.node.p2p.messages import CHUNKS, MANIFESTS, ManifestRequest, RangeRequest
 from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportError
 from bflnode.storage.allocator import reuse_large_buffers
 from bflnode.storage.blob_store import BlobStore
@@ -238,7 +238,7 @@ class Exchange:
         return await self._request_chunk(peer, blob, index)
 
     async def _request_chunk(self, peer: PeerId, blob: BlobId, index: int, count: int = 1) -> bytes:
-        request = ChunkRequest(blob, index, count).to_bytes()
+        request = RangeRequest(blob, index, count).to_bytes()
         chunk = await self._network.request(
             peer, CHUNKS, request, timeout_s=REQUEST_TIMEOUT_S, max_response_bytes=count * CHUNK_BYTES
         )
@@ -259,7 +259,7 @@ class Exchange:
         """Answer a CHUNKS request as `serve_chunk`. Each chunk of a range counts against the sender's rate limit."""
         if data in self._recent:
             return self._recent[data]
-        request = ChunkRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
+        request = RangeRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
         if sender is not None:
             await self._network.admit_more(sender, CHUNKS, request.count - 1)
         ends = {request.index, request.index + request.count - 1}
@@ -280,7 +280,7 @@ class Exchange:
             Rejection: malformed, or a blob or chunk that isn't here.
             StorageError: the disk is at fault.
         """
-        request = ChunkRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
+        request = RangeRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
         try:
             if request.index >= MAX_CHUNKS:  # its offset may be no valid file position; `read_chunk` checks the others
                 raise Rejection(Reason.LIMIT, chunk=request.index, chunks=len(self._manifest(request.blob).chunks))

@@ -55,6 +55,7 @@ from bflnode.node.p2p.messages import (
     MembershipRequest,
     PeerAddresses,
     PushedBlock,
+    RangeRequest,
     hello_payload,
 )
 from bflnode.node.p2p.transport.streams import MAX_REQUEST_BYTES, FrameStream, TransportError, framed
@@ -326,6 +327,7 @@ def wire_targets() -> dict[str, Target]:
         "decision-offer": of_record(DecisionOffer, (DecisionOffer(Decide(2, 9, ROLE.actions(b"a" * 32)), 1, True),)),
         "membership-request": of_record(MembershipRequest, (MembershipRequest(bytes(64)),), 128),
         "chunk-request": of_record(ChunkRequest, (ChunkRequest(manifests()[0].id, 3),), 256),
+        "range-request": of_record(RangeRequest, (RangeRequest(manifests()[0].id, 3, 4),), 256),
         "manifest": of_record(BlobManifest, manifests(), MAX_MANIFEST_BYTES),
         "state-proof": Target(
             decode=_proof, refusals=(Rejection,), seeds=lambda: [proof.to_bytes() for _, proof, _ in _proofs()]

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import trio
 
 from bflnode.consensus.codec.blob import CHUNK_BYTES, BlobManifest, chunk_count
-from bflnode.node.p2p.messages import MANIFESTS, ChunkRequest, ManifestRequest
+from bflnode.node.p2p.messages import MANIFESTS, ManifestRequest, RangeRequest
 from bflnode.node.p2p.network import RemoteRefusal, TransportError
 from bflnode.node.sync.exchange import Exchange
 from bflnode.node.sync.scheduling import DOWNLOAD_TASK
@@ -71,7 +71,7 @@ class Host:
         if blob not in self.links.hosts[peer].stored:
             await trio.sleep(self.links.round_trip_s)
             raise RemoteRefusal(peer, "unknown-blob")
-        count = 1 if protocol == MANIFESTS else ChunkRequest.from_bytes(data, max_bytes=99).count
+        count = 1 if protocol == MANIFESTS else RangeRequest.from_bytes(data, max_bytes=99).count
         answer = self.links.manifests[blob].to_bytes() if protocol == MANIFESTS else RANGES[count]
         self.in_flight += count
         self.most_in_flight = max(self.most_in_flight, self.in_flight)

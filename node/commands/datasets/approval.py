@@ -120,12 +120,13 @@ def task_approve(
     `task show` shows the query and the risks of a task on tables beforehand.
     """
     from bflnode.node.privacy.disclosure.consent import FEW_TEST_SAMPLES, METRICS_CONSENTS, needed_consents
-    from bflnode.node.privacy.disclosure.risks import CHANGED_DATA, SMALL_FILTER
+    from bflnode.node.privacy.disclosure.risks import CHANGED_DATA, REPEATED_QUERY, SMALL_FILTER
     from bflnode.node.privacy.owner.enrolment import Consent
     from bflnode.node.privacy.owner.query import risk_json
     from bflnode.node.stewardship.approvals import Choices, prepare_approval
 
-    if (allow_differencing or set(allow) - {CHANGED_DATA, FEW_TEST_SAMPLES, SMALL_FILTER}) and not exact:
+    risks_of_sums = set(allow) - {CHANGED_DATA, FEW_TEST_SAMPLES, REPEATED_QUERY, SMALL_FILTER}
+    if (allow_differencing or risks_of_sums) and not exact:
         raise click.UsageError(f"{'--allow-differencing' if allow_differencing else '--allow'} needs --exact.")
     consent = Consent.DIFFERENCING if allow_differencing else Consent.EXACT if exact else Consent.NONE
     with reading(home) as reader:

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.sum_terms import FIRST_VERSION
-from bflnode.consensus.chain.terms import NO_BLOB, Terms
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, selection_of
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.sums.analyses.differencing.pins import OTHER_TIMES
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
@@ -64,6 +64,7 @@ def check_history(store: DatasetStore, context: Context, task: TaskView, entry: 
     conflicts = [*_differences(store, task, [one for one in others if _needs_same_data(task, one)], entry)]
     if not task.takes_part:  # afterwards, it is for the later task to be compared with this one
         conflicts += [(one, _changes(store, task, one, entry)) for one in others if not _needs_same_data(task, one)]
+        conflicts += [(one, (_SECOND_EVALUATION,)) for one in others if _repeats_metric(task, one)]
     for other, clauses in conflicts:
         repeats = [clause for clause in clauses if clause in (_SECOND_EVALUATION, OTHER_TIMES)]
         changes = [clause for clause in clauses if clause not in repeats]
@@ -150,6 +151,25 @@ def _needs_same_data(task: TaskView, other: TaskView) -> bool:
     return is_first_version or is_evaluation(task) == is_evaluation(other)
 
 
+def _repeats_metric(task: TaskView, other: TaskView) -> bool:
+    """Whether both tasks only score supplied weights, at least one with `select`. `_differences` has two analyses."""
+    if not (_only_scores(task) and _only_scores(other)):
+        return False
+    return other.profile.has_model or (task.profile.has_model and _has_scored(other))
+
+
+def _only_scores(task: TaskView) -> bool:
+    if (selection := selection_of(task.terms)) is not None:
+        return not selection.trains
+    return task.is_analysis and is_evaluation(task)
+
+
+def _has_scored(evaluation: TaskView) -> bool:
+    """Whether an analysis has got past its counting rounds, or still may."""
+    counting_rounds = COUNTING_ROUNDS + _is_staged(evaluation)
+    return evaluation.is_open or evaluation.status is None or evaluation.round > counting_rounds
+
+
 def _changes(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Sequence[str]:
     """The evidence that another task has used nearly the same data, as clauses for a message."""
     if _has_pin(task) and _has_pin(other):
@@ -223,8 +243,10 @@ def _differences(
         yield from ((other, _footprint_differences(store, task, other, entry)) for other in others)
     elif is_evaluation(task):
         for other in filter(is_evaluation, others):
-            has_scored = other.is_open or other.status is None or other.round > COUNTING_ROUNDS + _is_staged(other)
-            yield other, [*_footprint_differences(store, task, other, entry), *[_SECOND_EVALUATION] * has_scored]
+            yield (
+                other,
+                [*_footprint_differences(store, task, other, entry), *[_SECOND_EVALUATION] * _has_scored(other)],
+            )
     else:
         from .row_pins import pin_conflicts
 

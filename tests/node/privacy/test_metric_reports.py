@@ -7,13 +7,16 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.selection_terms import MILLIONTHS, Report
+from bflnode.consensus.chain.sum_terms import LATEST_VERSION, Method, SumTerms
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.rounds.duties import CohortMember, MaskUpdate
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.scoring.site_metric import bounded_metric, metric_bound
 from bflnode.node.privacy.outputs.masks import masked_report, public_key, view_of
 from bflnode.node.privacy.outputs.metric_reports import NoReportError, Reporter, noisy_report
+from bflnode.node.privacy.owner.enrolment import Consent
 from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.stewardship.approvals import Choices, prepare_approval
 from bflnode.node.tasks.assembly import resolve
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.task_file import parse_settings
@@ -148,3 +151,37 @@ def test_a_lower_minimum_needs_its_own_consent_and_yields_to_a_raised_min_cell(t
     site.command("data", "policy", "shard", "--min-cell", 10)
     with pytest.raises(NoReportError, match="needs 10"):
         submit(site, reporter, 2, samples=9)
+
+
+@pytest.mark.parametrize("kinds", ["select select", "select analysis", "analysis select"])
+def test_a_second_evaluation_needs_repeated_query_and_training_does_not(tmp_path, kinds):
+    site, reporter = consenting(tmp_path, 'epsilon = 0\nsolver = "gradient"')
+    sums = SumTerms(Method.EVALUATE, 1, is_masked=True, version=LATEST_VERSION)
+    terms = {
+        "select": {"selection": replace(site.task(0).terms.selection, trains=False)},
+        "analysis": {"selection": None, "sums": sums},
+    }
+
+    def join(number, *named):
+        task = site.task(number)
+        consent, metrics = (Consent.EXACT, ()) if task.is_analysis else (Consent.NONE, ("site-metrics",))
+        prepare_approval(site.gate, site.context, task, Choices("shard", consent, (*metrics, *named))).record()
+        site.register(number)
+
+    first, second = (site.publish(**terms[kind]) for kind in kinds.split())
+    join(first)
+    with pytest.raises(PolicyError, match="--allow repeated-query`"):
+        join(second)
+    join(second, "repeated-query")
+    join(site.publish())
+    for task in (one for one in site.context.tasks if one.terms.selection):
+        reporter.submit(site.context, task, reporter.plan(site.context, task, slot := Slot(task.id, 1, 0)), 50, 0.5)
+        assert reporter.stored(slot)
+    with pytest.raises(PolicyError, match="--allow repeated-query`"):
+        join(site.publish(**terms["select"]))
+
+
+def test_the_command_looks_up_repeated_query_without_demanding_exact(tmp_path):
+    site, _ = consenting(tmp_path, 'epsilon = 0\nsolver = "gradient"')
+    with pytest.raises(AssertionError, match="needs no consent named 'repeated-query'"):
+        site.command("task", "approve", 0, "--share-metrics", "--allow", "repeated-query")

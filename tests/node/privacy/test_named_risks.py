@@ -1,5 +1,6 @@
 """A named risk lifts one safeguard, and a safeguard stops one analysis before its counts leave."""
 
+import tomllib
 from dataclasses import replace
 
 import numpy as np
@@ -124,3 +125,32 @@ def test_equal_sets_of_a_large_plan_count_once_unless_a_bound_parts_them(trial, 
     assert any("needs a task of its own" in reason for reason in task.objections)
     with pytest.raises(UnsupportedTaskError, match="split the plan"):
         engine_for(trial.publish(model("rx + sex", by="differ")).analysis)
+
+
+LOGISTIC = {"analysis": "logistic", "formula": "status == 1 ~ age + nodes"}
+COX = {"analysis": "cox", "formula": "Surv(time, status == 1) ~ age + nodes"}
+NODES, IMPUTED = {"analysis": "describe", "columns": ["nodes"]}, {"name": "imputed", "imputations": 2}
+
+
+@pytest.mark.parametrize(
+    ("regression", "pooled", "advice"),
+    [(LOGISTIC, NODES, 'site_effects = "none"'), (COX, NODES, "imputations = 0"), (COX, COX, "imputations = 0")],
+)
+def test_three_sites_refuse_a_plan_that_imputes_and_pools_a_column(trial, regression, pooled, advice):
+    with pytest.raises(PolicyError, match=f"both an imputation model.*{advice} in the analysis imputed"):
+        trial.sites[0].join(trial.publish(regression | IMPUTED, pooled))
+    trial.sites[0].join(trial.publish(regression | IMPUTED | tomllib.loads(advice), pooled))
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_imputing_and_pooling_in_two_tasks_needs_site_means(trial, order):
+    first, second = (COX | IMPUTED, NODES)[::order]
+    trial.play(trial.start(first), 1)
+    with pytest.raises(RiskError, match="--allow site-means`"):
+        trial.sites[0].join(task := trial.publish(second))
+    trial.sites[0].join(task, named=["site-means"])
+
+
+def test_imputation_is_accepted_beside_centred_models_and_sums_of_other_columns(trial):
+    centred = COX | {"imputations": 2}, model("age", site_effects=True)
+    trial.sites[0].join(trial.publish(LOGISTIC | IMPUTED, *centred, LOGISTIC | {"formula": "status == 1 ~ rx"}))

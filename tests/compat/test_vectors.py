@@ -15,7 +15,7 @@ from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, PRIVATE_ANALYSES
 from bflnode.fl.sums.task import MEAN
 
 from .archives import FROZEN
-from .vectors.models import APPROXIMATE, EXACT, compute
+from .vectors.models import APPROXIMATE, EXACT, WITH_RECIPE, compute
 from .vectors.sums import completed_choices, digest, load_runs, replay
 
 METHODS = sorted({method.name.lower() for method in Method} - {MEAN})
@@ -62,10 +62,13 @@ def test_every_analysis_and_option_has_vectors_from_its_first_round_to_its_resul
     assert needed == set(), "record vectors for them: see CONTRIBUTING.md"
 
 
-@pytest.mark.parametrize("case", sorted({*EXACT, *APPROXIMATE, *dict(recorded_cases())}))
+CASES = sorted({*EXACT, *APPROXIMATE, *dict(recorded_cases())})
+
+
+@pytest.mark.parametrize("case", [pytest.param(one, marks=[pytest.mark.slow] * (one in WITH_RECIPE)) for one in CASES])
 def test_a_job_on_models_gives_the_released_result(case):
     releases, found = [values for name, values in recorded_cases() if name == case], compute(case)
-    tolerance = 1 if case == "similarities" else TOLERANCE
+    tolerance = 1 if case.startswith("similarities") else TOLERANCE
 
     assert releases, "record vectors for it: see CONTRIBUTING.md"
     for expected in releases:

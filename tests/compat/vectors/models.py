@@ -5,6 +5,7 @@ with a tolerance. Released cases never change; a new setting gets a new case.
 """
 
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from hashlib import sha256, shake_256
@@ -21,8 +22,10 @@ from bflnode.consensus.rounds.clustering import centroids, cluster, matrix_from_
 from bflnode.fl.aggregate.optimiser import SECOND, Step
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.aggregate.registry import COMBINATIONS, SERVER_OPTIMISERS, STRATEGIES
-from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
+from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.models.task_model import compressed_format, task_model
+from bflnode.fl.recipes.learner import trial
+from bflnode.fl.recipes.validation import pack_arrays
 from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.ring import encode
 from bflnode.fl.sums.task import MEAN, NEWTON, SumTask
@@ -33,7 +36,8 @@ from bflnode.fl.tensors.weights import DType, TensorSpec, TensorTable, serialize
 from bflnode.node.workers import worker_protocol as jobs
 from bflnode.node.workers.worker_jobs import run_job
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
-from tests.consensus.rounds.test_selection import metrics, play
+from tests.consensus.rounds.test_selection import in_edition, metrics, play, play_history
+from tests.fl.recipes.modules import module_recipe
 
 MLP = "mlp/1x2x2/3"
 
@@ -50,6 +54,29 @@ RECIPE = RecipeSpec(
 """A small model with statistics and integer counters."""
 
 BATCH_NORM, MANIFEST = RECIPE.architecture_id, TaskManifest(recipe=RECIPE).to_bytes()
+
+MODULE_SOURCE = """
+from torch import nn
+
+def build_model():
+    return nn.Sequential(nn.Flatten(), nn.Linear(4, 8), nn.BatchNorm1d(8), nn.Tanh(), nn.Linear(8, 3))
+"""
+
+MODULE = RecipeSpec(
+    name="module",
+    digest="1" * 64,
+    tensors=(
+        TensorSpec("1.weight", DType.F32, (8, 4)),
+        TensorSpec("1.bias", DType.F32, (8,)),
+        *(TensorSpec(f"2.{name}", DType.F32, (8,)) for name in ("weight", "bias", "running_mean", "running_var")),
+        TensorSpec("2.num_batches_tracked", DType.I64, ()),
+        TensorSpec("4.weight", DType.F32, (3, 8)),
+        TensorSpec("4.bias", DType.F32, (3,)),
+    ),
+    statistics=("2.num_batches_tracked", "2.running_mean", "2.running_var"),
+    module=ModuleSpec(head=("4.weight", "4.bias"), classes=3, input_shape=(1, 2, 2)),
+)
+"""An own model, whose head only the manifest identifies."""
 
 LABELS = (0, 0, 1, 0, 1, 0, 0)
 WEIGHTS = (30, 7, 11, 100, 3, 19, 53)
@@ -84,6 +111,14 @@ class Files:
         self.manifest = MANIFEST if architecture == BATCH_NORM else b""
         self.task_model = task_model(architecture, self.manifest)
         self._paths = (folder / str(number) for number in count())
+
+    @classmethod
+    def of_recipe(cls, folder: Path, recipe: RecipeSpec) -> "Files":
+        """Files with the tensors of a recipe."""
+        files = cls(folder)
+        files.architecture, files.manifest = recipe.architecture_id, TaskManifest(recipe=recipe).to_bytes()
+        files.task_model = task_model(files.architecture, files.manifest)
+        return files
 
     def write(self, content: bytes = b"") -> str:
         """The path of a new file."""
@@ -153,6 +188,30 @@ def statistics(combination: str, folder: Path) -> Iterator[bytes]:
     yield _read(*job.output_paths)
 
 
+def own_model(strategy: str, folder: Path) -> Iterator[bytes]:
+    """The aggregation of a classifier, of one whose head has no bias, and of a model with its own loss."""
+    shared = 300 if STRATEGIES[strategy].mixes_global_model else 1000
+    modules = (MODULE.module, replace(MODULE.module, head=("4.weight",)), ModuleSpec(loads_data=True))
+    for module, combination in product(modules, ("mean", "median")):
+        files = Files.of_recipe(folder, replace(MODULE, module=module))
+        rule = jobs.RuleSettings(strategy, combination, step_permille=1300, shared_permille=shared)
+        job = replace(_aggregate_job(files, rule), manifest=files.manifest)
+        _run(job if module.head else replace(job, classes=(b"\1",) * len(LABELS)))
+        yield _read(*job.output_paths)
+
+
+def screening(folder: Path) -> Iterator[bytes]:
+    """Norms and agreements, and the aggregation of clipped updates, without and with look-ahead momentum."""
+    for files in (Files(folder), Files(folder, whole), Files.of_recipe(folder, MODULE)):
+        job = replace(_aggregate_job(files, jobs.RuleSettings("paa", "mean")), manifest=files.manifest)
+        for ahead in (None, jobs.LookAhead(files.model("earlier"), 0.7)):
+            starts = tuple(jobs.Start(base, ahead) for base in job.base_paths)
+            measured = _run(jobs.ScreenJob(files.architecture, job.input_paths, starts, files.manifest))
+            yield np.array([measured.norms, measured.agreements], ">i8").tobytes()
+            _run(replace(job, clips=(jobs.Clip(1, starts[1], 0.3), jobs.Clip(4, starts[4], 0.9))))
+            yield _read(*job.output_paths)
+
+
 def server_optimiser(name: str, folder: Path) -> Iterator[bytes]:
     """Models and moments of three rounds: from the beginning, and from given moments."""
     optimiser = replace(SERVER_OPTIMISERS[name], eta=0.3, beta1=0.9, beta2=0.9, tau=1e-3)
@@ -216,6 +275,43 @@ def selection(_folder: Path) -> Iterator[bytes]:
         yield repr((metrics(harness), harness.task.best.round)).encode()
 
 
+def selection_among_same_sites(_folder: Path) -> Iterator[bytes]:
+    """The best round and early stopping in edition 6, while sites fail, join and leave."""
+    for history in ("abc9 abc7 abc8", "abc1 abc5 abc4 ab9 abc4", "ab8 ab9 abc1 abc3 abc2", "abc9 ab1 ab2 ab3"):
+        harness = in_edition(6, patience=2)
+        play_history(harness, history)
+        yield repr((metrics(harness), harness.task.best.round, harness.task.only_evaluates)).encode()
+
+
+@contextmanager
+def _installed_module(folder: Path) -> Iterator[tuple[Files, dict[str, Any], str]]:
+    """The files of `MODULE`, the fields that a job needs to run its code, and the path of public samples."""
+    with trial(module_recipe(folder / "module", MODULE_SOURCE)) as installation:
+        files = Files.of_recipe(folder, replace(MODULE, digest=installation.digest))
+        inputs = (16 * dense("inputs", 120)).astype(np.float32).reshape(-1, 1, 2, 2)
+        samples = files.write(pack_arrays({"x": inputs, "y": np.arange(len(inputs)) % 3}))
+        yield files, {"manifest": files.manifest, "recipe": jobs.RecipeRun(installation)}, samples
+
+
+def own_similarities(folder: Path) -> Iterator[int]:
+    """Correlations of an own model's updates, and of the prototypes that its code computes."""
+    with _installed_module(folder) as (files, recipe, samples):
+        trained, bases = files.clients()
+        for job in (
+            jobs.UpdateMatrixJob(files.architecture, trained, bases, files.manifest),
+            jobs.MatrixJob(files.architecture, trained, jobs.PublicProbe(samples, bytes(32), 4), **recipe),
+        ):
+            yield from np.frombuffer(_run(job).triangle, ">i2").tolist()
+
+
+def own_coalitions(folder: Path) -> Iterator[int]:
+    """Validation losses that an own model's code computes."""
+    with _installed_module(folder) as (files, recipe, samples):
+        clients = tuple(map(jobs.ValuedClient, *files.clients()))
+        members = tuple(bytes([mask]) for mask in (0, 1, 4, 21, 127))
+        yield from _run(jobs.CoalitionsJob(files.architecture, clients, samples, members, time_s=3600, **recipe)).losses
+
+
 def similarities(folder: Path) -> Iterator[int]:
     """Correlations of updates and of prototypes, in units of 10^-4."""
     files = Files(folder)
@@ -256,9 +352,20 @@ EXACT: dict[str, Callable[[Path], Iterator[bytes]]] = {
     "compression": compression,
     "clustering": clustering,
     "selection": selection,
+    **{f"{name} of an own model": partial(own_model, name) for name in STRATEGIES},
+    "screening": screening,
+    "selection among the same sites": selection_among_same_sites,
 }
 
-APPROXIMATE = {"similarities": similarities, "coalitions": coalitions, "Newton coalitions": newton_coalitions}
+WITH_RECIPE = {"similarities of an own model": own_similarities, "coalitions of an own model": own_coalitions}
+"""These start a recipe's process."""
+
+APPROXIMATE = {
+    "similarities": similarities,
+    "coalitions": coalitions,
+    "Newton coalitions": newton_coalitions,
+    **WITH_RECIPE,
+}
 
 
 def compute(case: str) -> list[str] | list[int]:

@@ -63,7 +63,8 @@ def completed_choices(run: Run, last: RoundResult | None) -> set[str]:
         return set()
     prefix = "private " if task.is_private else ""
     if task.method not in ANALYSES:
-        return {prefix + task.method} if len(run.totals) >= task.rounds else set()
+        name = prefix + task.method
+        return {name, f"{name}, version {task.version}"} if len(run.totals) >= task.rounds else set()
     found = findings(task, last.state)
     if any(one["status"] != "finished" for one in found.get("analyses") or [found]):
         return set()

@@ -14,7 +14,8 @@ and trains for one epoch on 64 digits.
 A round lasts from the moment at which the first site receives its model to that moment of the next round. So the first
 round, which warms up, and the last are not timed. The sides take turns, and each repeat gives one ratio of medians.
 
-With --mbit, each site and NVFlare's server is a network namespace with a link of that rate in each direction.
+With --mbit, each site and NVFlare's server is a network namespace with a link of that rate in each direction. Rounds
+are then long, and --rounds 2 saves time by timing the first one, with its warm-up.
 """
 
 import json
@@ -67,6 +68,7 @@ def compare(
 
     _copy_job(root / "bflnode", {"model": model, "rounds": rounds, "shards": [], "interval_s": 0})
     testnet = prepare_testnet(root / "bflnode", environment, SITES, rounds, {})
+    (root / "bflnode" / "calls.jsonl").write_text("")  # each site has trained once, to count its samples
     if hosts:
         run_on_hosts(testnet, hosts[:SITES], partial(is_done, "bflnode"))
     else:
@@ -85,7 +87,7 @@ def _copy_job(folder: Path, settings: dict[str, Any]) -> None:
 
 
 def _summary(model: str, side: str, calls: list[dict[str, Any]], rounds: int) -> Measured:
-    by_round = [[call for call in calls if call["round"] == number] for number in range(2, rounds + 1)]
+    by_round = [[call for call in calls if call["round"] == number] for number in range(min(2, rounds - 1), rounds + 1)]
     if any(len(own) != SITES for own in by_round):
         raise click.ClickException(
             f"on {side}, not every site trained once in each round: use --keep, and see the logs"
@@ -119,7 +121,7 @@ def show(results: list[Measured]) -> None:
 )
 @click.option("--model", "models", type=click.Choice(["cnn", "resnet18"]), multiple=True, default=["cnn", "resnet18"])
 @click.option("--side", "sides", type=click.Choice(list(INTERVALS_S)), multiple=True, default=list(INTERVALS_S))
-@click.option("--rounds", type=click.IntRange(3), default=5, show_default=True, help="Rounds; two are not timed.")
+@click.option("--rounds", type=click.IntRange(2), default=5, show_default=True, help="Rounds, with untimed ones.")
 @click.option("--repeats", type=click.IntRange(1), default=5, show_default=True, help="Runs of each side.")
 @click.option("--mbit", type=click.IntRange(1), help="Limit each host's link to this many Mbit/s.")
 @click.option("--keep", type=click.Path(path_type=Path), help="Keep testnets and logs below this new folder.")

@@ -8,6 +8,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Self
 
+from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.founding.sites import sites_in
@@ -47,6 +48,11 @@ class _AllSites(Sites):
         return {"participants": len(self.testnet.nodes)}
 
     def prepare(self, order: Draft) -> None:
+        if order.model.manifest.preprocessing:
+            raise SettingsError(
+                "these sites have imported their data without an encoder or an intensity range: leave that setting "
+                "out, or use `bflnode testnet run`"
+            )
         if order.settings is not None and order.settings.needs_code_approval:
             approve_code(self.testnet, expanded(order.settings.recipe))
         for home in self.testnet.homes:  # an approval reads these, possibly before the node has fetched them
@@ -110,6 +116,7 @@ def start_testnet(
     alpha: float | None = None,
     seed: int = 0,
     dictionary: str | Path | None = None,
+    unit: str = "",
     config: Mapping[str, Any] | None = None,
     directory: str | Path | None = None,
     report: Callable[[str], object] = print_to_stderr,
@@ -122,6 +129,7 @@ def start_testnet(
         alpha: the Dirichlet concentration of the partition's label skew, 0.5 by default; 0 partitions evenly.
         seed: the random seed of the partition and the train/test split.
         dictionary: the file of the tables' data dictionary.
+        unit: the tables' column that identifies a person.
         config: settings of every node by section, such as `{"training": {"sandbox": True}}`.
         directory: a new folder in which the homes are kept; by default a temporary one.
         report: as for `connect`.
@@ -133,7 +141,8 @@ def start_testnet(
     if type(seed) is not int or seed < 0:
         raise SettingsError(f"seed is {seed!r}: give a whole number from 0 on")
     with translated(), ExitStack() as scratch, ExitStack() as stack:
-        datasets = _datasets(data, sites, alpha, seed, dictionary)
+        schema = None if dictionary is None else read_schema(expanded(dictionary))
+        datasets = _datasets(data, sites, alpha, seed, TableOptions(schema=schema, unit=unit))
         root = expanded(directory or scratch.enter_context(TemporaryDirectory(prefix="bflnode-"))).absolute()
         if root.is_dir() and any(entry.name != folder.RUN_FOLDER for entry in root.iterdir()):
             raise StudyError(f"{root} is not empty: remove it, or give another `directory` or none")
@@ -143,11 +152,9 @@ def start_testnet(
         return Testnet(_AllSites(testnet, report, stack.pop_all(), scratch.pop_all()), report)
 
 
-def _datasets(
-    data: Data | None, sites: object, alpha: float | None, seed: int, dictionary: str | Path | None
-) -> SiteDatasets:
+def _datasets(data: Data | None, sites: object, alpha: float | None, seed: int, table: TableOptions) -> SiteDatasets:
     if data is not None and not isinstance(data, Mapping) and isinstance(sites, int):
-        if dictionary is not None:
+        if table.schema is not None or table.unit:
             raise SettingsError("a table cannot be partitioned: give a table for each site in `sites`")
         return partition_dataset(data, sites, DEFAULT_ALPHA if alpha is None else alpha, seed)
     if data is not None or not isinstance(sites, str | os.PathLike | Mapping):
@@ -156,4 +163,4 @@ def _datasets(
         raise SettingsError("`alpha` partitions one dataset, but these sites have their own: leave it out")
     if not isinstance(sites, Mapping):
         sites = {site.name: site.path.absolute() for site in sites_in(expanded(Path(sites)))}
-    return read_sites(sites, None if dictionary is None else read_schema(expanded(dictionary)), seed)
+    return read_sites(sites, table, seed)

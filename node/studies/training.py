@@ -69,7 +69,7 @@ class TrainingTask(PublishedTask):
                     self._report(printable(f"Warning from {name}: {caution}"))
         for remark in task.get("remarks", ()):
             self._report(printable(with_names(remark, known_names(self._home))))
-        self._report(printable(f"{self.name}: {task['status']}{self._score_text(min(task['round'], task['rounds']))}"))
+        self._report(printable(f"{self.name}: {task['status']}{self._score_text(task['round'])}"))
         return TrainingResults(self._sites, task, self._report, self.code)
 
     def _outcome(self, reader: Reader, task: Task) -> Task | str:
@@ -112,7 +112,7 @@ class TrainingTask(PublishedTask):
         return " --exact" * needs_exact + " --share-metrics" * bool(task.get("selection"))
 
     def _round_text(self, task: Task) -> str:
-        if task["round"] > task["rounds"]:
+        if (selection := task.get("selection")) and selection["is_evaluating"]:
             return "evaluating the last model"
         if self._scored[0] != task["round"]:
             self._scored = task["round"], self._score_text(task["round"] - 1)
@@ -137,8 +137,7 @@ def _has_measured(reader: Reader, identifier: str, trains_baseline: bool) -> boo
         return False
     specification, terms = task_records(task)
     profile, last = task_profile(specification, terms), reader.rounds(identifier, 1)[-1]
-    number = last["number"] - bool(task.get("selection"))  # with `select`, the last round only evaluates
-    entries = [one for one in reader.journal(task=identifier) if one["number"] == number]
+    entries = [one for one in reader.journal(task=identifier) if one["number"] == last["number"]]
     if not entries or last["status"] != "settled" or task["is_cancelled"]:
         return True
     entry = entries[-1]

@@ -15,7 +15,6 @@ from bflnode.fl.loaders.arrays import labelled_arrays
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions, split_off_tests
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.data.datasets import FOLDER, TABLE, kind_and_place
 from bflnode.node.founding.network_file import MAX_NAME, MOST_FOUNDERS, common_classes
 from bflnode.node.founding.sites import TAKEN_FOLDERS
@@ -41,10 +40,10 @@ def partition_dataset(data: Data, sites: int, alpha: float, seed: int) -> SiteDa
     return {f"node{index}": replace(whole, train=one.train, test=one.test) for index, one in enumerate(shards)}
 
 
-def read_sites(sources: Mapping[str, Data], dictionary: Schema | None, seed: int) -> SiteDatasets:
+def read_sites(sources: Mapping[str, Data], table: TableOptions, seed: int) -> SiteDatasets:
     """Each site's dataset, with the classes of all sites and the image size of the first; raises `DatasetError`."""
     _check_count(len(sources))
-    options = LoadOptions(seed=seed, table=TableOptions(schema=dictionary), is_for_new_model=True)
+    options = LoadOptions(seed=seed, table=table, is_for_new_model=True)
     datasets, labelled = dict[str, Shard | FolderDataset](), dict[str, Shard]()
     for name, source in sources.items():
         if not re.fullmatch(rf"[A-Za-z0-9][\w.-]{{0,{MAX_NAME - 1}}}", str(name), re.ASCII) or name in TAKEN_FOLDERS:
@@ -59,8 +58,10 @@ def read_sites(sources: Mapping[str, Data], dictionary: Schema | None, seed: int
                 shapes = f"{dataset.input_shape}, and earlier sites {options.input_shape}"
                 raise DatasetError(f"site {name} has inputs of the shape {shapes}: give all sites the same")
             labelled[str(name)], options = dataset, replace(options, input_shape=dataset.input_shape)
-    if dictionary is not None and not any(isinstance(one, Shard) and one.schema for one in datasets.values()):
-        raise DatasetError("no site has a table: leave out `dictionary`")
+    if (table.schema is not None or table.unit) and not any(
+        isinstance(one, Shard) and one.schema for one in datasets.values()
+    ):
+        raise DatasetError("no site has a table: leave out `dictionary` and `unit`")
     if len({shard.train.class_names for shard in labelled.values()}) > 1:
         classes = common_classes(list(labelled.values()))
         datasets |= {name: _with_classes(shard, classes) for name, shard in labelled.items()}

@@ -41,7 +41,7 @@ def load_data(path, split):
 def trained():
     digits = load_digits()
     with start_testnet((digits.images[:600, None] / 16, digits.target[:600]), 2) as net:
-        classifier = net.train(Net, rounds=2, name="net")
+        classifier = net.train(Net, rounds=2, select="loss", name="net")
         regression = net.train(denoiser, load_data=load_data, loss=nn.functional.mse_loss, rounds=2, name="denoiser")
         classifier.wait(300), regression.wait(300)
     return net, classifier, regression
@@ -59,7 +59,9 @@ def test(trained, tmp_path, monkeypatch):
 def test_each_delivery_of_a_classifier_has_the_reported_loss(trained, test):
     net, task, _ = trained
     choice, inputs = ("--home", net.home.root, "--task", "net"), torch.tensor(test.inputs)
-    reported = task.wait().accuracy("loss").records[0]["personalised"]
+    rows = task.wait().accuracy("loss").records
+    reported = rows[0]["personalised"]
+    assert all(row["local_only"] > 0 for row in rows)
     read("model", "get", "--format", "state-dict", "--prior", "-o", "weights", *choice)
     read("model", "get", "--format", "onnx", "--prior", "-o", "model.onnx", *choice)
     mine = Net().eval()

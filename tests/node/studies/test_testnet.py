@@ -11,6 +11,7 @@ from sklearn.datasets import load_digits
 
 import bflnode
 from bflnode.datasets import load_shard
+from bflnode.fl.tables.loading import TableOptions
 from bflnode.node.testnets.processes import poll
 from bflnode.node.testnets.site_data import read_sites
 from bflnode.studies import StudyError, connect, start_testnet
@@ -58,6 +59,8 @@ def test_a_built_in_model_trains_once_and_an_interrupt_stops_every_process(tmp_p
         assert len(processes_of(net.directory)) > 3
         with pytest.raises(StudyError, match=r"cancelled, because node0 cannot take part: .* expects \(1, 9, 9\)"):
             net.train("mlp/1x9x9/10")
+        with pytest.raises(StudyError, match="without an encoder or an intensity range"):
+            net.train(intensity=[0, 100])
         settings = {"rounds": 2, "reward": 3, "pay": "shapley", "validation": PAIR}
         task = net.train(**settings)
         results = task.wait(300)
@@ -90,7 +93,7 @@ def test_a_built_in_model_trains_once_and_an_interrupt_stops_every_process(tmp_p
 
 def test_sites_with_different_classes_get_the_same_labels():
     inputs = np.zeros((20, 3))
-    sites = read_sites({"a": (inputs, ["cat", "dog"] * 10), "b": (inputs, ["dog", "ant"] * 10)}, None, 0)
+    sites = read_sites({"a": (inputs, ["cat", "dog"] * 10), "b": (inputs, ["dog", "ant"] * 10)}, TableOptions(), 0)
 
     assert {shard.train.class_names for shard in sites.values()} == {("ant", "cat", "dog")}
     assert [tuple(shard.train.histogram()) for shard in sites.values()] == [(0, 8, 8), (8, 0, 8)]

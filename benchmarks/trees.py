@@ -9,17 +9,20 @@ The folders hold the tables of `tabular_data`, and those of `FURTHER` without a 
 """
 
 import argparse
+import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import numpy as np
 from sklearn.ensemble import HistGradientBoostingClassifier, HistGradientBoostingRegressor
+from sklearn.ensemble._hist_gradient_boosting.grower import TreeGrower
 from sklearn.metrics import roc_auc_score
 
 from benchmarks.tabular_data import SOURCES, Source, load, split
-from bflnode.fl.data.samples import LabelledData, Shard
+from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.models.forest import DEFAULT_DEPTH, DEFAULT_LEARNING_RATE, DEFAULT_TREES, forest_outputs
 from bflnode.fl.sums import ring
 from bflnode.fl.sums.engine import RoundResult, RoundStart
@@ -131,7 +134,7 @@ def accuracy(folders: Sequence[Path], names: Sequence[str], splits: int) -> None
 
 
 def speed(rows: int, columns: int, rounds: int) -> None:
-    """The first rounds of a default task on normal columns. From round 7 on every round does the same work."""
+    """The first rounds of a default task on a view of normal columns. From round 7 on all do the same work."""
     generator = np.random.default_rng(0)
     values = generator.standard_normal((rows, columns), np.float32).clip(-5, 5)
     logits = values[:, 0] * values[:, 1] + np.sin(2 * values[:, 2:10]).sum(axis=1)
@@ -139,28 +142,43 @@ def speed(rows: int, columns: int, rounds: int) -> None:
     classes = tuple(TargetClass(name=name, values=(name,)) for name in "01")
     schema = Schema(target="y", classes=classes, columns=tuple(NumberColumn(name=f"x{i}") for i in range(columns)))
     data = LabelledData(values[:, None, None, :], labels, schema.class_names)
-    engine, result, shard, seconds = engine_of(schema), RoundResult({}), Shard(data, data), []
-    for number in range(1, rounds + 1):
-        start, began_s = RoundStart(number, result.model, result.state), time.process_time()
-        vector = ring.encode(engine.statistic(start, shard).values).tobytes()
-        sent_s = time.process_time()
-        result = engine.advance(start, ring.total([vector], engine.length))
-        seconds.append((sent_s - began_s, time.process_time() - sent_s))
+    engine, result, seconds = engine_of(schema), RoundResult({}), []
+    with tempfile.NamedTemporaryFile(suffix=".npz") as file:
+        path = Path(file.name)
+        save_shard(path, Shard(data, data.take(np.arange(1)), is_view=True))
+        for number in range(1, rounds + 1):
+            start, began_s = RoundStart(number, result.model, result.state), time.process_time()
+            vector = ring.encode(engine.stored_statistic(start, path).values).tobytes()
+            sent_s = time.process_time()
+            result = engine.advance(start, ring.total([vector], engine.length))
+            seconds.append((sent_s - began_s, time.process_time() - sent_s))
+        path.touch()
+        began_s = time.process_time()
+        engine.stored_statistic(RoundStart(rounds + 1, result.model, result.state), path)
+        restart_s = time.process_time() - began_s
     site, validator = np.array(seconds).T
     print(f"site, CPU s per round: median {np.median(site):.2f}, {site.min():.2f} to {site.max():.2f}: {site.round(2)}")
     print(f"validator, CPU s per round: median {np.median(validator):.2f}; vector: {len(vector) / 2**20:.1f} MiB")
-    changed, began_s = replace(data, inputs=data.inputs[1:], labels=labels[1:]), time.process_time()
-    engine.statistic(RoundStart(rounds + 1, result.model, result.state), Shard(changed, changed))
-    print(f"site, after a restart in round {rounds + 1}: {time.process_time() - began_s:.2f}")
-    fits = []
-    for trees in (1, 11):
-        model = HistGradientBoostingClassifier(
-            max_iter=trees, max_depth=DEFAULT_DEPTH, max_leaf_nodes=None, max_features=0.5, early_stopping=False
-        )
-        began_s = time.process_time()
+    print(f"site, after a restart in round {rounds + 1}: {restart_s:.2f}")
+    peer = tree_times_s(values, labels, rounds)
+    print(f"scikit-learn, CPU s per tree: median {np.median(peer):.3f}, {peer.min():.3f} to {peer.max():.3f}")
+    print(f"a site's round / scikit-learn's tree: {np.median(site) / np.median(peer):.1f}")
+
+
+def tree_times_s(values: np.ndarray, labels: np.ndarray, trees: int) -> np.ndarray:
+    """scikit-learn's CPU time from each tree to the next. Binning makes the difference of two fits noisy."""
+    times_s, grow = [], TreeGrower.grow
+
+    def timed(grower: TreeGrower) -> None:
+        times_s.append(time.process_time())
+        grow(grower)
+
+    model = HistGradientBoostingClassifier(
+        max_iter=trees + 1, max_depth=DEFAULT_DEPTH, max_leaf_nodes=None, max_features=0.5, early_stopping=False
+    )
+    with patch.object(TreeGrower, "grow", timed):
         model.fit(values, labels)
-        fits.append(time.process_time() - began_s)
-    print(f"scikit-learn, CPU s: {(fits[1] - fits[0]) / 10:.2f} per tree, after {fits[0]:.2f} for bins and one tree")
+    return np.diff(times_s)
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms, plan_id
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import load_shard
+from bflnode.fl.models.forest import TREES
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.mean import MeanOfUpdates
@@ -28,6 +29,7 @@ from .worker_protocol import CoalitionsJob, CoalitionsResult, StatisticJob, Stat
 
 if TYPE_CHECKING:
     from bflnode.fl.sums.analyses.staged.engine import StagedEngine
+    from bflnode.fl.sums.trees.engine import TreesEngine
 
 
 def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[BlobId], bytes]) -> SumTask:
@@ -89,6 +91,9 @@ def run_statistic(job: StatisticJob) -> StatisticResult:
         with mapped_models([job.input_path], model) as (trained,):
             update = MeanOfUpdates(model).update(start.model, parse(trained, model.table))
         write_pieces(Path(job.output_path), serialize_update(update, max_weight=MAX_COHORT))
+    elif task.method == TREES:
+        statistic = cast("TreesEngine", engine_for(task)).stored_statistic(start, Path(job.input_path))
+        write_result(Path(job.output_path), serialize_statistic(statistic))
     else:
         shard = load_shard(Path(job.input_path), exact=task.method in ANALYSES)
         if job.rules is None:

@@ -38,7 +38,10 @@ def count_values(layout: Layout, data: LabelledData) -> Vector:
     for start in range(0, len(data), BLOCK_ROWS):
         values = column_values(data.inputs[start : start + BLOCK_ROWS], owners, weights)
         for column, span, row, grid in zip(schema.columns, spans, values, grids, strict=True):
-            vector[span] += np.bincount(_cells(column, row, grid), minlength=cell_count(column))
+            if grid is None:
+                vector[span] += np.bincount(_cells(column, row), minlength=cell_count(column))
+            else:
+                vector[span] += _grid_counts(row, grid)
     vector[last.start : last.start + layout.classes] = data.histogram()
     if (target := schema.numeric_target) is not None and data.targets is not None:
         vector[last.stop - 1] = ((data.targets.astype(np.float64) - target.centre) / target.scale).sum()
@@ -91,11 +94,15 @@ def _grid(layout: Layout, column: SchemaColumn) -> Array | None:
     return cell_edges(column) if layout.version > 1 and isinstance(column, NumberColumn) else None
 
 
-def _cells(column: SchemaColumn, values: NDArray[np.float32], grid: Array | None) -> NDArray[np.intp]:
+def _grid_counts(values: NDArray[np.float32], grid: Array) -> NDArray[np.intp]:
+    """Sorting the values is much faster than a bisection for each."""
+    below = np.sort(values).searchsorted(np.append(MISSING / 2, grid))
+    return np.diff(below, prepend=0, append=len(values))
+
+
+def _cells(column: SchemaColumn, values: NDArray[np.float32]) -> NDArray[np.intp]:
     if isinstance(column, CategoryColumn):
         return np.clip(values + (len(column.levels) == 2), 0, len(column.levels)).astype(np.intp)
-    if grid is not None:
-        return np.where(values < MISSING / 2, 0, 1 + grid.searchsorted(values, side="right"))
     cells = np.floor(values.astype(np.float64) * CELLS_PER_SCALE - GRID_OFFSET) + CELLS // 2
     return np.where(values < MISSING / 2, 0, 1 + np.clip(cells, 0, CELLS - 1)).astype(np.intp)
 

@@ -5,10 +5,11 @@ round costs the last tree, and a task's initial weights are never read.
 """
 
 from dataclasses import dataclass
+from pathlib import Path
 
 import numpy as np
 
-from bflnode.fl.data.samples import DatasetError, Shard
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, load_shard
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.models.forest import TREES, level_nodes, packed
 from bflnode.fl.sums.engine import RoundResult, RoundStart, Statistic, UnsupportedTaskError
@@ -18,7 +19,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensor
 
 from .binning import binning_tensors, count_values
-from .histograms import site_histograms
+from .histograms import remembered_histograms, site_histograms
 from .layout import Layout
 from .splits import split_level
 
@@ -50,14 +51,30 @@ class TreesEngine:
 
     def statistic(self, start: RoundStart, shard: Shard) -> Statistic:
         """The counts or histograms of the site's training rows."""
+        data = self._training_rows(shard)
+        if step := _step(start):
+            return Statistic(site_histograms(self.layout, step, start.model, data))
+        return Statistic(count_values(self.layout, data))
+
+    def stored_statistic(self, start: RoundStart, path: Path) -> Statistic:
+        """As `statistic`, for a dataset's file. Once its rows are binned, it is read again only if it changes."""
+        if not _step(start) or not path.is_file():
+            return self.statistic(start, load_shard(path, exact=False))
+
+        def load() -> LabelledData:
+            return self._training_rows(load_shard(path, exact=False))
+
+        status = path.stat()
+        identity = repr((self.network.id, path, status.st_ino, status.st_mtime_ns, status.st_size)).encode()
+        return Statistic(remembered_histograms(self.layout, _step(start), start.model, identity, load))
+
+    def _training_rows(self, shard: Shard) -> LabelledData:
         data, network = shard.train, self.network
         if (data.input_shape, data.classes) != (network.input_shape, network.classes) or (
             network.classes == 1 and data.targets is None
         ):
             raise DatasetError("the dataset was not encoded with the task's schema: add it again with that schema")
-        if step := _step(start):
-            return Statistic(site_histograms(self.layout, step, start.model, data))
-        return Statistic(count_values(self.layout, data))
+        return data
 
     def advance(self, start: RoundStart, total: Total) -> RoundResult:
         """The model with its bins, or with one more level of each growing tree."""

@@ -1,29 +1,33 @@
 """A site's histograms of residuals and curvatures, for the nodes that a step splits. Nobody repeats this work."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from hashlib import sha256
 
 import numpy as np
+from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import LabelledData
-from bflnode.fl.models.forest import Bins, Forest, decided
+from bflnode.fl.models.forest import BINS, Bins, Forest, decided
 from bflnode.fl.sums.linalg import Array
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.tensors.weights import Tensors
 
-from .layout import Layout, bin_count
+from .layout import Growth, Layout, bin_count
 
 BLOCK_ROWS = 65_536
 """Rows that are counted at once: their arrays stay in the CPU cache, and still outnumber a histogram's cells."""
 
 MAX_REMEMBERED = 2
-"""Datasets whose bins and scores a process keeps between rounds. Each takes a byte per value, and 8 per score."""
+"""Datasets whose bins and scores a process keeps between rounds. Each takes a byte per value, and 8 per score
+and label."""
 
 
 @dataclass(slots=True)
 class _Progress:
-    """The bins of a dataset, and the summed leaves of the first `trees` trees, which have the digest `digest`."""
+    """A dataset's labels and bins, and the summed leaves of the first `trees` trees, which have the digest `digest`."""
 
+    outcomes: LabelledData
     bins: Bins
     scores: Array
     trees: int = 0
@@ -31,27 +35,64 @@ class _Progress:
 
 
 _remembered: dict[bytes, _Progress] = {}
-"""By the digest of the rows and the bins' definition, oldest first. Without it each round would apply all trees."""
+"""By the identity of the rows and the bins' definition, oldest first. Without it each round would apply all trees."""
 
 
 def site_histograms(layout: Layout, step: int, model: Tensors, data: LabelledData) -> Vector:
     """A site's vector in a step from 1 on."""
+    identity = _digest(data.inputs, data.labels if data.targets is None else data.targets)
+    return remembered_histograms(layout, step, model, identity, lambda: data)
+
+
+def remembered_histograms(
+    layout: Layout, step: int, model: Tensors, identity: bytes, load: Callable[[], LabelledData]
+) -> Vector:
+    """As `site_histograms`, but loads the rows only if none are remembered under their unique `identity`."""
     forest, vector, growths = Forest.of(model), np.zeros(layout.length), layout.growths(step)
-    progress = _progress(forest, step - 1, data)
-    for start in range(0, len(data), BLOCK_ROWS):
+    progress = _progress(forest, step - 1, identity, load)
+    for start in range(0, len(progress.outcomes), BLOCK_ROWS):
         span = slice(start, start + BLOCK_ROWS)
         bins = np.ascontiguousarray(progress.bins[:, span])
-        weights = (None, *derivatives(layout, decided(model, progress.scores[span]), data, span))
+        pairs = _paired(derivatives(layout, decided(model, progress.scores[span]), progress.outcomes, span))
         for growth in growths:
-            nodes, firsts = forest.nodes(bins, growth.tree, growth.level), {}
-            for column, place in growth.columns:
-                width = bin_count(layout.schema.columns[column])
-                if width not in firsts:
-                    firsts[width] = nodes * width
-                cells = firsts[width] + np.minimum(bins[column], np.full(1, width - 1, np.uint8))
-                for channel, weight in zip(vector[place].reshape(layout.channels, -1), weights, strict=True):
-                    channel[:] += np.bincount(cells, weight, len(channel))
+            nodes = forest.nodes(bins, growth.tree, growth.level).astype(np.uint16)
+            _add_growth(vector, layout, growth, bins=bins, nodes=nodes, pairs=pairs)
     return vector
+
+
+def _paired(weights: Array) -> NDArray[np.complex128]:
+    """The last channels as complex numbers, so that one pass sums two. An odd one is paired with the row count."""
+    if len(weights) % 2:
+        weights = np.concatenate([np.ones_like(weights[:1]), weights])
+    pairs = np.empty(weights[::2].shape, np.complex128)
+    pairs.real, pairs.imag = weights[::2], weights[1::2]
+    return pairs
+
+
+def _add_growth(
+    vector: Vector,
+    layout: Layout,
+    growth: Growth,
+    *,
+    bins: Bins,
+    nodes: NDArray[np.uint16],
+    pairs: NDArray[np.complex128],
+) -> None:
+    """Add a block of rows to the histograms of one level. Each cell's rows are summed in their order."""
+    cells, firsts, channels = np.empty(len(nodes), np.intp), {}, layout.channels
+    for column, place in growth.columns:
+        width = bin_count(layout.schema.columns[column])
+        if width not in firsts:
+            firsts[width] = nodes * width  # below 2^MAX_DEPTH * BINS, so 16 bits suffice
+        cells[:] = firsts[width] + (bins[column] if width == BINS else bins[column].clip(0, width - 1))
+        histogram = vector[place].reshape(channels, -1)
+        if channels % 2:
+            histogram[0] += np.bincount(cells, minlength=histogram.shape[1])
+        for channel, pair in zip(range(channels % 2, channels, 2), pairs, strict=True):
+            sums = np.zeros(histogram.shape[1], np.complex128)
+            np.add.at(sums, cells, pair)
+            histogram[channel] += sums.real
+            histogram[channel + 1] += sums.imag
 
 
 def derivatives(layout: Layout, outputs: Array, data: LabelledData, span: slice) -> Array:
@@ -72,12 +113,16 @@ def probabilities(logits: Array) -> Array:
     return odds
 
 
-def _progress(forest: Forest, trees: int, data: LabelledData) -> _Progress:
+def _progress(forest: Forest, trees: int, identity: bytes, load: Callable[[], LabelledData]) -> _Progress:
     """The rows' bins and their scores after so many trees, with the same bits whether or not they were remembered."""
-    key = _digest(data.inputs, forest.input_columns, forest.input_weights, forest.edges, forest.leaves[:0])
+    key = identity + _digest(forest.input_columns, forest.input_weights, forest.edges, forest.leaves[:0])
     progress = _remembered.pop(key, None)
     if progress is None or progress.trees > trees or progress.digest != _trees_digest(forest, progress.trees):
-        progress = _Progress(forest.bins(data.inputs), np.zeros((len(data), forest.leaves.shape[2])))
+        data = load()
+        no_inputs = np.empty((len(data), 1, 1, 0), np.float32)
+        targets = None if data.targets is None else data.targets.copy()
+        outcomes = LabelledData(no_inputs, data.labels.copy(), data.class_names, targets=targets)
+        progress = _Progress(outcomes, forest.bins(data.inputs), np.zeros((len(data), forest.leaves.shape[2])))
     forest.add_leaves(progress.scores, progress.bins, range(progress.trees, trees))
     progress.trees, progress.digest = trees, _trees_digest(forest, trees)
     _remembered[key] = progress

@@ -7,12 +7,13 @@ import subprocess
 import sys
 from dataclasses import replace
 from functools import cache
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
 
 from benchmarks.trees import engine_of, mean_score, pooled_boosting, run_task, trees_score
-from bflnode.fl.data.samples import DatasetError, LabelledData, Shard
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, load_shard, save_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.forest import DEFAULT_LEARNING_RATE, Forest, forest_outputs, importances
 from bflnode.fl.models.model_file import ModelDescription
@@ -158,6 +159,24 @@ def test_a_restarted_site_sends_the_same_vector_and_no_other_task_leaks_into_it(
     for number, factor in ((3, 1), (9, 1), (6, 2), (7, 2)):
         assert vector(number, factor) != fresh
         assert vector(7) == fresh
+
+
+@pytest.mark.parametrize("classes", [1, 3])
+def test_a_stored_dataset_is_read_again_only_after_it_changes(tmp_path, monkeypatch, classes):
+    engine, sites, results = fitted(classes)
+    path, load = tmp_path / "shard.npz", Mock(wraps=load_shard)
+    monkeypatch.setattr("bflnode.fl.sums.trees.engine.load_shard", load)
+
+    for site, numbers in ((sites[0], (2, 3, 4)), (sites[1], (5, 6))):
+        save_shard(path, site)
+        for number in numbers:
+            start = RoundStart(number + 2, results[number].model, results[number].state)
+            assert np.array_equal(engine.stored_statistic(start, path).values, engine.statistic(start, site).values)
+
+    assert load.call_count == 2
+    path.unlink()
+    with pytest.raises(DatasetError, match="does not exist"):
+        engine.stored_statistic(start, path)
 
 
 @pytest.mark.parametrize(("version", "digest"), [(1, "0df8f55d807df4b6"), (2, "5cd6ba1c3fe00789")])

@@ -16,7 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import MAX_CLASS_NAME, Labels
-from bflnode.fl.support.bulk import first_rows
+from bflnode.fl.support.bulk import FIRST_ROWS, first_rows
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, text_of
 from bflnode.fl.tables.schemas.findings import SHOWN_VALUES, Finding, mapping_line
 from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
@@ -49,11 +49,12 @@ def with_hints(schema: Schema, table: Table) -> Schema:
     rows = _first_rows(table)
     labels = translated_labels(table, schema, NOTHING_ANSWERED)[0][rows]
     is_target_coded = len(_target_codes(table, schema, NOTHING_ANSWERED)) == 2
-    columns = []
+    columns, in_file_order = [], np.sort(rows)  # which is much faster to gather
     for column in schema.columns:
-        numbers = _numbers(table, column, NOTHING_ANSWERED)[rows]
+        whole = _numbers(table, column, NOTHING_ANSWERED)
+        numbers = whole[in_file_order]
         is_useful = len(schema.classes) == 2 and (is_target_coded or len(_codes(numbers)) == 2)
-        sign = _direction(numbers, labels, DRAFT_Z) if is_useful else 0
+        sign = _direction(whole[rows], labels, DRAFT_Z) if is_useful else 0
         rises_with = schema.class_names[sign > 0] if sign else ""
         columns.append(replace(column, codes=_code_range(column, numbers), rises_with=rises_with))
     hinted = replace(schema, columns=tuple(columns))
@@ -85,8 +86,8 @@ def _with_anchors(dictionary: Schema, table: Table, rows: NDArray[np.intp]) -> S
     is_coded = np.array([len(_codes(_numbers(table, one, NOTHING_ANSWERED))) == 2 for one in anchors])
 
     def hint(column: SchemaColumn) -> str:
-        numbers = _numbers(table, column, NOTHING_ANSWERED)[rows]
-        if len(_codes(numbers)) != 2:
+        whole = _numbers(table, column, NOTHING_ANSWERED)
+        if (np.abs(whole[rows[:FIRST_ROWS]]) > MAX_CODE + 1).any() or len(_codes(numbers := whole[rows])) != 2:
             return ""
         strengths = np.abs(ranks @ _unit_ranks(numbers[::step])) * [one is not column for one in anchors]
         for candidates in (strengths * ~is_coded, strengths * is_coded):
@@ -218,7 +219,7 @@ def _numbers(table: Table, column: SchemaColumn, answers: Answers) -> NDArray[np
 
 def _codes(numbers: NDArray[np.float64]) -> list[int]:
     """The distinct values in ascending order, if all are small integers."""
-    if (np.abs(numbers) > MAX_CODE + 1).any():
+    if any((np.abs(part) > MAX_CODE + 1).any() for part in (numbers[:FIRST_ROWS], numbers)):
         return []
     values = np.unique(numbers[~np.isnan(numbers)])
     return [] if (values % 1).any() else [int(code) for code in values]

@@ -60,6 +60,7 @@ class GatheredColumn:
         is_broken: whether other cells came after plain numbers: the column must be gathered again.
         chunks: the text of the plain numbers, joined by semicolons.
         encoded: that text instead, if the column came dictionary-encoded.
+        dictionary: the distinct cells of such a column, instead of `places`.
     """
 
     is_plain: bool = True
@@ -71,6 +72,12 @@ class GatheredColumn:
     is_broken: bool = False
     chunks: list[str] = field(default_factory=list)
     encoded: EncodedChunks | None = None
+    dictionary: Sequence[Cell] = ()
+
+    @property
+    def cells(self) -> Iterable[Cell]:
+        """The distinct cells, unless they are plain numbers."""
+        return self.dictionary or self.places
 
     def add(self, cells: Sequence[Cell]) -> None:
         """Take the cells of some more rows."""
@@ -156,7 +163,7 @@ def gather_encoded(cells: Sequence[str], codes: NDArray[np.integer], *, is_plain
         column.numbers = [np.concatenate(column.numbers).take(codes)]
         column.encoded, column.chunks = EncodedChunks(column.chunks, codes), []
     elif not column.is_broken:
-        column.places = _Places(zip(cells, range(len(cells)), strict=True))
+        column.dictionary, column.places = cells, _Places()
         column.codes = [codes.astype(np.int32)]
     return column
 

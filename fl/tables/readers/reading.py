@@ -212,7 +212,7 @@ def _columns(rows: Rows, reading: Reading, remarks: Remarks, text: DelimitedText
             parsed = column_of_numbers(name, values, reading.missing_in(name), remarks)
             found.append(replace(parsed, raw=PackedCells(column.encoded or column.chunks, column.mark)))
         else:
-            cells = Cells(name, list(column.places), np.concatenate(column.codes), numbers, reading.missing_in(name))
+            cells = Cells(name, list(column.cells), np.concatenate(column.codes), numbers, reading.missing_in(name))
             found.append(column_of(cells, habits, remarks))
     return tuple(found)
 
@@ -221,8 +221,8 @@ def _habits(columns: Sequence[GatheredColumn], reading: Reading, likely_decimal:
     marks = {column.mark for column in columns if column.is_proven}
     orders = set()
     for column in columns:
-        marks |= decimal_marks(column.places)
-        orders.add(date_order(column.places))
+        marks |= decimal_marks(column.cells)
+        orders.add(date_order(column.cells))
     orders.discard(None)
     usual = reading.usual or NOTHING_SAID
     days_first = (reading.day_first, orders.pop() if len(orders) == 1 else None, usual.day_first)
@@ -247,7 +247,7 @@ def _names(layout: Layout, columns: Sequence[GatheredColumn], remarks: Remarks) 
 def _is_empty(column: GatheredColumn) -> bool:
     if column.numbers:
         return all(np.isnan(numbers).all() for numbers in column.numbers)
-    return set(column.places) <= {""}
+    return set(column.cells) <= {""}
 
 
 def _finished(column: Column, missing: tuple[str, ...] | None, remarks: Remarks) -> Column:

@@ -12,6 +12,9 @@ on the tables in the constant `KEEL`. Splits have the seeds 0, 1, ...
 `warnings` runs linear and spline tasks without noise, and at epsilon 2 with shared and with local noise. A task *wins*
 if the mean test loss of its global or fine-tuned models is more than 1 % below that of the sites' baselines. The first
 site stands for the requester. Each line has the gain in percent, and for a warning the gain after following its advice.
+
+The published forecasts use `--tables wisconsin crx housevotes ionosphere vehicle tae wine phoneme`, on which the
+thresholds were not chosen. A task wins if its mean test loss is over 1 % below the baseline's.
 """
 
 import argparse

@@ -9,7 +9,7 @@ testnet run --sites`, then again with upright .png files in consistently named f
 cropped.
 
 POST is the last round's accuracy on the sites' own images. GLOBAL is that of their final models on clean images that
-nobody trained on. The runs in docs/results.md have 1,275 images and ten rounds.
+nobody trained on.
 """
 
 import json

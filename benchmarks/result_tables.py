@@ -4,8 +4,6 @@ A table in docs/results.md stands between `<!-- KIND ARGUMENTS -->` and `<!-- en
 
     accuracies METRIC,... NAME...     mean ± standard deviation over seeds, of the last round: the methods in COMPARED,
                                       and the best published baseline, on the seeds that all of them share
-    differences METRIC,... NAME...    the first method minus itself without each of PARTS, on the same alpha and seed
-    models METRIC,... NAME...         the experiments NAME-cnn and NAME-convnet, and their difference on the same seeds
     paper NAME...                     the last stored round of each run of `FULL_DATA`, beside BFLN's table 2
 """
 
@@ -14,8 +12,6 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
-from itertools import product
 from math import sqrt
 from pathlib import Path
 from statistics import correlation, fmean, stdev
@@ -24,7 +20,7 @@ from sklearn.metrics import adjusted_rand_score
 
 TABLES = Path(__file__).resolve().parent / "stored"
 
-BLOCK = re.compile(r"(<!-- (accuracies|differences|models|paper) ([^\n]*) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
+BLOCK = re.compile(r"(<!-- (accuracies|paper) ([^\n]*) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
 
 COMPARISONS: Mapping[str, Sequence[str]] = {
     "fashion": (
@@ -63,18 +59,6 @@ COMPARISONS: Mapping[str, Sequence[str]] = {
         "label-skew-cifar10-others",
         "label-skew-cifar10-others-seeds",
     ),
-    "rotation": (
-        "default-rotation",
-        "feature-shift-rotation",
-        "feature-shift-rotation-rate-10",
-        "feature-shift-rotation-rate-10-others",
-    ),
-    "style": (
-        "default-style",
-        "feature-shift-style",
-        "feature-shift-style-rate-10",
-        "feature-shift-style-rate-10-others",
-    ),
     "uniform": ("default-uniform", "uniform-test", "uniform-test-rate-10"),
     "parts": ("default-fashion", "ablation"),
 }
@@ -107,14 +91,6 @@ COMPARED = ("prior-rows-uniform", "prior-rows", "local", "fedavg", "paa-4", "paa
 
 PAPERS = tuple(method for method in METHODS if method != "local" and not method.startswith("prior-rows"))
 """The papers' methods, of which the page's tables name the best."""
-
-PARTS: Mapping[str, str] = {
-    "no-prior": "without logit adjustment",
-    "no-momentum": "without momentum",
-    "plain": "with plain local training",
-    "one-model": "without per-cluster models",
-}
-"""Methods that lack a part of `prior-rows`."""
 
 FULL_DATA: Mapping[str, tuple[str, str]] = {
     "full-cifar10-resnet": ("CIFAR-10, ResNet-18", "CIFAR10-0.1"),
@@ -319,20 +295,6 @@ def groups(name: str) -> str:
     )
 
 
-def models(metrics: str, *names: str) -> str:
-    """The two small convolutional networks."""
-    rows = []
-    for name, metric in product(names, metrics.split(",")):
-        cnn, convnet = (
-            column.values[column.first] for one in ("cnn", "convnet") for column in columns([metric], [f"{name}-{one}"])
-        )
-        gain = spread([convnet[seed] - cnn[seed] for seed in cnn], "+.3f")
-        rows.append(
-            (f"{metric.upper()}, {name.removeprefix('models-')}", spread(cnn.values()), spread(convnet.values()), gain)
-        )
-    return table(("", "`cnn`", "`convnet`", "gain"), rows)
-
-
 def published(name: str, method: str) -> list[float]:
     """The accuracy in BFLN's table 2, if it has the method."""
     with (TABLES / "bfln-paper.csv").open(newline="", encoding="utf-8") as file:
@@ -358,10 +320,8 @@ def beside_paper(*names: str) -> str:
 
 
 KINDS: Mapping[str, Callable[..., str]] = {
-    "models": models,
     "paper": beside_paper,
     "accuracies": summary,
-    "differences": partial(differences, methods=PARTS),
 }
 
 

@@ -4,6 +4,9 @@ OMP_NUM_THREADS=1 python -m benchmarks.server_optimisers digits fashion-mnist:/u
 
 Ten clients share a dataset, or 2,000 samples of one that has over 4,000, with label skew (alpha 0.3). They train an
 MLP with a task's default settings.
+
+The default `eta` of 0.03 was chosen from 0.01, 0.03 and 0.1 on digits and Fashion-MNIST, as one value for the three
+adaptive optimisers. With two seeds, most differences from FedAvg are within the spread, also on CIFAR-10.
 """
 
 import argparse

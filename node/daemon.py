@@ -28,6 +28,7 @@ from bflnode.node.sync.state_sync import sync_state
 from bflnode.storage import failpoints
 from bflnode.storage.durable import write_for_now
 from bflnode.storage.errors import StorageError, disk_errors
+from bflnode.storage.heap import share_heap_between_threads
 
 from .exception_groups import first_leaf
 from .logs import set_up_logging
@@ -124,6 +125,7 @@ def run_until_stopped(home: Home, flags: dict[str, Any], announce: Callable[[Sta
     Raises:
         HomeError, StorageError, TransportError, SignerError: it can't start, or the disk failed.
     """
+    share_heap_between_threads()
     configuration = load_configuration(home.require(), flags)
     set_up_logging(configuration.log_level, home.log_file)
     for text, advice in unknown_variables():

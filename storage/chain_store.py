@@ -75,6 +75,12 @@ STATE_BATCH_BYTES = 4 * 1024 * 1024
 BLOOM_BITS = 10
 """Bits a key in LevelDB's filters: a look-up of an unknown transaction then reads the disk once in a hundred times."""
 
+CACHE_BYTES = 1024 * 1024
+"""LevelDB's block cache. A node holds the live state in memory and rarely reads old blocks twice, so the default of
+8 MiB would only fill up, over a thousand rounds, with blocks of replaced tables."""
+
+_OPTIONS = {"bloom_filter_bits": BLOOM_BITS, "lru_cache_size": CACHE_BYTES}
+
 RecordType = TypeVar("RecordType", bound=Record)
 
 
@@ -138,7 +144,7 @@ class ChainStore:
             raise StorageError(path, "this path already exists", "Open it, or choose another folder")
         with leveldb_errors(path, "creating the chain store"):
             path.mkdir(parents=True, exist_ok=True)
-            database = plyvel.DB(str(path), create_if_missing=True, error_if_exists=True, bloom_filter_bits=BLOOM_BITS)
+            database = plyvel.DB(str(path), create_if_missing=True, error_if_exists=True, **_OPTIONS)
             batch = database.write_batch(sync=True)
             batch.put(META_SCHEMA, SCHEMA)
             batch.put(META_CHAIN, genesis.chain_id)
@@ -173,7 +179,7 @@ class ChainStore:
         height = _number(header.height)
         with leveldb_errors(path, "creating the chain store from a snapshot"):
             path.mkdir(parents=True)
-            database = plyvel.DB(str(path), create_if_missing=True, error_if_exists=True, bloom_filter_bits=BLOOM_BITS)
+            database = plyvel.DB(str(path), create_if_missing=True, error_if_exists=True, **_OPTIONS)
             try:
                 for part in _parts(entries):
                     # Each part by itself: LevelDB begins new logs, and a synced write covers its own log only.
@@ -218,7 +224,7 @@ class ChainStore:
         with leveldb_errors(path, "opening the chain store"):
             if not (path / "CURRENT").is_file():
                 raise CorruptStore(path, "the file CURRENT is missing", START_OVER)
-            database = plyvel.DB(str(path), create_if_missing=False, paranoid_checks=True, bloom_filter_bits=BLOOM_BITS)
+            database = plyvel.DB(str(path), create_if_missing=False, paranoid_checks=True, **_OPTIONS)
         try:
             store = cls(path, database, _read_genesis(path, database))
             store._check_tip()

@@ -29,6 +29,7 @@ from bflnode.node.p2p.messages import (
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError, StorageError
 from bflnode.storage.frozen_state import FrozenState
+from bflnode.storage.heap import release_free_memory
 from bflnode.storage.snapshot_store import SnapshotStore
 
 _log = logging.getLogger(__name__)
@@ -105,6 +106,7 @@ class Snapshots:
                     prune(self.store, self._chain, kept, keep_blocks=self._keep_blocks, step=step)
                 finally:
                     self._pruning.release()
+            release_free_memory()  # of the buffers that held the state
             return snapshot
 
         with frozen:

@@ -14,7 +14,7 @@ with default settings: delta 1e-5, noisy counts, and ten full-batch steps at rat
 client's own noisy step. RECEIVED, before that step, is better: .800 ± .010 (DINOv2), .783 ± .014 (ResNet-18), .642 ±
 .025 (Banking77) and .788 ± .013 (digits) at alpha 0.3.
 
-Recorded results beyond those in docs/results.md:
+Recorded results beyond those in docs/results.md, with plain local training:
 
                                     prior-rows    FedAvg        local-only    centralised   epsilon 2
     DINOv2, alpha 0.1      POST     .946 ± .019   .947 ± .011   .926 ± .017   .889 ± .004   .729 ± .026

@@ -1,10 +1,10 @@
-"""Both tutorials' commands on real nodes. The changes only add waits, free ports and the random codes."""
+"""The README's and the tutorials' commands on real nodes. The changes add waits, free ports and the random codes."""
 
 import re
 from pathlib import Path
 
 from bflnode.node.testnets.folder import free_ports
-from tests.e2e.tutorial import ROOT, run_tutorial
+from tests.e2e.tutorial import ROOT, run_script, run_tutorial
 
 VARYING = re.compile(r"\b[0-9a-f]{4,}\b|\d+(\.\d+)?")
 """Ids, codes and figures."""
@@ -36,6 +36,27 @@ def missing_samples(page: str, output: str) -> list[str]:
 def until(command: str, pattern: str) -> str:
     """Shell code that waits for a command's output to match."""
     return f"until bflnode {command} > seen && grep -qE '{pattern}' seen; do sleep 1; done; "
+
+
+def test_the_readme_starts_joins_and_inspects_a_testnet(tmp_path: Path) -> None:
+    page, join = "../../README.md", "bflnode start --join testnet"
+    paid = "until grep 'accuracy.* paid' first-terminal; do sleep 0.5; done"
+    output = run_tutorial(
+        page,
+        tmp_path,
+        (join, f"export BFLNODE_HOME=mine; {join} > first-terminal & {paid}"),
+        ("bflnode testnet down", "bflnode stop; wait; bflnode testnet down"),
+    )
+
+    assert missing_samples(page, output) == []
+
+
+def test_the_readme_trains_an_own_model(tmp_path: Path) -> None:
+    (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+    scoring = "print((model(torch.tensor(digits.data / 16).float()).argmax(1).numpy() == digits.target).mean())"
+    (tmp_path / "example.py").write_text(f"{example}import torch\n{scoring}\n")
+
+    assert float(run_script("python example.py", tmp_path).split()[-1]) > 0.9
 
 
 def test_a_newcomer_joins_a_testnet_earns_spends_and_outlives_a_validator(tmp_path: Path) -> None:

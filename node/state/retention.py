@@ -1,5 +1,6 @@
 """The models and journal entries that a state wants kept. `pruning` describes the rules, and applies them."""
 
+from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import Enum, auto
 from typing import TypeAlias
@@ -32,6 +33,9 @@ look ahead from and remember."""
 
 DOUBT_MS = 24 * 3600 * 1000
 """How much older than a kept learning round an unknown file must be: clocks of disks and of blocks may differ."""
+
+MAX_SEARCHED_IDS = 256
+"""Searching an encoded round for more ids than this would take longer than decoding it."""
 
 Use: TypeAlias = tuple[Task, int]
 """A task, and the number of its learning round."""
@@ -143,13 +147,30 @@ class Retention:
         since_ms = min((blob.written_ms for blob in forgotten), default=0) - DOUBT_MS
         found: dict[BlobId, tuple[Use, ...]] = {}
         for task in self._tasks:
-            for number in range(self.kept_from[task.id.hex()] - 1, 0, -1):
-                settled = SETTLED.get(self._reader, settled_key(task.id, number))
-                if len(found) == len(wanted) or settled is None or settled.settled_header_ms < since_ms:
+            for number in reversed(self._pruned_rounds(task, since_ms) if wanted else ()):
+                # Decoding every round for one unknown file would fill the cache of decoded records.
+                key = settled_key(task.id, number)
+                encoded = self._reader.get(SETTLED.prefix + key) or b""
+                may_match = len(wanted) > MAX_SEARCHED_IDS or any(blob in encoded for blob in wanted)
+                if may_match and (settled := SETTLED.get(self._reader, key)) is not None:
+                    used = wanted.intersection((*_of_clients(settled.clients), *_of_aggregation(settled.aggregation)))
+                    found |= dict.fromkeys(used, ((task, number),))
+                    wanted -= used
+                if not wanted:
                     break
-                for blob in wanted.intersection((*_of_clients(settled.clients), *_of_aggregation(settled.aggregation))):
-                    found.setdefault(blob, ((task, number),))
         return found
+
+    def _pruned_rounds(self, task: Task, since_ms: int) -> range:
+        """The numbers of the rounds that are not kept, and were settled at or after a time."""
+
+        def is_recent(number: int) -> bool:
+            settled = SETTLED.get(self._reader, settled_key(task.id, number))
+            return settled is not None and settled.settled_header_ms >= since_ms
+
+        numbers = range(1, self.kept_from[task.id.hex()])
+        if not numbers or not is_recent(numbers[-1]):
+            return range(0)
+        return numbers[bisect_left(numbers, True, key=is_recent) :]
 
     def _rank(self, blob: StoredBlob, uses: Sequence[Use]) -> tuple[bool, int, int] | None:
         """When a blob was needed last: in which task and learning round; None if it is to be kept."""

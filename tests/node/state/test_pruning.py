@@ -442,3 +442,14 @@ def test_pruning_ends_early_when_it_is_told_and_goes_on_later(learning: Learning
     with pytest.raises(StopError):
         pruner_of(learning, 1).prune(step=stop_at_the_third)
     assert pruner_of(learning, 1).prune().blobs == all_of_it[2:]
+
+
+def test_an_unknown_file_does_not_make_pruning_decode_every_old_round(monkeypatch) -> None:
+    harness = opened(actors=3, rounds=20)
+    for _ in range(17):
+        harness.play_round()
+    retention, decoded, get = Retention(harness.tree, (), (), 1), [], type(SETTLED).get
+    monkeypatch.setattr(type(SETTLED), "get", lambda table, *rest: decoded.append(table) or get(table, *rest))
+
+    assert retention.removable([StoredBlob(blob("just written"), 1000, harness.now_ms)]) == ()
+    assert decoded.count(SETTLED) == 6, "the newest of 16 pruned rounds, and a binary search"

@@ -25,6 +25,9 @@ MAX_NAME = 200
 MAX_DIMENSION = 4096
 """Bound on an encoder's embedding size, image side and sequence length."""
 
+FINGERPRINT_SUMS = 8
+"""Numbers in the fingerprint of frozen tensors. One could agree by chance."""
+
 RECIPE_PREFIX = "recipe/"
 
 ID_DIGITS = 56
@@ -85,6 +88,7 @@ class ModuleSpec:
         class_names: in label order; empty if the classes are only numbered.
         input_shape: the shape of one sample; empty if it is unknown or varies.
         loads_data: whether the recipe has its own `load_data`. Otherwise it trains on an imported dataset.
+        frozen: the fingerprint of the tensors that are not sent (`models.frozen`); empty if there are none.
     """
 
     head: tuple[str, ...] = ()
@@ -92,6 +96,7 @@ class ModuleSpec:
     class_names: tuple[str, ...] = ()
     input_shape: tuple[int, ...] = ()
     loads_data: bool = False
+    frozen: tuple[int, ...] = ()
 
     def __post_init__(self) -> None:
         _require(type(self.classes) is int and type(self.loads_data) is bool, "the module's description is malformed")
@@ -105,6 +110,8 @@ class ModuleSpec:
             is_shape and len(self.input_shape) < MAX_DIMENSIONS and math.prod(self.input_shape) <= MAX_FILE_SIZE
         )
         _require(is_bounded, "the model's input shape is not supported")
+        are_sums = all(type(one) is int and abs(one) < 2**53 for one in self.frozen)
+        _require(are_sums and len(self.frozen) in (0, FINGERPRINT_SUMS), "the frozen tensors' fingerprint is malformed")
 
     @property
     def head_name(self) -> str:
@@ -286,10 +293,14 @@ def _recipe_document(recipe: RecipeSpec) -> dict[str, Any]:
     document = {"name": recipe.name, "digest": recipe.digest, "tensors": tensors, "statistics": recipe.statistics}
     optional = {
         "settings": dict(recipe.settings),
-        "module": None if recipe.module is None else asdict(recipe.module),
+        "module": _optional(_module_document, recipe.module),
         "has_baseline": recipe.has_baseline,
     }
     return document | {key: value for key, value in optional.items() if value}
+
+
+def _module_document(module: ModuleSpec) -> dict[str, Any]:
+    return {key: value for key, value in asdict(module).items() if value or key != "frozen"}
 
 
 def _recipe(document: dict[str, Any]) -> RecipeSpec:
@@ -306,7 +317,8 @@ def _recipe(document: dict[str, Any]) -> RecipeSpec:
 
 
 def _module(document: dict[str, Any]) -> ModuleSpec:
-    return ModuleSpec(**document | {key: tuple(document[key]) for key in ("head", "class_names", "input_shape")})
+    lists = ("head", "class_names", "input_shape", "frozen")
+    return ModuleSpec(**document | {key: tuple(document.get(key, ())) for key in lists})
 
 
 Part = TypeVar("Part")

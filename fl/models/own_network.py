@@ -23,6 +23,7 @@ from torch.nn.modules.batchnorm import _NormBase
 from bflnode.fl.tensors.weights import Tensors, expected_size, serialize, table_of
 
 from .architectures import OWN, Architecture
+from .frozen import frozen_fingerprint
 from .inference import allow_nondeterministic_kernels, as_tensor
 from .networks import Classifier, set_tensors
 from .own_head import OwnModelError, find_head, logits_of, verify_head
@@ -107,7 +108,8 @@ class OwnNetwork(Architecture):
         names: the exchanged tensors, in the module's order.
         head: the path of the classifier head; None with `loss`, and `classes` is 1 then.
         loss: the user's own.
-        class_names: as the user declared them; possibly none.
+        label_names: the user's `CLASSES`; possibly none.
+        frozen: the fingerprint of the template's tensors that are not exchanged.
         is_channels_last: whether modules use that memory layout, which is faster for convolutions.
     """
 
@@ -116,8 +118,14 @@ class OwnNetwork(Architecture):
     names: tuple[str, ...]
     head: str | None
     loss: Loss | None
-    class_names: tuple[str, ...]
+    label_names: tuple[str, ...]
+    frozen: tuple[int, ...]
     is_channels_last: bool = False
+
+    @property
+    def class_names(self) -> tuple[str, ...]:
+        """The names of the head's outputs; possibly none."""
+        return () if self.head is None else self.label_names
 
     @property
     def head_tensors(self) -> tuple[str, ...]:
@@ -230,7 +238,8 @@ def own_network(code: Any, settings: Mapping[str, object] | None = None, archite
         names=names,
         head=head,
         loss=loss,
-        class_names=() if head is None else _class_names(code, classes),
+        label_names=_class_names(code, None if head is None else classes),
+        frozen=frozen_fingerprint(template, names),
     )
 
 
@@ -241,11 +250,11 @@ def _declared(code: Any, name: str, kind: type) -> Any:
     return tuple(values)
 
 
-def _class_names(code: Any, classes: int) -> tuple[str, ...]:
-    if type(count := getattr(code, "CLASSES", None)) is int and count == classes:
+def _class_names(code: Any, classes: int | None) -> tuple[str, ...]:
+    if type(count := getattr(code, "CLASSES", None)) is int and classes in (None, count):
         return ()
     names: tuple[str, ...] = _declared(code, "CLASSES", str)
-    if names and len(names) != classes:
+    if names and classes not in (None, len(names)):
         raise OwnModelError(f"CLASSES has {len(names)} names, but the head has {classes} outputs: make them agree")
     return names
 

@@ -123,6 +123,7 @@ def _exchange(
         "function": request.function,
         "arguments": dict(request.arguments),
         "data": None if request.data is None else str(request.data.absolute()),
+        "frozen": installation.frozen,
         "config": asdict(config),
         "state": str(Path(installation.state).absolute()),
         "node_config": json.loads(installation.node_config),

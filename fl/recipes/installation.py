@@ -50,6 +50,7 @@ class Installation:
         data_version: identifies the dataset's content. Another version gets a new process and an empty state, because
             both can hold records, and a sandbox keeps a replaced file mounted. Empty for data that never changes.
         sandbox: None if the recipe runs with the rights of its caller.
+        frozen: the task's `ModuleSpec.frozen`, which every call checks; None without a task or such a module.
     """
 
     folder: str
@@ -61,6 +62,7 @@ class Installation:
     settings: str = "{}"
     data_version: str = ""
     sandbox: Sandbox | None = None
+    frozen: tuple[int, ...] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -114,6 +114,8 @@ def recipe_learner(installation: Installation, spec: RecipeSpec) -> RecipeLearne
     """The learner for a task's recipe; raises `RecipeError` if another recipe is installed."""
     if installation.digest != spec.digest:
         raise RecipeError(f"the task needs the recipe {spec.digest}: approve it with `bflnode recipe add`")
+    if spec.module is not None:
+        installation = replace(installation, frozen=spec.module.frozen)
     return RecipeLearner(installation, spec)
 
 

@@ -25,6 +25,7 @@ from bflnode.fl.recipes.runner.native import metric_numbers, with_settings
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.train.fitting import TrainingError
 from bflnode.fl.train.interpolation import share_of_training
+from bflnode.fl.train.own_classes import with_model_labels
 from bflnode.fl.train.own_data import LazyData, LazyInputs, as_dataset, imported_data, lazy_data
 from bflnode.fl.train.own_site import mean_loss
 
@@ -54,7 +55,7 @@ class LoadedModule:
         seed_all(0)
         config = Config(0, 0, 0, 0.0, 0, "cpu", path, {}, settings=dict(self.settings))
         with running(self.code, *EXPLAINED_ERRORS):
-            return with_settings(self.code.load_data, config, path, split)
+            return with_model_labels(with_settings(self.code.load_data, config, path, split), self.network)
 
     def labelled(self, path: Path, split: str) -> LazyData:
         """A dataset's split with its labels, which are collected only once."""

@@ -132,6 +132,7 @@ def _description(folder: ExperimentFolder, digest: str, module: LoadedModule) ->
             class_names=network.class_names,
             input_shape=() if network.head is None else network.input_shape,
             loads_data=module.loads_data,
+            frozen=network.frozen,
         ),
     )
     return with_recipe(settings, spec)[1]

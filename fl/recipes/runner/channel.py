@@ -67,6 +67,7 @@ class Fault(Enum):
     SAMPLES = "found no training samples"
     UNMASKED = "needs secure aggregation, which the task lacks,"
     UNSUPPORTED = "uses an unsupported feature of its framework"
+    FROZEN = "builds other frozen (pretrained) weights than the task's"
     UNTRAINABLE = "has an unusable model or dataset"
 
 

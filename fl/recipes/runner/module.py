@@ -14,10 +14,12 @@ import torch
 
 from bflnode.fl.data.samples import DatasetError, LabelledData, load_shard
 from bflnode.fl.data.splitting import held_out
+from bflnode.fl.models.frozen import FrozenMismatchError, require_same_frozen
 from bflnode.fl.models.own_network import OwnModelError, OwnNetwork, own_network
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.fl.train.fitting import TrainingConfig, TrainingError
+from bflnode.fl.train.own_classes import with_model_labels
 from bflnode.fl.train.own_data import as_dataset, imported_data, lazy_data
 from bflnode.fl.train.own_site import evaluate_model, train_round
 
@@ -52,8 +54,12 @@ class ModuleRecipe:
         """The response to any request; raises `Failure`, or whatever the recipe raises."""
         try:
             self._begin(request["data"] and Path(request["data"]), config)
+            if request.get("frozen") is not None:
+                require_same_frozen(self.network.frozen, request["frozen"])
             with self._uses:
                 response, arrays = self._dispatch(request, tensors)
+        except FrozenMismatchError as error:
+            raise Failure(Fault.FROZEN, str(error)) from error
         except (OwnModelError, DatasetError, TrainingError, InvalidWeights) as error:
             if isinstance(error, OwnModelError) and error.__cause__ is not None:
                 traceback.print_exception(error.__cause__)
@@ -75,7 +81,7 @@ class ModuleRecipe:
     def own_metrics(self, model: torch.nn.Module) -> dict[str, float]:
         """Call `evaluate` with the result of `load_data`, or else with a `Dataset` of the imported samples."""
         test = self.data("test")
-        samples = self._splits["test"].samples if self._loads_data else as_dataset(test)
+        samples = with_model_labels(self._splits["test"].samples, self.network) if self._loads_data else as_dataset(test)
         return metric_numbers(self._code.evaluate(model, samples, self._call))
 
     def _begin(self, path: Path | None, config: Config) -> None:
@@ -126,6 +132,7 @@ class ModuleRecipe:
             "class_names": names,
             "input_shape": network.input_shape,
             "loads_data": self._loads_data,
+            "frozen": network.frozen,
         }
 
     def _load(self, split: str) -> None:
@@ -135,7 +142,7 @@ class ModuleRecipe:
             return
         seed_all(0)  # a random train/test split must be the same in every process
         loaded = self._splits[split] = Split(with_settings(self._code.load_data, self._call, self.path, split))
-        data = self._data[split] = lazy_data(loaded.samples, self.network)
+        data = self._data[split] = lazy_data(with_model_labels(loaded.samples, self.network), self.network)
         if split == "test" and _is_random(data):
             alert("the test samples differ between reads, so the metrics are not repeatable: augment only in training")
         if split == "train" or self.network.head is not None:  # `evaluate` may cut large test images into windows

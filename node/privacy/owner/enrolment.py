@@ -227,7 +227,8 @@ def _loaded_class_counts(gate: Gate, task: TaskView, name: str) -> tuple[int, ..
         raise DatasetError("its manifest has not arrived yet: keep the node running, and try again")
     requester = None if task.is_founding else task.requester
     approved = recipes.installation(model.id, task.id, requester, name, model.manifest.recipe_settings)
-    return recipes.class_counts(replace(approved, data_version=gate.store.recipe_version(name)), name)
+    frozen = None if model.manifest.module is None else model.manifest.module.frozen
+    return recipes.class_counts(replace(approved, data_version=gate.store.recipe_version(name), frozen=frozen), name)
 
 
 def _levelled(histogram: tuple[int, ...]) -> tuple[int, ...]:

@@ -112,6 +112,9 @@ def test_the_manifest_gives_validators_head_and_classes_and_must_agree_with_the_
         ('"class_names":[]', '"class_names":["a"]'),
         ('"input_shape":[4]', '"input_shape":[0]'),
         ('"loads_data":true', '"loads_data":1'),
+        ('"head":', '"frozen":[],"head":'),
+        ('"head":', '"frozen":[1],"head":'),
+        ('"head":', '"frozen":[1,2,3,4,5,6,7,NaN],"head":'),
     ],
 )
 def test_an_inconsistent_description_is_refused(valid, invalid):

@@ -1,0 +1,102 @@
+"""Renumbers a `Dataset`'s labels by class name: `ImageFolder` numbers only the folders that it finds. Imports torch."""
+
+import copy
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+import torch
+from torch.utils.data import ConcatDataset, Dataset, Subset
+
+from bflnode.fl.models.own_network import OwnModelError, OwnNetwork
+
+from .own_data import LazyInputs
+
+_OPT_OUT = "or set the dataset's `classes = None` if its labels already mean the same at every site"
+
+
+def with_model_labels(dataset: Any, network: OwnNetwork) -> Any:
+    """A result of `load_data` whose labels index the recipe's `CLASSES`; raises `OwnModelError`.
+
+    Without `CLASSES`, the dataset's class names must be numbers, which become the labels.
+    """
+    if hasattr(dataset, "classes"):
+        return _by_name(dataset, network)
+    if isinstance(dataset, Subset):
+        dataset = copy.copy(dataset)
+        dataset.dataset = with_model_labels(dataset.dataset, network)
+    elif isinstance(dataset, ConcatDataset):
+        dataset = copy.copy(dataset)
+        dataset.datasets = [with_model_labels(part, network) for part in dataset.datasets]
+    return dataset
+
+
+class RenumberedDataset(Dataset[Any]):
+    """Hides the original's attributes, such as `targets`, which have the old numbers."""
+
+    def __init__(self, dataset: Any, names: list[str], numbers: Mapping[str, int]) -> None:
+        self._dataset, self._names, self._numbers = dataset, names, numbers
+
+    def __len__(self) -> int:
+        return len(self._dataset)
+
+    def __getitem__(self, index: int) -> Any:
+        item = self._dataset[index]
+        if isinstance(item, Mapping):
+            return {**item, "label": self._renumbered(item["label"])}
+        return item[0], self._renumbered(item[1]), *item[2:]
+
+    def _renumbered(self, label: Any) -> Any:
+        """An unknown class is refused only here, because a `Subset` may leave it out."""
+        values = np.ravel(label).tolist()
+        if len(values) != 1 or values[0] not in range(len(self._names)):
+            raise OwnModelError(f"a label is not an index into the dataset's `classes`: make it one, {_OPT_OUT}")
+        name = self._names[int(values[0])]
+        if name not in self._numbers:
+            raise OwnModelError(
+                f"the dataset has the class {name!r}, but CLASSES is {list(self._numbers)}: rename or remove that class"
+            )
+        if isinstance(label, torch.Tensor):
+            return torch.full_like(label, self._numbers[name])
+        return self._numbers[name] if isinstance(label, int) else np.full_like(label, self._numbers[name])
+
+
+def _by_name(dataset: Any, network: OwnNetwork) -> Any:
+    names = _class_names(dataset)
+    if not names or (network.head is None and _has_masks(dataset)):
+        return dataset
+    numbers = _model_numbers(names, network)
+    positions = {name: position for position, name in enumerate(names)}
+    if positions.items() <= numbers.items():
+        return dataset
+    stated = dataset.classes if isinstance(dataset.classes, Mapping) else getattr(dataset, "class_to_idx", positions)
+    if stated != positions or len(positions) < len(names) or getattr(dataset, "target_transform", None) is not None:
+        raise OwnModelError(
+            f"the dataset's classes {list(positions)} need other numbers, but it has a target_transform or a "
+            f"numbering of its own: remove that, {_OPT_OUT}"
+        )
+    return RenumberedDataset(dataset, names, numbers)
+
+
+def _class_names(dataset: Any) -> list[str]:
+    """Empty if `classes` is something else, such as a count."""
+    if isinstance(dataset.classes, str) or not np.iterable(dataset.classes):
+        return []
+    names = list(dataset.classes)
+    return list(map(str, names)) if all(isinstance(name, str) for name in names) else []
+
+
+def _has_masks(dataset: Any) -> bool:
+    """The `classes` of a segmentation describe pixels, whose numbers are stored in the files."""
+    return not hasattr(dataset, "class_to_idx") and LazyInputs(dataset).pair(0)[1].size > 1
+
+
+def _model_numbers(names: list[str], network: OwnNetwork) -> dict[str, int]:
+    if network.label_names:
+        return {name: number for number, name in enumerate(network.label_names)}
+    if all(name.isdecimal() and (network.head is None or int(name) < network.classes) for name in names):
+        return {name: int(name) for name in names}
+    raise OwnModelError(
+        "the dataset numbers its own classes, which may differ between sites: list the classes of all sites in the "
+        f"recipe, as in CLASSES = {names}, {_OPT_OUT}"
+    )

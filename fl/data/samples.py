@@ -259,7 +259,9 @@ class Shard:
 def as_float(inputs: Inputs) -> NDArray[np.float32]:
     """Inputs as models take them: float32, with uint8's 0 to 255 scaled to 0 to 1."""
     if inputs.dtype == np.uint8:
-        return inputs.astype(np.float32) / np.float32(255.0)
+        scaled = inputs.astype(np.float32)
+        scaled /= np.float32(255.0)
+        return scaled
     return inputs.astype(np.float32, copy=False)
 
 

@@ -123,7 +123,8 @@ def finite(found: NDArray[np.float32]) -> NDArray[np.float64]:
 
 def as_tensor(inputs: NDArray[Any]) -> torch.Tensor:
     """A copy of inputs as a model takes them: `as_float`, but int64 values, such as token ids, stay."""
-    return torch.from_numpy((inputs if inputs.dtype == np.int64 else as_float(inputs)).copy())
+    copied = inputs.copy()  # before the conversion, which makes pixels four times as large
+    return torch.from_numpy(copied if copied.dtype == np.int64 else as_float(copied))
 
 
 def inference_batch(module: nn.Module, inputs: Inputs) -> int:

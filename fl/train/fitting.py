@@ -355,6 +355,7 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     module, device = one.module, one.device
     before = [parameter.detach().clone() for parameter in one.trained]
     random = np.random.default_rng(one.config.seed)
+    layers = list(module.modules())
 
     def objective(batch: NDArray[np.int64], *, shifts_images: bool = False) -> torch.Tensor:
         inputs, labels = one.data.batch(batch)
@@ -372,7 +373,8 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
             order = course.take(len(course.sizes))
             for places, size in zip(order, course.sizes.tolist(), strict=True):
                 batch = places[:size]
-                set_training_mode(module, size)
+                if not losses or size == 1 or not all(layer.training for layer in layers):
+                    set_training_mode(module, size)  # slow beside a small model's step
                 optimiser.zero_grad()
                 loss = objective(batch, shifts_images=one.config.shifts_images)
                 loss.backward()  # type: ignore[no-untyped-call]  # torch leaves Tensor.backward unannotated

@@ -8,6 +8,7 @@ import torch
 
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec
 from bflnode.fl.data.samples import numbered_classes
+from bflnode.fl.models.frozen import require_same_frozen
 from bflnode.fl.models.own_head import logits_of
 from bflnode.fl.models.own_network import OwnNetwork, own_network, seeded
 from bflnode.fl.recipes.in_process import imported_recipe, running
@@ -29,6 +30,7 @@ class LoadedOwnModel(LoadedModel):
     """`classifier` is an instance of the recipe's class, with all its tensors. With its own loss it has no classes."""
 
     def __init__(self, network: OwnNetwork, spec: ModuleSpec, weights: bytes, identifier: str) -> None:
+        require_same_frozen(network.frozen, spec.frozen)
         super().__init__(network, weights, spec.class_names or numbered_classes(spec.classes), identifier)
         self.classifier = cast(Any, self.classifier).model
         self.input_shape = cast(Any, spec.input_shape)

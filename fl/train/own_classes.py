@@ -98,5 +98,5 @@ def _model_numbers(names: list[str], network: OwnNetwork) -> dict[str, int]:
         return {name: int(name) for name in names}
     raise OwnModelError(
         "the dataset numbers its own classes, which may differ between sites: list the classes of all sites in the "
-        f"recipe, as in CLASSES = {names}, {_OPT_OUT}"
+        f"recipe, as in CLASSES = {names} (`classes=` in bflnode.studies), {_OPT_OUT}"
     )

@@ -24,7 +24,7 @@ MAX_CONSTANT_LENGTH = 2000
 _USE_FOLDER = "write the code to FOLDER/recipe.py, and give recipe=FOLDER"
 
 
-def recipe_text(functions: Mapping[str, Callable[..., Any]]) -> str:
+def recipe_text(functions: Mapping[str, Callable[..., Any]], classes: object = None) -> str:
     """The text of a recipe.py with these functions by name, such as `build_model`; raises `SettingsError`."""
     writer = _Writer()
     for role, value in functions.items():
@@ -37,6 +37,10 @@ def recipe_text(functions: Mapping[str, Callable[..., Any]]) -> str:
             alias = f"def {role}():\n    return {value.__name__}()" if is_builder else f"{role} = {value.__name__}"
             writer.claim(role, alias)
             writer.definitions.append(alias)
+    if classes is not None and writer.claim("CLASSES", classes):
+        if not isinstance(classes, list | tuple):
+            raise SettingsError(f"`classes` is a {type(classes).__name__}: give a list of names")
+        writer.definitions.append(f"CLASSES = {list(map(str, classes))}")
     blocks = ["\n".join(sorted(writer.imports)), *writer.definitions]
     return "from __future__ import annotations\n\n" + "\n\n\n".join(filter(None, blocks)) + "\n"
 

@@ -82,7 +82,8 @@ def training_settings(
     if isinstance(model, str) and model.partition("/")[0] not in ALL_NAMES:
         raise SettingsError(f"{model!r} is not a built-in model: give {', '.join(ALL_NAMES)}, a class or recipe=FOLDER")
     if model is not None and not isinstance(model, str):
-        table["recipe"] = str(_write_recipe(home, {"build_model": model, **functions}))
+        classes = table.pop("classes", None) if "load_data" in functions else None  # they number its labels
+        table["recipe"] = str(_write_recipe(home, {"build_model": model, **functions}, classes))
     elif functions:
         raise SettingsError(f"`{min(functions)}` belongs to your own model: give its class as the first argument")
     elif model is not None:
@@ -121,9 +122,9 @@ def _with_inputs(table: dict[str, Any], dataset: Path | None) -> dict[str, Any]:
     return {**named, **table, "architecture": architecture}
 
 
-def _write_recipe(home: Home, functions: Mapping[str, Callable[..., Any]]) -> Path:
+def _write_recipe(home: Home, functions: Mapping[str, Callable[..., Any]], classes: object) -> Path:
     """Each version has its own folder, since the sites may still need an earlier task's."""
-    content = recipe_text(functions).encode()
+    content = recipe_text(functions, classes).encode()
     version = hashlib.sha256(content).hexdigest()[:HASH_DIGITS]
     folder = home.root / DRAFTS / version / _task_name(functions["build_model"].__name__.removeprefix("build_"))
     with disk_errors(folder, "writing the recipe"):

@@ -81,7 +81,9 @@ class ModuleRecipe:
     def own_metrics(self, model: torch.nn.Module) -> dict[str, float]:
         """Call `evaluate` with the result of `load_data`, or else with a `Dataset` of the imported samples."""
         test = self.data("test")
-        samples = with_model_labels(self._splits["test"].samples, self.network) if self._loads_data else as_dataset(test)
+        samples = (
+            with_model_labels(self._splits["test"].samples, self.network) if self._loads_data else as_dataset(test)
+        )
         return metric_numbers(self._code.evaluate(model, samples, self._call))
 
     def _begin(self, path: Path | None, config: Config) -> None:

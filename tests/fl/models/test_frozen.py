@@ -62,7 +62,8 @@ def test_other_values_in_one_layer_are_refused(model, change):
 
 def test_the_fingerprints_of_stored_manifests_stay_valid(model):
     model[0].weight.copy_(torch.linspace(-1, 1, 600))
-    assert frozen_fingerprint(model, ["0.bias"]) == pytest.approx((0,), abs=1)
+    stored = (-10775, 474563, 30061, 16080, 45117, -14100, -31428, -20397)
+    assert frozen_fingerprint(model, ["0.bias"]) == pytest.approx(stored, abs=1)
 
 
 def test_tied_tensors_and_caches_are_not_frozen():

@@ -1,8 +1,12 @@
 """Definitions in a notebook's cells become a recipe that runs without the notebook."""
 
+from pathlib import Path
+
 import pytest
 
+from bflnode.node.config.home import Home
 from bflnode.node.studies.recipe_source import recipe_text
+from bflnode.node.studies.training_request import training_settings
 from bflnode.studies import SettingsError
 from tests.e2e.notebook import run_cell
 
@@ -36,6 +40,14 @@ def test_a_class_brings_its_imports_constants_and_definitions_and_nothing_else()
     assert recipe["loss"](1) == 2
     assert "import xml.dom.minidom" in text
     assert not recipe.keys() & {"SECRET", "os", "Unknown"}
+
+
+def test_classes_become_part_of_a_recipe_that_loads_its_own_data(tmp_path):
+    names = notebook("def build(): ...", "def read(path, split): ...")
+    given = {"load_data": names["read"], "classes": ("dog", "cat")}
+    table, _ = training_settings(Home(tmp_path), names["build"], "", given)
+
+    assert notebook(Path(table["recipe"], "recipe.py").read_text())["CLASSES"] == ["dog", "cat"]
 
 
 def test_a_function_brings_the_variables_of_its_closure():

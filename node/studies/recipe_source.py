@@ -13,6 +13,7 @@ import sys
 import textwrap
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any
 
@@ -123,8 +124,15 @@ def _global_names(table: symtable.SymbolTable) -> Iterator[str]:
 def _is_installed(module: str) -> bool:
     package = module.partition(".")[0]
     file = getattr(sys.modules.get(package), "__file__", None) or ""
-    is_library = "/site-packages/" in file or "/dist-packages/" in file
+    is_library = "/site-packages/" in file or "/dist-packages/" in file or _is_beside_wheels(package, Path(file))
     return package != "__main__" and (is_library or package in {*sys.stdlib_module_names, "bflnode"})
+
+
+def _is_beside_wheels(package: str, file: Path) -> bool:
+    """Whether an installer put the package into another folder, as `pip install --target` does."""
+    folders = (folder.parent for folder in file.parents if folder.name == package)
+    records = (record for folder in folders for record in folder.glob("*.dist-info/RECORD"))
+    return any(f"\n{package}/" in "\n" + record.read_text(encoding="utf-8") for record in records)
 
 
 def _import_of(name: str, value: object) -> str:

@@ -10,6 +10,7 @@ from bflnode.fl.data.splitting import held_out
 from bflnode.fl.formulas.basis import Mask, matches, numeric_values, satisfies
 from bflnode.fl.formulas.plan import Analysis
 from bflnode.fl.formulas.variables import Variables
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.plans.checks import checked_plan
 from bflnode.fl.sums.plans.roles import analysis_schema
@@ -213,9 +214,10 @@ class Selection:
             if len(np.unique(persons)) == len(persons):
                 persons = None
             elif analysis.errors != "clustered" and not analysis.entry:
+                clustered = 'errors = "clustered", or ' if "errors" in ANALYSIS_KINDS[analysis.kind].options else ""
                 raise DatasetError(
                     f"several rows have the same {printable(shard.unit) or 'person'}, but the analysis {analysis.name} "
-                    'assumes independent rows: it needs errors = "clustered", or a subset with one row per person'
+                    f"assumes independent rows: it needs {clustered}a subset with one row per person"
                 )
         if analysis.strata:
             strata = np.unique(np.column_stack([*map(used, analysis.strata)]), axis=0, return_inverse=True)[1].ravel()

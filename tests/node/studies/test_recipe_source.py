@@ -71,3 +71,13 @@ def test_a_function_brings_the_variables_of_its_closure():
 def test_code_that_cannot_be_copied_is_refused(cell, message):
     with pytest.raises(SettingsError, match=message):
         recipe_text({"build_model": notebook(cell)["build"]})
+
+
+def test_a_library_outside_site_packages_is_imported_and_not_refused(tmp_path, monkeypatch):
+    for name in ("targeted/__init__.py", "targeted-1.dist-info/RECORD"):
+        (tmp_path / name).parent.mkdir()
+        (tmp_path / name).write_text("targeted/__init__.py,," if "RECORD" in name else "")
+    monkeypatch.syspath_prepend(tmp_path)
+    build = notebook("import targeted\ndef build():\n    return targeted")["build"]
+
+    assert "\nimport targeted\n" in recipe_text({"build_model": build})

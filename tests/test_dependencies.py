@@ -69,7 +69,8 @@ def test_every_import_of_the_source_is_declared():
     assert [path for path in files if not needs_extra(path) and eager.search(path.read_text())] == []
 
     # The runner is executed by a recipe's own interpreter, which brings Flower, NVFlare or the recipe module.
-    assert undeclared == {(ROOT / "fl/recipes/runner", name) for name in ("flwr", "nvflare", "recipe")}
+    of_runner = {(ROOT / "fl/recipes/runner", name) for name in ("flwr", "nvflare", "recipe")}
+    assert undeclared == of_runner | {(ROOT / "fl/recipes", "recipe")}
 
 
 @pytest.mark.parametrize(

@@ -151,7 +151,7 @@ class Retention:
                 # Decoding every round for one unknown file would fill the cache of decoded records.
                 key = settled_key(task.id, number)
                 encoded = self._reader.get(SETTLED.prefix + key) or b""
-                may_match = len(wanted) > MAX_SEARCHED_IDS or any(blob in encoded for blob in wanted)
+                may_match = len(wanted) > MAX_SEARCHED_IDS or any(bytes(blob) in encoded for blob in wanted)
                 if may_match and (settled := SETTLED.get(self._reader, key)) is not None:
                     used = wanted.intersection((*_of_clients(settled.clients), *_of_aggregation(settled.aggregation)))
                     found |= dict.fromkeys(used, ((task, number),))

@@ -82,6 +82,8 @@ def _accepts_more(path: str, change: str) -> bool:
     """Whether every input that was valid still is: a value is no longer required, or its upper limit has risen."""
     if path.endswith(("/max", "/maxItems")) and (limits := re.fullmatch(r"(\d+) is now (\d+)", change)):
         return int(limits[2]) > int(limits[1])
+    if re.fullmatch(r"'(\w+)(?: bytes)?((?: = .*)?)' is now '\1 bytes-like\2'", change):
+        return True  # a parameter takes views as well; older descriptions leave that union unnamed
     return path.endswith("/required") and change == "True is gone"
 
 
@@ -213,7 +215,8 @@ def _signature(function: Callable[..., Any]) -> Any:
         is_named = parameter.kind is inspect.Parameter.KEYWORD_ONLY
         is_variadic = parameter.kind in (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
         text = "any" if is_variadic else "named" if is_named else str(place)
-        text += f" {_type(parameter.annotation)}".rstrip()
+        is_buffer = parameter.annotation == bytes | memoryview
+        text += " bytes-like" if is_buffer else f" {_type(parameter.annotation)}".rstrip()
         has_default = parameter.default is not inspect.Parameter.empty
         found[parameter.name] = f"{text} = {_default(parameter.default)}" if has_default else text
     returned = "awaits " * inspect.iscoroutinefunction(function) + _type(signature.return_annotation)

@@ -133,10 +133,10 @@ def checks(report: dict[str, Any]) -> dict[str, bool]:
 @contextmanager
 def impatient() -> Iterator[None]:
     """Let testnets that are made meanwhile wait for who is late as briefly as nodes with one clock may."""
-    deadlines, parameters = homes._local_deadlines, homes._local_parameters
+    deadlines, parameters = homes._local_deadlines, homes.local_parameters
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(homes, "_local_deadlines", lambda nodes: replace(deadlines(nodes), grace_floor_ms=1_000))
-        patch.setattr(homes, "_local_parameters", lambda nodes: replace(parameters(nodes), clock_tolerance_ms=1_000))
+        patch.setattr(homes, "local_parameters", lambda nodes: replace(parameters(nodes), clock_tolerance_ms=1_000))
         yield
 
 

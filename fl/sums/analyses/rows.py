@@ -214,7 +214,8 @@ class Selection:
             if len(np.unique(persons)) == len(persons):
                 persons = None
             elif analysis.errors != "clustered" and not analysis.entry:
-                clustered = 'errors = "clustered", or ' if "errors" in ANALYSIS_KINDS[analysis.kind].options else ""
+                options = ANALYSIS_KINDS[analysis.kind].options
+                clustered = 'errors = "clustered", or ' if "errors=clustered" in options else ""
                 raise DatasetError(
                     f"several rows have the same {printable(shard.unit) or 'person'}, but the analysis {analysis.name} "
                     f"assumes independent rows: it needs {clustered}a subset with one row per person"

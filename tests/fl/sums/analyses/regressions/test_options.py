@@ -97,6 +97,8 @@ def test_thresholds_count_persons_instead_of_rows(formula, extra, persons, failu
 def test_repeated_persons_need_clustered_errors():
     with pytest.raises(DatasetError, match='needs errors = "clustered"'):
         PlannedStudy(THREE_SITES, has_unit=True).fit(POISSON | {"errors": "robust"})
+    with pytest.raises(DatasetError, match="it needs a subset with one row per person"):
+        PlannedStudy(THREE_SITES, has_unit=True).fit({"analysis": "describe", "columns": ["x"]})
 
 
 def test_clustered_errors_fail_if_a_site_has_not_named_its_repeated_identifier():

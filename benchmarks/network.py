@@ -8,8 +8,6 @@ clustering and averaging. Each includes consensus on its blocks.
 Start-up ends when all nodes are connected and registered. Transfer latency is the time until a token transfer is final
 on an otherwise idle network. Memory covers one node and its worker. CPU time excludes the worker, and varies less with
 the load than wall-clock time does. The digits suffice for 64 clients only with `--alpha 0`.
-
-In the runs of docs/explanation/performance.md, start-up took 0.8, 2.1, 14.0 and 86.7 s with 4, 8, 20 and 64 nodes.
 """
 
 import json

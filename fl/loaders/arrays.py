@@ -1,9 +1,10 @@
 """A dataset from arrays or tensors in memory."""
 
 import logging
+from typing import Any
 
 import numpy as np
-from numpy.typing import ArrayLike
+from numpy.typing import ArrayLike, NDArray
 
 from bflnode.fl.data.samples import MAX_UNSCALED, DatasetError, LabelledData, numbered_classes
 from bflnode.fl.models.architectures import MAX_CLASSES
@@ -47,5 +48,6 @@ def labelled_arrays(inputs: ArrayLike, labels: ArrayLike) -> LabelledData:
     highest = int(numbers.max(initial=0))
     if highest >= MAX_CLASSES:
         raise DatasetError(f"labels go up to {highest}: number the classes from 0 without gaps")
-    kept = np.ascontiguousarray(values[is_labelled], dtype=np.uint8 if values.dtype == np.uint8 else np.float32)
+    dtype = np.uint8 if values.dtype == np.uint8 else np.float32
+    kept: NDArray[Any] = np.ascontiguousarray(values[is_labelled], dtype=dtype)
     return LabelledData(kept, numbers, names or numbered_classes(highest + 1))

@@ -57,7 +57,7 @@ def _sketch(name: str, tensor: torch.Tensor) -> NDArray[np.float64]:
     dense = tensor.dequantize() if tensor.is_quantized else tensor.to_dense()
     values = (torch.view_as_real(dense.resolve_conj()) if dense.is_complex() else dense).flatten()
     sums = np.zeros(FINGERPRINT_SUMS)
-    for number, chunk in enumerate(values.split(CHUNK_VALUES)):
+    for number, chunk in enumerate(torch.split(values, CHUNK_VALUES)):
         compressed = np.arcsinh((chunk.float() / SMALL_VALUE).nan_to_num().numpy())
         random = hashlib.shake_128(f"{name}/{number}".encode()).digest(math.ceil(len(chunk) / 8))
         signs = 1 - 2 * np.unpackbits(np.frombuffer(random, np.uint8), count=len(chunk)).view(np.int8)

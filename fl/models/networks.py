@@ -169,12 +169,13 @@ def laid_out_for_training(module: nn.Module, image_size: tuple[int, int] | None 
         module: changed in place, as are the networks inside it.
         image_size: height and width of the inputs. Without it, a ResNet is left as it is.
     """
+    sides = list(image_size or ())  # a user's own model may have any number
     with ExitStack() as undo:
         for part in module.modules():
             if isinstance(part, (CnnRepresentation, ConvNetRepresentation)) and next(part.parameters()).is_cpu:
                 part.to(memory_format=torch.channels_last)
                 undo.callback(part.to, memory_format=torch.contiguous_format)
-            elif image_size and len(image_size) == 2 and _is_resnet(part) and next(part.parameters()).is_cpu:
+            elif image_size and len(sides) == 2 and _is_resnet(part) and next(part.parameters()).is_cpu:
                 undo.enter_context(skipping_padding(_resnet_input_sizes(part, image_size)))
         yield
 

@@ -179,7 +179,7 @@ class OwnNetwork(Architecture):
         """The network for inputs like these, after a trial on the first two; raises `OwnModelError`."""
         batch, classifier = as_tensor(inputs[:2]), replace(self, is_channels_last=False).build().eval()
         shape = tuple(batch.shape[1:])
-        if self.head is not None and self.input_shape and self.input_shape != shape:
+        if self.head is not None and self.input_shape not in ((), shape):
             raise OwnModelError(f"a sample has the shape {shape}, but the model takes {self.input_shape}: resize it")
         with seeded(0), torch.no_grad(), ExitStack() as hooks:
             for layer in self.template.modules():
@@ -339,7 +339,7 @@ def _objective(loss: Loss, module: nn.Module, inputs: torch.Tensor, targets: tor
     try:
         with warnings.catch_warnings():
             warnings.filterwarnings("error", "Using a target size")  # torch would broadcast, and fit a constant
-            value = loss(outputs, targets)
+            value: object = loss(outputs, targets)
     except (UserWarning, RuntimeError, ValueError, IndexError, AssertionError) as error:
         raise OwnModelError(
             f"loss fails on outputs of shape {tuple(getattr(outputs, 'shape', ()))} and {targets.dtype} targets of "

@@ -197,7 +197,8 @@ def trial(
 
 def _module_spec(fields: Any) -> ModuleSpec:
     try:
-        return ModuleSpec(**{name: tuple(one) if isinstance(one, list) else one for name, one in fields.items()})
+        values: dict[str, Any] = {name: tuple(one) if isinstance(one, list) else one for name, one in fields.items()}
+        return ModuleSpec(**values)
     except (TypeError, AttributeError) as error:
         raise Failure(Fault.PROTOCOL, repr(error)) from error
 

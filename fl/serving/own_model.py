@@ -61,7 +61,7 @@ class OwnModel:
         found, module = self.outputs(inputs), self.run.learner.spec.module
         if module is None or found.shape[1:] != (module.classes,):
             raise RecipeError("the model does not return a logit for each class: try it with `bflnode recipe check`")
-        return np.nan_to_num(found, nan=0.0).astype(np.float64)
+        return np.asarray(np.nan_to_num(found, nan=0.0), dtype=np.float64)
 
     def outputs_file(self, samples: Unlabelled, model: str) -> bytes:
         """An .npz with the `outputs`, the names of their `samples`, and the `model` that made them."""

@@ -369,7 +369,7 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     with laid_out_for_training(nn.ModuleList([module, *anchors]), one.data.input_shape[1:]):
         optimiser = _new_optimiser(one.trained, one.config)
         while course.left:
-            losses = []
+            losses: list[torch.Tensor] = []
             order = course.take(len(course.sizes))
             for places, size in zip(order, course.sizes.tolist(), strict=True):
                 batch = places[:size]

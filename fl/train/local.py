@@ -106,7 +106,8 @@ def regularised(
     Raises:
         TrainingError: shifts are requested for inputs that are not images.
     """
-    has_images = len(architecture.input_shape) == 3 and architecture.input_shape[1] > 1
+    shape = list(architecture.input_shape)  # of any length for a user's own model
+    has_images = len(shape) == 3 and shape[1] > 1
     if uses_shifts(image_shifts, architecture, len(data), config.epochs, config.batch_size):
         if not has_images:
             raise TrainingError("image_shifts is on, but the inputs are table rows or embeddings: leave it out")

@@ -37,7 +37,7 @@ class LazyInputs:
         self._dataset = StackDataset(*dataset) if is_columns else dataset
         if not len(self._dataset):
             raise OwnModelError("load_data returns no samples: both splits need at least one")
-        self.shape = (len(self._dataset), *self.pair(0)[0].shape)
+        self.shape: tuple[int, ...] = (len(self._dataset), *self.pair(0)[0].shape)
 
     def __len__(self) -> int:
         return self.shape[0]

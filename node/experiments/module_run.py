@@ -61,9 +61,10 @@ def loaded_module(folder: ExperimentFolder, digest: str) -> Iterator[LoadedModul
 def with_input_shape(folder: ExperimentFolder, module: LoadedModule) -> ExperimentFolder:
     """The folder for reading the dataset: a stand-in architecture resizes images to the recipe's `INPUT_SHAPE`."""
     network = module.network
-    if module.loads_data or len(network.input_shape) != 3 or network.head is None:
+    shape = list(network.input_shape)
+    if module.loads_data or len(shape) != 3 or network.head is None:
         return folder
-    stand_in = f"linear/{'x'.join(map(str, network.input_shape))}/{network.classes}"
+    stand_in = f"linear/{'x'.join(map(str, shape))}/{network.classes}"
     return replace(folder, experiment=folder.experiment.model_copy(update={"architecture": stand_in}))
 
 

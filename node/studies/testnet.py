@@ -153,7 +153,8 @@ def start_testnet(
 
 
 def _datasets(data: Data | None, sites: object, alpha: float | None, seed: int, table: TableOptions) -> SiteDatasets:
-    if data is not None and not isinstance(data, Mapping) and isinstance(sites, int):
+    is_per_site = isinstance(data, Mapping)
+    if data is not None and not is_per_site and isinstance(sites, int):
         if table.schema is not None or table.unit:
             raise SettingsError("a table cannot be partitioned: give a table for each site in `sites`")
         return partition_dataset(data, sites, DEFAULT_ALPHA if alpha is None else alpha, seed)

@@ -12,7 +12,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import cast
 
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.data.manifest import ManifestError, ModuleSpec, RecipeSpec, TaskManifest
@@ -168,7 +167,7 @@ def takes_imported_data(code: Path) -> bool:
 
 def _imported(images: Path, module: ModuleSpec, classes: tuple[str, ...]) -> Shard:
     """Import a folder for a trial, in the shape and class order that the recipe or the task states."""
-    shape = cast(tuple[int, int, int], module.input_shape) if len(module.input_shape) == 3 else None
+    shape = module.input_shape if len(module.input_shape) == 3 else None
     options = LoadOptions(input_shape=shape, class_names=module.class_names or classes or None, is_for_new_model=True)
     shard = read_data(str(images), options)
     if module.classes not in (0, shard.classes):

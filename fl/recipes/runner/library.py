@@ -32,8 +32,8 @@ def use_library() -> None:
     """In the recipe's process: make that archive importable; raises `Failure` if its code cannot run here."""
     import torch
 
-    if torch.__version__ < MIN_TORCH:
-        needed = ".".join(map(str, MIN_TORCH))
+    needed = ".".join(map(str, MIN_TORCH))
+    if torch.__version__ < needed:  # compares as versions, not as text
         detail = f"{sys.executable} has torch {torch.__version__}: install {needed} or later, or define train."
         raise Failure(Fault.IMPORT, detail)
     path = Path(__file__).parents[1] / LIBRARY_FILE

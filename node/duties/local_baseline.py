@@ -140,7 +140,8 @@ class Controls:
             return job
         await tools.exchange.fetch(specification.initial_model, max_bytes=specification.model_bytes)
         initial = await trio.to_thread.run_sync(tools.blobs.path, specification.initial_model)
-        return await trio.to_thread.run_sync(first_job, job, initial)
+        start = _first_recipe_job if task_profile(specification, trained.terms).needs_code_approval else first_job
+        return await trio.to_thread.run_sync(start, job, initial)
 
     async def _with_recipe(self, job: TrainJob, trained: Trained) -> TrainJob:
         """The baseline has its own state and log, so that it shares no optimiser or local layer with the task."""
@@ -170,14 +171,17 @@ def regularised_job(job: TrainJob, *, image_shifts: str = "auto", is_private: bo
 
 def first_job(job: TrainJob, initial: Path) -> TrainJob:
     """A baseline's first job, which takes at least `MIN_STEPS`. Full-batch steps on a table converge without that."""
-    if job.recipe is not None:  # only its process knows the number of batches; an own loop keeps its epochs
-        is_large = initial.stat().st_size > LARGE_MODEL_BYTES
-        job = replace(job, min_steps=max(job.min_steps, MIN_RESNET_STEPS if is_large else MIN_STEPS))
-    elif job.noise is None:
+    if job.noise is None:
         batches = ceil(sum(summary(Path(job.shard_path)).histogram) / job.batch_size)
         steps = MIN_RESNET_STEPS if job.architecture_id.startswith("resnet") else MIN_STEPS
         job = replace(job, epochs=max(job.epochs, ceil(steps / batches)))
     return replace(job, base_path=str(initial))
+
+
+def _first_recipe_job(job: TrainJob, initial: Path) -> TrainJob:
+    """`first_job` for a recipe: only its process knows the number of batches, and an own loop keeps its epochs."""
+    steps = MIN_RESNET_STEPS if initial.stat().st_size > LARGE_MODEL_BYTES else MIN_STEPS
+    return replace(job, min_steps=max(job.min_steps, steps), base_path=str(initial))
 
 
 def _fits(test_set: Path, trained: Trained) -> bool:

@@ -114,6 +114,11 @@ class TaskView(Record):
         return is_analysis(self.terms) and not self.is_private
 
     @property
+    def has_plan(self) -> bool:
+        """Whether a plan file defines the task's analyses."""
+        return self.sums is not None and self.sums.plan != NO_BLOB
+
+    @property
     def is_unstaged(self) -> bool:
         """Whether an exact analysis lacks the staged release: on an older edition, or by its requester's choice."""
         return self.is_analysis and self.sums is not None and self.sums.version == FIRST_VERSION

@@ -7,7 +7,6 @@ rows and the mean of each of two remaining sites. Cox models are compared only w
 
 from collections.abc import Iterator, Sequence
 
-from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.fl.tables.schemas.columns import comparable
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -72,7 +71,7 @@ def _pairs(store: DatasetStore, task: TaskView, others: Sequence[TaskView]) -> I
             theirs = request_of(store, other).analyses
         except PolicyError:
             centred = next(filter(_is_centred, own), None)
-            may_be_imputed = other.sums is not None and other.sums.plan != NO_BLOB
+            may_be_imputed = other.has_plan
             is_pooled = any(_is_pooled(one) or (may_be_imputed and _is_pooled_cox(one)) for one in own)
             if centred or (is_pooled and _may_be_centred(other)):
                 fix = _fix(centred) if centred else _FIX
@@ -142,4 +141,4 @@ def _is_pooled_cox(analysis: RequestedAnalysis) -> bool:
 
 def _may_be_centred(task: TaskView) -> bool:
     assert task.sums is not None, "an analysis sums vectors"
-    return task.sums.plan != NO_BLOB or (task.profile.method == "linear" and task.sums.has_site_effects)
+    return task.has_plan or (task.profile.method == "linear" and task.sums.has_site_effects)

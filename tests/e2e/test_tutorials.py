@@ -1,6 +1,7 @@
 """The README's and the tutorials' commands on real nodes. The changes add waits, free ports and the random codes."""
 
 import re
+import sys
 from pathlib import Path
 
 from bflnode.node.testnets.folder import free_ports
@@ -44,7 +45,7 @@ def test_the_readme_starts_joins_and_inspects_a_testnet(tmp_path: Path) -> None:
     output = run_tutorial(
         page,
         tmp_path,
-        (join, f"export BFLNODE_HOME=mine; {join} > first-terminal & {paid}"),
+        (join, f"export BFLNODE_HOME=$PWD/mine; {join} > first-terminal & {paid}"),
         ("bflnode testnet down", "bflnode stop; wait; bflnode testnet down"),
     )
 
@@ -56,7 +57,7 @@ def test_the_readme_trains_an_own_model(tmp_path: Path) -> None:
     scoring = "print((model(torch.tensor(digits.data / 16).float()).argmax(1).numpy() == digits.target).mean())"
     (tmp_path / "example.py").write_text(f"{example}import torch\n{scoring}\n")
 
-    assert float(run_script("python example.py", tmp_path).split()[-1]) > 0.9
+    assert float(run_script(f"{sys.executable} example.py", tmp_path).split()[-1]) > 0.9
 
 
 def test_a_newcomer_joins_a_testnet_earns_spends_and_outlives_a_validator(tmp_path: Path) -> None:

@@ -1,6 +1,8 @@
 """Experiments with a recipe that leaves the training to bflnode."""
 
 import shutil
+import subprocess
+import sys
 
 import pytest
 
@@ -17,6 +19,14 @@ from tests.node.experiments.test_recipe_run import interrupt, make, run
 
 SMALL = {"data": {"samples": 240}, "clients": 3, "training": {"epochs": 4, "learning_rate": 0.03}}
 METHODS = sorted(methods().keys() - {"private"})
+
+RESUME_IN_WORKERS = """
+import pathlib, sys
+from bflnode.node.experiments.run import Workers, run_experiment
+from bflnode.node.experiments.store import open_folder
+
+run_experiment(open_folder(pathlib.Path(sys.argv[1])), Workers(2), lambda _: None)
+"""
 
 COPY_OF_MLP = """
 import torch
@@ -86,7 +96,9 @@ def test_dropout_depends_neither_on_workers_nor_on_interruptions_and_a_faulty_cl
     with pytest.raises(KeyboardInterrupt):
         run_experiment(stopped, Workers(), interrupt)
 
-    resumed = run(open_folder(stopped.path), jobs=2)
+    # A new process: if an earlier test has started autograd's device threads, forks of this one cannot train.
+    subprocess.run([sys.executable, "-P", "-c", RESUME_IN_WORKERS, stopped.path], check=True)
+    resumed = open_folder(stopped.path)
     assert describe(resumed)["runs"][0]["head"] == describe(run(whole))["runs"][0]["head"]
     assert sum(row["gross"] == "0" for row in read_table(whole, "payouts.csv", dict)) == 2
 

@@ -26,9 +26,9 @@ from bflnode.node.rpc.server import serve
 from bflnode.node.runtime.node import Node, open_node
 from bflnode.node.sync.state_sync import sync_state
 from bflnode.storage import failpoints
+from bflnode.storage.allocator import share_heap_between_threads
 from bflnode.storage.durable import write_for_now
 from bflnode.storage.errors import StorageError, disk_errors
-from bflnode.storage.heap import share_heap_between_threads
 
 from .exception_groups import first_leaf
 from .logs import set_up_logging

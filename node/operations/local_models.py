@@ -67,7 +67,7 @@ def stored_path(found: Model) -> str:
 
 
 def stored_memory(found: Model, *, is_wanted: bool | None) -> Memory | None:
-    """What predicts with the chosen model; `is_wanted` is None where it does if the task's clients do so."""
+    """The local model that personalises the chosen one. With `is_wanted` None, only if the task uses a prior."""
     if is_wanted and found["memory"] is None:
         raise OperationError(
             f"--memory does not apply to the {found['origin']}: it needs the model that this node trains from next, "

@@ -26,10 +26,10 @@ from bflnode.node.p2p.messages import (
     SnapshotOffers,
     SnapshotsRequest,
 )
+from bflnode.storage.allocator import release_free_memory
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError, StorageError
 from bflnode.storage.frozen_state import FrozenState
-from bflnode.storage.heap import release_free_memory
 from bflnode.storage.snapshot_store import SnapshotStore
 
 _log = logging.getLogger(__name__)

@@ -26,7 +26,7 @@ from tests.node.command_line import read, run
 
 from .comparison import changes
 from .formats import Description
-from .released import FORMAT_3, FORMAT_4, FORMAT_5, RELEASES
+from .released import FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, RELEASES
 
 NETWORK = ("--validators", 2, "--rounds", 2, "--epochs", 2)
 
@@ -150,10 +150,14 @@ ROUTES_OF_FORMAT_5 = (
 """LOGIN follows the link of `bflnode page`. Earlier requests are redirected and empty forms are refused, whereas a
 missing route gives 404. `test_frozen_consortium` downloads from /tasks/TASK/files."""
 
+ROUTES_OF_FORMAT_6 = ("/members",)
+"""The "invited" archive has the output of `invite`, and of `decision list` with a pending decision."""
+
 ADDED: dict[str, tuple[tuple[tuple[str, dict[str, Any]], ...], tuple[str, ...], tuple[str, ...]]] = {
     FORMAT_3: (METHODS_OF_FORMAT_3, VERBS_OF_FORMAT_3, ROUTES_OF_FORMAT_3),
     FORMAT_4: (METHODS_OF_FORMAT_4, VERBS_OF_FORMAT_4, ROUTES_OF_FORMAT_4),
     FORMAT_5: ((), VERBS_OF_FORMAT_5, ROUTES_OF_FORMAT_5),
+    FORMAT_6: ((), (), ROUTES_OF_FORMAT_6),
 }
 """The RPC methods, commands and routes that each release added."""
 

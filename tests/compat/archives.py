@@ -16,7 +16,7 @@ from tests.node.command_line import read, run
 FROZEN = Path(__file__).with_name("frozen")
 """A folder for each version of the formats; docs/how-to/upgrading.md says which commits they are of."""
 
-PORT = re.compile(r"(?<=port = )\d+|(?<=/tcp/)\d+")
+PORT = re.compile(r"(?<=port = )[1-9]\d*|(?<=/tcp/)\d+")
 
 
 def unpack(name: str, folder: Path) -> Path:

@@ -14,6 +14,9 @@
                         decision, from format 4 on (see `studies`)
     consortium.tar.xz   three sites and a follower with registered tables, plans, trees, class means, a server optimiser
                         and archived tasks, from format 5 on (see `consortium`)
+    invited.tar.xz      three invited sites with personalised models, a running own model, a pending decision and an
+                        unused invitation, from format 6 on (see `invited`)
+    notebook.tar.xz     the testnet, model file and output of `released_program_6.py`, from format 6 on
     experiment.tar.xz   an experiment that was stopped in the middle
 
 Everything is made by the version's own command line, in its own processes. Their clock is late, so that the chains are
@@ -145,6 +148,8 @@ def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
             "founders": make_founders,
             "studies": partial(make_by, "studies.py"),
             "consortium": make_consortium,
+            "invited": partial(make_by, "invited.py"),
+            "notebook": make_notebook,
         }
         for kind in kinds or makers:
             makers[kind](version, folder / kind)
@@ -350,6 +355,12 @@ def make_consortium(version: Released, folder: Path) -> None:
     customisation.write_text(original)
     copy = shutil.copytree(folder, folder.with_name("used"), ignore=shutil.ignore_patterns(*NOT_KEPT))
     (folder / "program.json").write_text(version.python(Path(__file__).with_name("released_program_5.py"), copy))
+
+
+def make_notebook(version: Released, folder: Path) -> None:
+    """The files that a notebook program leaves, and its output."""
+    folder.mkdir()
+    (folder / "program.json").write_text(version.python(Path(__file__).with_name("released_program_6.py"), folder))
 
 
 def make_experiment(version: Released, folder: Path) -> None:

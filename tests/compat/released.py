@@ -23,7 +23,10 @@ FORMAT_4 = "84671556"
 FORMAT_5 = "682a2664"
 """Version 0.4.0, whose new chains have edition 5."""
 
-RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5)
+FORMAT_6 = "5105c2dd"
+"""Version 0.5.0, whose new chains have edition 6."""
+
+RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6)
 """Oldest first. Each has its formats and its surface in `releases/`."""
 
 PACKAGES = ("node", "consensus", "fl", "storage")

@@ -14,7 +14,7 @@ from bflnode.node.testnets import homes, processes
 from tests.compat.archives import awake, recorded, unpack, upgrade
 from tests.compat.conftest import Launch
 from tests.compat.consortium import ARCHIVED, DONE, UNFINISHED
-from tests.compat.released import FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, REPOSITORY, Released, has
+from tests.compat.released import FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, REPOSITORY, Released, has
 from tests.compat.test_frozen_consortium import (
     assert_reexecuted,
     assert_repeats_finished_tasks,
@@ -216,10 +216,43 @@ def test_a_validator_and_a_follower_of_format_5_finish_their_tasks_with_updated_
     assert_reexecuted(verified, len(ARCHIVED + DONE + UNFINISHED) + 1)
 
 
-def test_an_unfinished_experiment_ends_on_the_same_blocks_as_with_its_release(fifth: Released, tmp_path: Path) -> None:
-    theirs, ours = (unpack("5/experiment", tmp_path / name) / "results" for name in ("old", "new"))
+@pytest.fixture(scope="module")
+def sixth(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Released]:
+    """The release of format 6."""
+    version = Released(FORMAT_6, tmp_path_factory.mktemp("sixth"))
+    with ready_python_of(version.environment, version.folder / "python") as version.interpreter:
+        yield version
 
-    fifth.cli("experiment", "resume", theirs)
+
+def test_validators_of_format_6_finish_a_screened_task_with_updated_ones(
+    sixth: Released, short_path: Path, launch: Launch
+) -> None:
+    theirs, ours = awake(unpack("6/defaults", short_path / "old")).directory, short_path / "new"
+    starting = launch(theirs, sixth)
+    fork_launcher(ours / "run")
+    outdated, updated = split(theirs, ours)
+    starting.wait()
+
+    try:
+        sixth.cli("testnet", "up", theirs)
+        processes.up(updated)
+        wait_for_tasks([home.root for home in (*outdated.homes, *updated.homes)], ("0",))
+    finally:
+        processes.down(outdated)
+        processes.down(updated)
+
+    verify = ("chain", "verify", "--reexecute", "--home")
+    assert_reexecuted(json.loads(sixth.cli(*verify, updated.homes[0].root, "--json")), 1)
+    assert_reexecuted(read(*verify, outdated.homes[0].root), 1)
+
+
+@pytest.mark.parametrize(("archive", "release"), [("5/experiment", "fifth"), ("6/experiment", "sixth")])
+def test_an_unfinished_experiment_ends_on_the_same_blocks_as_with_its_release(
+    archive: str, release: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    theirs, ours = (unpack(archive, tmp_path / name) / "results" for name in ("old", "new"))
+
+    request.getfixturevalue(release).cli("experiment", "resume", theirs)
     read("experiment", "resume", ours)
 
     before, now = ([one["head"] for one in read("experiment", "list", path)["runs"]] for path in (theirs, ours))

@@ -15,7 +15,7 @@ from types import MappingProxyType
 FIRST_EDITION = 1
 """The released rules, which a genesis that names no edition has."""
 
-LATEST_EDITION = 6
+LATEST_EDITION = 7
 """What new networks begin with."""
 
 
@@ -281,8 +281,10 @@ _SIXTH = replace(
     has_own_models=True,
 )
 
+_SEVENTH = replace(_SIXTH)
+
 _RULES: Mapping[int, Rules] = MappingProxyType(
-    {FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH, 6: _SIXTH}
+    {FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH, 6: _SIXTH, 7: _SEVENTH}
 )
 
 

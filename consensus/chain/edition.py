@@ -208,6 +208,12 @@ class Rules:
     has_own_models: bool = False
     """bflnode may train a recipe's model like a built-in network. Else each recipe brings its own training loop."""
 
+    keeps_minimum_steps: bool = False
+    """New tasks keep the minimum of steps per round with any learning rate or batch size. Else these turn it off."""
+
+    serves_best_model: bool = False
+    """Sites of new tasks predict with the global or local-only model if it is clearly the best. Else they only warn."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -281,7 +287,11 @@ _SIXTH = replace(
     has_own_models=True,
 )
 
-_SEVENTH = replace(_SIXTH)
+_SEVENTH = replace(
+    _SIXTH,
+    keeps_minimum_steps=True,
+    serves_best_model=True,
+)
 
 _RULES: Mapping[int, Rules] = MappingProxyType(
     {FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH, 6: _SIXTH, 7: _SEVENTH}

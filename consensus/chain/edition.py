@@ -214,6 +214,9 @@ class Rules:
     serves_best_model: bool = False
     """Sites of new tasks predict with the global or local-only model if it is clearly the best. Else they only warn."""
 
+    has_complete_rows: bool = False
+    """A plan may give all its analyses the same complete rows. Else each model keeps its own complete cases."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -291,6 +294,7 @@ _SEVENTH = replace(
     _SIXTH,
     keeps_minimum_steps=True,
     serves_best_model=True,
+    has_complete_rows=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

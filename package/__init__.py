@@ -11,6 +11,7 @@ from . import _compat
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from bflnode.fl.data.class_rates import GivenRates
     from bflnode.fl.serving.loaded_model import LoadedModel
 
 __all__ = ["__version__", "load_model"]
@@ -26,6 +27,7 @@ def load_model(
     architecture: str = "",
     recipe: "str | Path | None" = None,
     home: "str | Path | None" = None,
+    class_rates: "GivenRates | None" = None,
 ) -> "LoadedModel":
     """Load a trained model as a torch module in evaluation mode.
 
@@ -35,6 +37,8 @@ def load_model(
         architecture: an architecture id such as `mlp/1x8x8/10`; required for a file without metadata.
         recipe: the folder of an own model's code. It must have the task's hash, and runs in this process.
         home: instead of `recipe`, a node's home that has approved that code without a sandbox.
+        class_rates: how frequent each class is where the model is used, such as `{"no": 0.95, "yes": 0.05}`, a list
+            in the order of the classes, or "equal". Without it, a model that assumes equal rates logs a warning.
 
     Returns:
         A module from images (samples, channels, height, width) to logits, with `input_shape` and `class_names`.
@@ -49,4 +53,4 @@ def load_model(
     from bflnode.node.data.model_files import load_model  # loads torch, which nobody else should have to wait for
 
     code = None if recipe is None else expanded(recipe)
-    return load_model(source, architecture, code, None if home is None else Home(expanded(home)))
+    return load_model(source, architecture, code, None if home is None else Home(expanded(home)), class_rates)

@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import FIRST_VERSION, TaskManifest
 from bflnode.fl.tensors.weights import HEADER_ALIGNMENT, SIZE_PREFIX, serialize
 
@@ -47,6 +48,8 @@ class ModelDescription:
         schema: canonical text of the schema by which rows of tables become inputs; empty for images.
         manifest: canonical text of the task's manifest (encoder, intensity range or recipe); empty if it has none.
         input_version: the version of the image readers that the model was trained with; see `Preprocessing`.
+        class_rates: the rates that the weights assume; None if they have learned those of their training data.
+        origin: which of a site's models this is, with its round and task; empty for a model of the chain.
     """
 
     id: str
@@ -55,6 +58,8 @@ class ModelDescription:
     schema: str = ""
     manifest: str = ""
     input_version: int = FIRST_VERSION
+    class_rates: ClassRates | None = None
+    origin: str = ""
 
 
 def described_header(header: bytes, description: ModelDescription) -> bytes:
@@ -68,6 +73,8 @@ def described_header(header: bytes, description: ModelDescription) -> bytes:
         **({"schema": description.schema} if description.schema else {}),
         **({"manifest": description.manifest} if description.manifest else {}),
         **({"input_version": str(description.input_version)} if description.input_version > FIRST_VERSION else {}),
+        **({"class_rates": json.dumps(description.class_rates.to_json())} if description.class_rates else {}),
+        **({"origin": description.origin} if description.origin else {}),
     }
     return _header({_METADATA: metadata, **json.loads(header[SIZE_PREFIX:])})
 
@@ -140,7 +147,9 @@ def _description(metadata: dict[str, Any]) -> ModelDescription:
     names = tuple(map(str, json.loads(metadata["class_names"])))
     schema, manifest = str(metadata.get("schema", "")), str(metadata.get("manifest", ""))
     version = max(FIRST_VERSION, int(metadata.get("input_version", FIRST_VERSION)))
-    return ModelDescription(metadata["id"], metadata["architecture"], names, schema, manifest, input_version=version)
+    rates = ClassRates.from_json(json.loads(metadata["class_rates"]), names) if "class_rates" in metadata else None
+    origin = str(metadata.get("origin", ""))
+    return ModelDescription(metadata["id"], metadata["architecture"], names, schema, manifest, version, rates, origin)
 
 
 def _inputs(description: ModelDescription) -> str:

@@ -11,6 +11,7 @@ from pathlib import Path
 import torch
 from torch import nn
 
+from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import NO_PREPROCESSING, Preprocessing
 from bflnode.fl.data.samples import as_float
 from bflnode.fl.data.text_flags import text_warnings
@@ -45,7 +46,14 @@ class LoadedModel(nn.Module):
         schema: what a table's columns mean to it; None for a model of images.
         preprocessing: the task's intensity range and frozen encoder. With an encoder, `classifier` is only the head,
             and `input_shape` is that of an embedding.
+        class_rates: the class rates that the logits assume, with `values` and their `source`. They are applied outside
+            `classifier` and `state_dict()`. None if the model has learned the rates of its training data.
+        origin: which of a site's models this is, with its round and task; empty for a model of the chain.
     """
+
+    origin = ""
+    class_rates: ClassRates | None = None
+    _logit_offsets: torch.Tensor | None = None
 
     def __init__(
         self,
@@ -82,7 +90,12 @@ class LoadedModel(nn.Module):
             wanted = "channels, height, width" if self._encoder else ", ".join(map(str, self.input_shape))
             raise ValueError(f"inputs have the shape {tuple(inputs.shape)}, this model takes (samples, {wanted})")
         logits: torch.Tensor = self.classifier(inputs / 255 if inputs.dtype == torch.uint8 else inputs)
-        return logits
+        return self._adjusted(logits)
+
+    def apply_class_rates(self, rates: ClassRates, assumed: ClassRates) -> None:
+        """Give logits for `rates`, with weights that assume other rates. `load_model` calls this."""
+        self.class_rates = rates
+        self._logit_offsets = torch.from_numpy(rates.logit_offsets(assumed))
 
     def predict(
         self, inputs: torch.Tensor | str | Sequence[str], *, threshold: float | None = None, positive: str = ""
@@ -140,6 +153,9 @@ class LoadedModel(nn.Module):
             if (more := len(samples.rows.notes) - _LOGGED_ROWS) > 0:
                 _log.warning("%s: %d more rows have notes, which `bflnode model predict` lists", file, more)
         return torch.from_numpy(as_float(samples.inputs))
+
+    def _adjusted(self, logits: torch.Tensor) -> torch.Tensor:
+        return logits if self._logit_offsets is None else logits + self._logit_offsets.to(logits)
 
     def _pixels(self, inputs: torch.Tensor) -> torch.Tensor:
         if self._encoder is not None and tuple(inputs.shape[1:]) == self.input_shape:

@@ -41,7 +41,7 @@ class LoadedOwnModel(LoadedModel):
         if not isinstance(inputs, torch.Tensor):
             raise ValueError("this model takes a tensor: prepare the inputs as for training")
         outputs: torch.Tensor = self.classifier(inputs / 255 if inputs.dtype == torch.uint8 else inputs)
-        return logits_of(outputs) if self.class_names else outputs
+        return self._adjusted(logits_of(outputs)) if self.class_names else outputs
 
     def predict(
         self, inputs: torch.Tensor | str | Sequence[str], *, threshold: float | None = None, positive: str = ""

@@ -3,6 +3,7 @@
 The format of a file that says how to use it is `fl.models.model_file`'s.
 """
 
+import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.rejection import Rejection
+from bflnode.fl.data.class_rates import EQUAL, ClassRates, GivenRates, equal_rates_notice
 from bflnode.fl.data.manifest import FIRST_VERSION, ManifestError, ModuleSpec, TaskManifest
 from bflnode.fl.data.samples import DatasetError, numbered_classes
 from bflnode.fl.models.architectures import UnknownArchitecture
@@ -28,7 +30,7 @@ from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.api.errors import InspectionError, missing_manifest
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import without_password
-from bflnode.node.task_profile import defines_inputs
+from bflnode.node.task_profile import Personalisation, defines_inputs
 
 from .datasets import summary
 from .recipes import RecipeStore
@@ -38,6 +40,8 @@ if TYPE_CHECKING:
     from bflnode.fl.serving.loaded_model import LoadedModel
     from bflnode.fl.serving.site_model import SiteModel
 
+_log = logging.getLogger(__name__)
+
 RECIPE_USE = (
     "read the tensors with `safetensors.torch.load_file`, and give them to the recipe's model by `load_state_dict` or "
     "the recipe's `set_weights`; a Flower NumPyClient's are named by position"
@@ -45,7 +49,11 @@ RECIPE_USE = (
 
 
 def load_model(
-    source: str | Path | bytes, architecture_id: str, code: Path | None = None, home: Home | None = None
+    source: str | Path | bytes,
+    architecture_id: str,
+    code: Path | None = None,
+    home: Home | None = None,
+    class_rates: ClassRates | GivenRates | None = None,
 ) -> "LoadedModel":
     """See `bflnode.load_model`."""
     name = "the model" if isinstance(source, bytes) else str(source)
@@ -58,7 +66,7 @@ def load_model(
                 "has no metadata: get it with `bflnode model get --described`, or give its architecture"
             )
         if not defines_inputs(chosen):
-            return _load_own_model(weights, description, code, home)
+            return _with_metadata(_load_own_model(weights, description, code, home), description, class_rates)
         if code is not None:
             raise ModelFileError("is a built-in model: leave out `recipe`")
         model = task_model(chosen, description.manifest.encode() if description else b"")
@@ -71,10 +79,44 @@ def load_model(
         schema = Schema.from_bytes(description.schema.encode()) if description and description.schema else None
         version = description.input_version if description else FIRST_VERSION
         preprocessing = model.manifest.preprocessing.with_version(version)
-        return LoadedModel(found, weights, names, content_id(weights), schema, preprocessing)
+        loaded = LoadedModel(found, weights, names, content_id(weights), schema, preprocessing)
+        return _with_metadata(loaded, description, class_rates)
     except (ModelFileError, ManifestError, UnknownArchitecture, InvalidWeights, SchemaError) as error:
         fault = str(error) if isinstance(error, ModelFileError) else f"cannot be loaded: {error}"
         raise ModelFileError(f"{name} {fault}") from error
+
+
+def _with_metadata(
+    model: "LoadedModel", description: ModelDescription | None, wanted: ClassRates | GivenRates | None
+) -> "LoadedModel":
+    model.origin = description.origin if description else ""
+    assumed = description.class_rates if description else None
+    if assumed is None and wanted is not None:
+        raise ModelFileError(
+            "states no class rates to replace: leave out `class_rates`. If the file has no metadata, or is from before "
+            "version 0.6.0, get it again with `bflnode task result --described`"
+        )
+    if assumed is None:
+        return model
+    if wanted is None:
+        wanted = assumed
+        if assumed.source == EQUAL:
+            _log.warning("%s", equal_rates_notice('give class_rates={CLASS: RATE, ...}, or "equal" to keep that'))
+    rates = wanted if isinstance(wanted, ClassRates) else ClassRates.given(wanted, model.class_names)
+    model.apply_class_rates(rates, assumed)
+    return model
+
+
+def assumes_equal_rates(found: Mapping[str, Any]) -> bool:
+    """Whether a task's shared weights contain no class rates: its sites keep their label prior, or sum class means.
+
+    Raises as `task_model_of`.
+    """
+    if found.get("personalisation") not in (Personalisation.LABEL_PRIOR, Personalisation.BLEND):
+        return False
+    model = task_model_of(found)
+    is_classifier = defines_inputs(model.id) or model.manifest.module is not None
+    return is_classifier and model.classes > 1
 
 
 def _load_own_model(
@@ -118,6 +160,7 @@ def export_program(
     *,
     personalised: bytes | None = None,
     prior: "LabelledData | None" = None,
+    about: Mapping[str, Any] | None = None,
 ) -> bytes:
     """The file of a program that runs without bflnode; see `fl.serving.export`.
 
@@ -127,6 +170,7 @@ def export_program(
         site: the personalisation to apply with `prior`; by default logit adjustment.
         personalised: weights to use instead of those in the file.
         prior: the training data to personalise the model with.
+        about: further metadata, which overrides that of the file.
 
     Raises:
         ValueError: the file is no such model, or a package is missing.
@@ -143,8 +187,15 @@ def export_program(
     encoder = None if preprocessing.encoder is None else load_encoder(preprocessing.encoder)
     site = site or SiteModel(chosen, is_newton=False, is_fitted=False)
     module = site.module(personalised or weights, prior)
-    about: dict[str, Any] = {"id": description.id, "classes": description.class_names}
-    about["is_personalised"] = prior is not None
+    rates = description.class_rates if prior is None else None
+    about = {
+        "id": description.id,
+        "classes": description.class_names,
+        "is_personalised": prior is not None,
+        "class_rates": None if rates is None else rates.to_json(),
+        **({"origin": description.origin} if description.origin else {}),
+        **(about or {}),
+    }
     if encoder is not None:
         about["encoder"] = asdict(encoder.spec)
     if encoder is not None and encoder.spec.modality == "text":
@@ -198,6 +249,7 @@ def description_of(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescr
         data: files that may know what the classes are called where the task doesn't say so.
     """
     model, version = task_model_of(found), found.get("input_version", FIRST_VERSION)
+    rates = ClassRates.equal(model.classes) if assumes_equal_rates(found) else None
     if found.get("manifest"):
         schema, module = _schema_text(found), model.manifest.module
         return ModelDescription(
@@ -207,6 +259,7 @@ def description_of(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescr
             schema,
             manifest_bytes(model).decode(),
             input_version=version,
+            class_rates=rates,
         )
     chosen = model.network
     names = tuple(found.get("class_names", ())) or numbered_classes(chosen.classes)
@@ -218,7 +271,9 @@ def description_of(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescr
         if (known.input_shape, len(known.class_names)) == (chosen.input_shape, chosen.classes):
             names = known.class_names
             break
-    return ModelDescription(found["id"], chosen.id, names, _schema_text(found), input_version=version)
+    return ModelDescription(
+        found["id"], chosen.id, names, _schema_text(found), input_version=version, class_rates=rates
+    )
 
 
 def complete_description(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescription:

@@ -50,7 +50,7 @@ SHAPLEY = {"task": {"pay": "shapley"}}
 NO_LEDGER = {"chain": {"use": "never"}}
 BASELINES = {
     "FedAvg": {"methods": [{"name": "fedavg"}], **NO_LEDGER},
-    "local-only": {"methods": [{"name": "local"}]},
+    "local-only": {"methods": [{"name": "local", "local_training": "plain"}]},
     "PAA": {"methods": [{"name": "paa"}], **NO_LEDGER},
     "edition 5": {**DEFAULT, "edition": 5},
 }

@@ -22,7 +22,7 @@ from benchmarks.result_tables import spread, table
 from bflnode.fl.data.samples import Shard, as_float, save_shard
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.simulation.population import PopulationOptions, default_architecture, load_data, make_population
-from bflnode.node.duties.local_baseline import first_job, regularised_job
+from bflnode.node.duties.local_baseline import baseline_job
 from bflnode.node.workers.learners import learner_for
 from bflnode.node.workers.worker_protocol import TrainJob
 
@@ -40,9 +40,9 @@ def accuracies(network: Architecture, site: Shard, folder: Path) -> tuple[float,
     initial.write_bytes(network.initial_weights(1))
     save_shard(data, site)
     job = TrainJob(network.id, str(model), str(data), str(model))
-    baseline = accuracy(first_job(regularised_job(job), initial))
+    baseline = accuracy(baseline_job(replace(job, base_path=str(initial)), None, is_first=True))
     for seed in range(1, ROUNDS):
-        baseline = accuracy(regularised_job(replace(job, seed=seed)))
+        baseline = accuracy(baseline_job(replace(job, seed=seed), None, is_first=False))
     plain = replace(job, base_path=str(initial), epochs=ROUNDS * job.epochs)
     long = replace(plain, epochs=ceil(500 / ceil(len(site.train) / job.batch_size)), learning_rate=0.01)
     train, test = (as_float(part.inputs).reshape(len(part), -1) for part in (site.train, site.test))

@@ -24,13 +24,14 @@ from statistics import fmean
 import numpy as np
 
 from benchmarks.result_tables import spread, table
+from bflnode.consensus.chain.terms import BFLN_TERMS, ImageShifts
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.recipes.installation import RecipeConfig, Sandbox
 from bflnode.fl.recipes.learner import describe, trial
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.duties.local_baseline import regularised_job
+from bflnode.node.duties.local_baseline import baseline_job
 from bflnode.node.workers.learners import learner_for
 from bflnode.node.workers.worker_protocol import RecipeRun, TrainJob
 
@@ -105,7 +106,8 @@ def cpu_s(process: int) -> float:
 
 
 def round_s(job: TrainJob) -> float:
-    job, started = regularised_job(job, image_shifts="off"), cpu_s(os.getpid())
+    job = baseline_job(job, replace(BFLN_TERMS, image_shifts=ImageShifts.OFF), is_first=False)
+    started = cpu_s(os.getpid())
     learner_for(job).train(job, lambda *_: None, 1)
     return cpu_s(os.getpid()) - started
 

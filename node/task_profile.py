@@ -5,13 +5,14 @@ aggregation. Code that depends on this reads a field of `TaskProfile`, so a new 
 instead of adding a branch to each caller. It also declares its class of output in `privacy.output_classes`.
 """
 
-from dataclasses import dataclass
-from enum import StrEnum
-from typing import Protocol
+from dataclasses import dataclass, replace
+from enum import Enum, StrEnum
+from typing import Any, Protocol
 
 from bflnode.consensus.chain.specification import Similarity, TaskSpecification
 from bflnode.consensus.chain.sum_terms import NO_PLAN, Method
 from bflnode.consensus.chain.terms import (
+    NO_BLOB,
     RECIPE_PREFIX,
     LocalTraining,
     Pay,
@@ -26,6 +27,7 @@ from bflnode.consensus.chain.terms import (
 from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
+from bflnode.fl.train.settings import OPTION_KEYS, PLAIN, SiteTraining, TrainingOptions, baseline_options
 
 _METHOD_LABELS = {
     Method.MEAN: "local gradient steps and FedAvg",
@@ -200,6 +202,42 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         has_classes=has_classes,
         takes_imported_data=not has_recipe or training is RecipeTraining.MODULE_ON_IMPORTS,
     )
+
+
+def site_training(specification: TaskSpecification, terms: Terms | None) -> SiteTraining:
+    """The techniques with which a site trains in each round of a task whose terms are in force."""
+    profile, options = task_profile(specification, terms), _training_options(terms)
+    if profile.personalisation is not Personalisation.LABEL_PRIOR:
+        return SiteTraining()
+    return (options if profile.keeps_personal_model else replace(options, local_training=PLAIN)).for_task()
+
+
+def baseline_training(terms: Terms | None, *, is_first: bool) -> SiteTraining:
+    """The techniques of a round of the task's local-only baseline."""
+    is_tabular = terms is not None and terms.schema != NO_BLOB
+    return baseline_options(_training_options(terms), is_tabular=is_tabular).for_baseline(warms_up=is_first)
+
+
+def _training_options(terms: Terms | None) -> TrainingOptions:
+    options: dict[str, Any] = {}
+    for key in OPTION_KEYS if terms is not None else ():
+        if value := getattr(terms, key):  # a term that is not set is 0
+            options[key] = value.name.lower() if isinstance(value, Enum) else value
+    return TrainingOptions(**options)
+
+
+def training_text(specification: TaskSpecification, terms: Terms | None) -> str:
+    """The resolved training settings of a task whose terms are in force; empty if sites take no gradient steps."""
+    profile, selection = task_profile(specification, terms), None if terms is None else terms.selection
+    if not profile.trains_locally or (selection is not None and not selection.trains):
+        return ""
+    rate = f"learning rate {specification.learning_rate_micro / 10**6:g}"
+    if terms is not None and terms.epsilon_milli:
+        return f"DP-SGD, full-batch steps per round {specification.epochs}, {rate}"
+    loop = f"epochs {specification.epochs}, batch size {specification.batch_size}, {rate}"
+    if profile.needs_code_approval and not profile.trains_module:
+        return f"the recipe's own loop, which may ignore the task's {loop}"
+    return f"Adam, {loop}; {site_training(specification, terms).text(has_classes=profile.has_classes)}"
 
 
 def recipe_training(recipe: RecipeSpec | None) -> RecipeTraining:

@@ -7,22 +7,58 @@ from torch import nn
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.fitting import Fit, Work
+from bflnode.fl.train.personal import MovingAverage
+from bflnode.fl.train.settings import REGULARISED, SiteTraining, TrainingOptions
+from bflnode.fl.train.site_round import SiteRound
 
-from .method import NOTHING, Gathered, Given, Local, Method, Update, same_for_all
+from .method import (
+    NOTHING,
+    Gathered,
+    Given,
+    Local,
+    Method,
+    MethodError,
+    Update,
+    merged,
+    prefixed,
+    same_for_all,
+    stripped,
+)
+from .prior_rows import AVERAGE
 
 
 @dataclass(frozen=True, kw_only=True)
-class LocalOnly(Method):
-    """Training alone: every client goes on from its own last model, and nothing is sent."""
+class LocalOnly(TrainingOptions, Method):
+    """The local-only baseline: every client continues from its own last model, and nothing is sent.
+
+    The defaults give the papers' baseline. From edition 7, experiment files default to a node's baseline instead.
+
+    Attributes:
+        warm_up: whether a client's first round is longer, as a node's is; see `settings.WARM_UP_STEPS`.
+    """
 
     name = "local"
     source = "control"
+    warm_up: bool = False
+
+    def __post_init__(self) -> None:
+        if error := self.option_error():
+            raise MethodError(error)
+        if self.local_training == REGULARISED and self.interpolation != 1:
+            raise MethodError('interpolation needs local_training = "plain": set that, or leave it out')
 
     def work(self, local: Local) -> Work[Update]:
-        """Go on from the own model."""
-        classifier = local.classifier(local.received, local.kept)
-        losses = yield Fit(classifier, local.shard.train, local.config)
-        return Update(sent=NOTHING, kept=get_tensors(classifier), model=classifier, loss=losses[-1])
+        """Continue from the client's own model."""
+        site = self._site_round(local)
+        start = {name: local.kept.get(name, initial) for name, initial in local.received.items()}
+        classifier = local.classifier(start)
+        if site.training == SiteTraining() and not self.warm_up:  # the papers' baseline lacks `learning`'s fallback
+            losses = yield Fit(classifier, site.data, site.config)
+            return Update(sent=NOTHING, kept=get_tensors(classifier), model=classifier, loss=losses[-1])
+        average = stripped(AVERAGE, local.kept)
+        outcome = yield from site.work(classifier, start, MovingAverage(average) if average else None)
+        kept = merged(outcome.trained, prefixed(AVERAGE, outcome.average))
+        return Update(sent=NOTHING, kept=kept, model=outcome.model, loss=outcome.losses[-1])
 
     def aggregate(self, gathered: Gathered) -> Given:
         """Give everybody back what it had: who hasn't trained yet starts from the initial model."""
@@ -30,7 +66,11 @@ class LocalOnly(Method):
 
     def personal_model(self, local: Local) -> nn.Module:
         """The own model."""
-        return local.classifier(local.received, local.kept)
+        return self._site_round(local).predictor(local.classifier(local.received, local.kept))
+
+    def _site_round(self, local: Local) -> SiteRound:
+        training = self.for_baseline(warms_up=self.warm_up and not local.kept)
+        return SiteRound(local.architecture, local.shard.train, local.config, training)
 
 
 @dataclass(frozen=True, kw_only=True)

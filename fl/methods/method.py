@@ -29,7 +29,8 @@ from bflnode.fl.models.roles import TensorRoles
 from bflnode.fl.tensors.weights import Tensor, Tensors
 from bflnode.fl.train.augmentation import SHIFT_MODES
 from bflnode.fl.train.fitting import TrainingConfig, Work, together
-from bflnode.fl.train.local import choose_device, learning, regularised
+from bflnode.fl.train.local import choose_device, learning
+from bflnode.fl.train.settings import SiteTraining
 
 NOTHING: Tensors = {}
 
@@ -257,10 +258,8 @@ class FedAvg(Method):
 
     def work(self, local: Local) -> Work[Update]:
         """Train the received model."""
-        data = local.shard.train
-        config = regularised(
-            local.config, local.architecture, data, image_shifts=self.image_shifts, smooths_labels=False
-        )
+        training = SiteTraining(image_shifts=self.image_shifts)
+        config = training.configured(local.config, local.architecture, len(local.shard.train))
         return super().work(replace(local, config=config))
 
 

@@ -12,11 +12,12 @@ from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.data.recipe_settings import Value
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tensors.weights import Tensors, expected_size
+from bflnode.fl.train.settings import REGULARISED, TrainingOptions
 
 from .declaration import Declaration, declare, logged_warnings
 from .installation import Installation, RecipeConfig
 from .learner import RecipeLearner, count_samples, describe, recipe_learner
-from .own_model import RoundOptions, train_round
+from .own_model import request_round
 from .settings import resolve_settings
 
 LOSS_TOLERANCE = 1e-5
@@ -97,5 +98,5 @@ def _second_round(learner: RecipeLearner, start: Tensors, data: Path, config: Re
     """A classifier that bflnode trains is also personalised, as with the default method."""
     if learner.spec.module is None or not learner.spec.module.head:
         return learner.train(start, data, config)[0]
-    options = RoundOptions(has_prior=True, personalises=True)
-    return train_round(learner, {"start": start}, data, config, options).models["trained"]
+    training = TrainingOptions(local_training=REGULARISED).for_task()
+    return request_round(learner, {"start": start}, data, config, training).models["trained"]

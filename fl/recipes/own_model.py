@@ -14,23 +14,12 @@ from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.train.settings import SiteTraining
 
 from .calls import Request, call
 from .installation import Installation, RecipeConfig
 from .learner import MAX_SAMPLES, OWN_SITE, RecipeLearner, defined_metrics, finite_tensors
 from .runner.channel import Arrays, Failure, Fault, require_like
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RoundOptions:
-    """The arguments of `train.local.regularised` and `train_tensors`; `age` is that of the moving average."""
-
-    has_prior: bool = False
-    share: float = 1.0
-    personalises: bool = False
-    age: int = 1
-    image_shifts: str = "off"
-    min_steps: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,23 +68,26 @@ def run_on_module(
     return call(installation, request, lambda response, arrays: (response, arrays))
 
 
-def train_round(
+def request_round(
     learner: RecipeLearner,
     models: Mapping[str, Tensors | None],
     data: Path,
     config: RecipeConfig,
-    options: RoundOptions,
+    training: SiteTraining,
+    *,
+    share: float = 1.0,
+    age: int = 1,
 ) -> TrainedRound:
-    """Train from the model `start`, with the optional `before` and `average`; raises `RecipeError`."""
-    outputs = ("trained", "personal", "average") if options.personalises else ("trained",)
+    """Call `own_site.run_round` on `start`, with the optional `before` and `average`; raises `RecipeError`."""
+    outputs = ("trained", "personal", "average") if training.personalises else ("trained",)
 
     def parse(response: dict[str, Any], arrays: Arrays) -> TrainedRound:
         require_like(arrays, bundled(dict.fromkeys(outputs, models["start"])), Fault.TENSORS)
         stages = (_measured(response.get(stage)) for stage in ("received", "training", "post"))
         return TrainedRound(unbundled(finite_tensors(arrays)), *stages)
 
-    function = f"{OWN_SITE}:train_round"
-    request = Request("train", data, config, bundled(models), function=function, arguments=asdict(options))
+    arguments = {"settings": asdict(training), "share": share, "age": age}
+    request = Request("train", data, config, bundled(models), function=f"{OWN_SITE}:run_round", arguments=arguments)
     return call(learner.installation, request, parse)
 
 

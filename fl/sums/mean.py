@@ -13,7 +13,7 @@ from bflnode.fl.tensors.parts import Part, elements, part_of, spans
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
 from .engine import RoundResult, RoundStart
-from .ring import Total, Vector
+from .ring import LIMIT, OutOfRangeError, Total, Vector
 
 
 @dataclass(frozen=True)
@@ -33,6 +33,17 @@ class MeanOfUpdates:
         for spec in self.model.table.tensors:
             for span in spans(spec.elements):
                 yield np.subtract(elements(trained, spec.name, span), elements(base, spec.name, span), dtype=np.float64)
+
+    def check_statistics(self, base: Tensors, trained: Tensors, max_weight: float) -> None:
+        """Raise `OutOfRangeError` with the name of a buffer whose update does not fit into the ring."""
+        limit = LIMIT / max_weight
+        for name in sorted(self.model.roles.statistics):
+            change = np.subtract(trained[name], base[name], dtype=np.float64)
+            if np.abs(change).max(initial=0.0) >= limit:
+                raise OutOfRangeError(
+                    f"the buffer {name} changes by more than {limit:,.0f}, which is too large for secure aggregation: "
+                    "divide large inputs by a constant before the layer, or publish without secure_aggregation"
+                )
 
     def advance(self, start: RoundStart, total: Total) -> RoundResult:
         """The next global model."""

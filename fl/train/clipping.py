@@ -1,20 +1,48 @@
 """Bounds the weights of a received model before training. No torch."""
 
+from collections.abc import Collection, Iterable
+from typing import TYPE_CHECKING, cast
+
 import numpy as np
 
+from bflnode.fl.models.architectures import OWN, Architecture
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
+if TYPE_CHECKING:
+    from bflnode.fl.models.own_network import OwnNetwork
+
 LARGEST_RECEIVED = 2.0**20
-"""Largest number of a received model that training starts from: far above honest ones, and passes over batches stay
-finite with it in all architectures. From the largest float32 nobody could train: one hostile model in a mean, or in a
-row of its own, would end a task."""
+"""The largest learned weight that training starts from: passes over batches stay finite with it in all built-in
+networks. Nobody could train from the largest float32, so one malicious model in a mean would end a task."""
 
 
-def clipped(tensors: Tensors) -> dict[str, Tensor]:
+def clipped(tensors: Tensors, exempt: Collection[str] = ()) -> dict[str, Tensor]:
     """Finite tensors with their floats clipped to `LARGEST_RECEIVED`; those that are within it are not copied."""
     return {
-        name: tensor
-        if tensor.dtype != np.float32 or max(tensor.max(initial=0), -tensor.min(initial=0)) <= LARGEST_RECEIVED
-        else np.clip(tensor, -LARGEST_RECEIVED, LARGEST_RECEIVED).astype(np.float32)
+        name: np.clip(tensor, -LARGEST_RECEIVED, LARGEST_RECEIVED).astype(np.float32)
+        if name not in exempt and _exceeds(tensor, LARGEST_RECEIVED)
+        else tensor
         for name, tensor in tensors.items()
     }
+
+
+def bounded(architecture: Architecture, tensors: Tensors) -> dict[str, Tensor]:
+    """A received model, clipped except for the tensors that may honestly be large.
+
+    In a user's model those are all buffers, which have the units of the raw data, and the parameters that the site's
+    own copy of the code initialises near or above the limit.
+    """
+    if architecture.name != OWN:
+        return clipped(tensors, variances(tensors))
+    initial = cast("OwnNetwork", architecture).initial_tensors(0)
+    large = {name for name, tensor in initial.items() if _exceeds(tensor, LARGEST_RECEIVED / 2)}
+    return clipped(tensors, architecture.roles.statistics | large)
+
+
+def variances(names: Iterable[str]) -> frozenset[str]:
+    """A built-in network's BatchNorm variances. Raw intensities make them large, and a divisor cannot overflow."""
+    return frozenset(name for name in names if name.endswith("running_var"))
+
+
+def _exceeds(tensor: Tensor, limit: float) -> bool:
+    return tensor.dtype == np.float32 and bool(max(tensor.max(initial=0), -tensor.min(initial=0)) > limit)

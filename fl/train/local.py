@@ -1,17 +1,16 @@
 """Local training of one learning round, and measuring a model: accuracy, loss, predictions.
 
-Here belong a client's part in a round, and evaluation. The optimiser loop is in `fitting`. What is trained
+A node measures a `site_round` here, before and after. The optimiser loop is in `fitting`. What is trained
 (architectures), on what (samples) and what happens to the result (aggregation, prototypes) do not. Importing this
 imports torch.
 """
 
-import copy
 import logging
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial, wraps
-from math import ceil, prod
+from math import prod
 from time import perf_counter
 from typing import Literal
 
@@ -20,7 +19,7 @@ import torch
 from torch import nn
 
 from bflnode.fl.data.samples import Inputs, LabelledData, Shard, as_float
-from bflnode.fl.models.architectures import OWN, Architecture
+from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.inference import INFERENCE_BATCH, finite, logits, repeatable_torch
 from bflnode.fl.models.networks import Classifier, interpolated, load_classifier
 from bflnode.fl.scoring.decision_rule import Prediction, prediction_of
@@ -28,25 +27,23 @@ from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluate_
 from bflnode.fl.support.devices import DeviceUse, gpu_error
 from bflnode.fl.tensors.weights import InvalidWeights, Tensors, parse, serialize
 
-from .augmentation import uses_shifts
 from .clipping import LARGEST_RECEIVED as LARGEST_RECEIVED
+from .clipping import bounded
 from .clipping import clipped as clipped
 from .fine_tuning import own_model
 from .fitting import (
-    Fit,
     Losses,
     ProgressCallback,
-    SmoothedCrossEntropy,
     TrainingConfig,
     TrainingError,
-    Work,
-    cross_entropy,
     diverged,
-    doubting,
     together,
 )
-from .personal import MovingAverage, personalise
+from .personal import MovingAverage
 from .prior import WithPrior, with_prior
+from .settings import SiteTraining
+from .site_round import SiteRound
+from .site_round import learning as learning
 from .stacked import Stack, dense_parameters
 
 _log = logging.getLogger(__name__)
@@ -55,9 +52,6 @@ _NO_GPU = "torch finds no usable GPU"
 
 _last_fault: str | None = _NO_GPU
 """The result of the last GPU test in this process."""
-
-LABEL_SMOOTHING = 0.1
-"""The usual value. Without it, sites with a prior and momentum memorise their samples in five rounds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,36 +81,6 @@ class TrainingResult:
     post: Evaluation | None = None
     personal: bytes = b""
     average: bytes = b""
-
-
-def regularised(
-    config: TrainingConfig,
-    architecture: Architecture,
-    data: LabelledData,
-    *,
-    image_shifts: str,
-    smooths_labels: bool,
-    min_steps: int = 0,
-) -> TrainingConfig:
-    """A site's training settings with image shifts (one of `augmentation.SHIFT_MODES`) and label smoothing.
-
-    Both are for images only. Smoothing makes an encoder's head less accurate, and would bias a table's predicted risks
-    towards the base rate. Epochs are added until they have `min_steps`; the added ones do not turn shifts on.
-
-    Raises:
-        TrainingError: shifts are requested for inputs that are not images.
-    """
-    shape = list(architecture.input_shape)  # of any length for a user's own model
-    has_images = len(shape) == 3 and shape[1] > 1
-    if uses_shifts(image_shifts, architecture, len(data), config.epochs, config.batch_size):
-        if not has_images:
-            raise TrainingError("image_shifts is on, but the inputs are table rows or embeddings: leave it out")
-        if architecture.name == OWN and architecture.classes == 1:
-            raise TrainingError("image_shifts would not move the targets of the recipe's loss: augment in load_data")
-        config = replace(config, shifts_images=True)
-    batches = max(1, ceil(len(data) / config.batch_size))
-    config = replace(config, epochs=max(config.epochs, ceil(min_steps / batches)))
-    return replace(config, label_smoothing=LABEL_SMOOTHING) if smooths_labels and has_images else config
 
 
 def train(
@@ -170,53 +134,66 @@ def train_tensors(
 
     With `personalises`, which needs the prior, `personal.personalise` continues `average` and replaces `share`.
     """
-    started = perf_counter()
-    refuse_unfit_data(architecture, shard.train)
-    with repeatable_torch(config.threads):
-        device = choose_device(config.device)
+    site = SiteRound(architecture, shard.train, config, SiteTraining(has_prior=has_prior, personalises=personalises))
+    return measured_round(site, base, shard.test, on_progress, before=before, share=share, average=average)
 
-        def loaded(tensors: Tensors) -> Classifier | WithPrior:
-            plain = load_classifier(architecture, clipped(tensors))
-            return (with_prior(plain, shard.train.histogram()) if has_prior else plain).to(device)
 
-        module = loaded(base)
-        classifier = module.classifier if isinstance(module, WithPrior) else module
-        received = measure(module if before is None else loaded(before), shard.test)
-        start = module if share == 1 or personalises else copy.deepcopy(module)
-        losses = learn(module, shard.train, config, on_progress)
+def measured_round(
+    site: SiteRound,
+    base: Tensors,
+    test: LabelledData,
+    on_progress: ProgressCallback | None = None,
+    *,
+    before: Tensors | None = None,
+    share: float = 1.0,
+    average: MovingAverage | None = None,
+) -> TrainingResult:
+    """A classifier's round from untrusted weights, measured on `test`; other arguments and errors as in `train`."""
+    started, architecture, personalises = perf_counter(), site.architecture, site.training.personalises
+    refuse_unfit_data(architecture, site.data)
+    with repeatable_torch(site.config.threads):
+        device = choose_device(site.config.device)
+
+        def loaded(tensors: Tensors) -> Classifier:
+            return load_classifier(architecture, tensors).to(device)
+
+        start = bounded(architecture, base)
+        classifier = loaded(start)
+        received = measure(
+            site.predictor(classifier if before is None else loaded(bounded(architecture, before))), test
+        )
+        (outcome,) = together([site.work(classifier, start, average, on_progress)])
+        classifier.zero_grad()  # frees the gradients before the weights are copied
         try:
-            model = architecture.dump(classifier)
+            final = architecture.dump(classifier)
+            trained = serialize(dict(outcome.trained)) if personalises else final
         except InvalidWeights as error:
-            raise TrainingError(diverged(f"after epoch {config.epochs}: {error.detail}", config)) from error
-        personal = new_average = b""
-        if personalises:
-            assert isinstance(module, WithPrior), "the personalised model predicts with the prior"
-            new_average = serialize(dict(personalise(module, clipped(base), average, shard.train, config)))
-            personal = architecture.dump(classifier)
-        post = measure(interpolated(start, module, share), shard.test)
+            raise TrainingError(diverged(f"after epoch {len(outcome.losses)}: {error.detail}", site.config)) from error
+        origin = outcome.model if share == 1 or personalises else site.predictor(loaded(start))
+        post = measure(interpolated(origin, outcome.model, share), test)
     return TrainingResult(
-        model=model,
+        model=trained,
         received_accuracy=received.accuracy,
         post_accuracy=post.accuracy,
-        losses=losses,
-        samples=len(shard.train),
+        losses=outcome.losses,
+        samples=len(site.data),
         seconds=perf_counter() - started,
         received=received,
         post=post,
-        personal=personal,
-        average=new_average,
+        personal=final if personalises else b"",
+        average=serialize(dict(outcome.average)) if personalises else b"",
     )
 
 
 def trainable(architecture: Architecture, model: bytes) -> bytes:
-    """A received model with its floats cut to `LARGEST_RECEIVED`: the same bytes unless somebody sent absurd ones.
+    """A received model after `clipping.bounded`: the same bytes unless somebody sent absurd ones.
 
     What ResNet makes of a batch of one sample, which is normalised by variances received, can overflow all the same.
 
     Raises:
         InvalidWeights: the bytes aren't canonical weights of the architecture.
     """
-    return serialize(clipped(parse(model, architecture.table)))
+    return serialize(bounded(architecture, parse(model, architecture.table)))
 
 
 def evaluate(
@@ -357,34 +334,6 @@ def learn(
 ) -> Losses:
     """Do `learning` by itself."""
     return together([learning(model, data, config, on_progress)])[0]
-
-
-def learning(
-    model: Classifier | WithPrior,
-    data: LabelledData,
-    config: TrainingConfig,
-    on_progress: ProgressCallback | None = None,
-) -> Work[Losses]:
-    """Train a client's model in place as `fit` does, and where its labels teach nothing, teach others what it sees.
-
-    Labels teach nothing where the prior masks all classes but one, and where the model is so sure of them that no
-    float moves. The client would send what it received, which others must take for a copy. So then the representation
-    learns to tell the client's samples from all classes, without the prior and with `DOUBT`. The decision layer stays,
-    unless it is all there is: without samples of other classes, its row would grow for theirs as well.
-
-    Returns:
-        The mean loss on the client's own labels in each epoch.
-    """
-    shared = model.classifier if isinstance(model, WithPrior) else model
-    if own_objective := getattr(shared, "own_objective", None):
-        return (yield Fit(shared, data, config, own_objective, on_progress=on_progress))
-
-    def otherwise() -> Fit:
-        parameters = tuple(shared.representation.parameters()) or None
-        return Fit(shared, data, config, doubting, parameters, on_progress)
-
-    objective = SmoothedCrossEntropy(config.label_smoothing) if config.label_smoothing else cross_entropy
-    return (yield Fit(model, data, config, objective, on_progress=on_progress, otherwise=otherwise))
 
 
 def measure(module: nn.Module, data: LabelledData, worst: float = MAX_SAMPLE_LOSS) -> Evaluation:

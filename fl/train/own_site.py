@@ -1,6 +1,6 @@
 """A site's work on a user's own model: functions that `recipes.own_model.run_on_module` runs in the recipe's process.
 
-They only unpack arguments and pack results. Training is that of `local`. Importing this imports torch.
+They only unpack arguments and pack results. Training is that of `site_round`. Importing this imports torch.
 """
 
 from contextlib import ExitStack
@@ -13,7 +13,7 @@ import numpy as np
 import torch
 from torch import nn
 
-from bflnode.fl.data.samples import LabelledData, Shard, read_npz
+from bflnode.fl.data.samples import LabelledData, read_npz
 from bflnode.fl.models.architectures import MASKED_BIAS
 from bflnode.fl.models.inference import as_tensor, inference_batch, repeatable_torch, representations
 from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwork
@@ -22,12 +22,15 @@ from bflnode.fl.scoring.metrics import Metrics, metrics_of
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import Tensors, parse
 
-from .fitting import TrainingConfig
+from .clipping import bounded
+from .fitting import TrainingConfig, together
 from .interpolation import between
-from .local import clipped, learn, measure, regularised, train_tensors
+from .local import measure, measured_round
 from .own_data import lazy_data, uniform_batches
 from .personal import MovingAverage
 from .prior import with_prior
+from .settings import SiteTraining
+from .site_round import SiteRound
 
 Response = tuple[dict[str, Any], Tensors]
 
@@ -55,6 +58,9 @@ class OwnSite(Protocol):
     def own_metrics(self, model: nn.Module) -> Metrics:
         """The result of the recipe's `evaluate` on the test split."""
 
+    def warn(self, text: str) -> None:
+        """Tell the node's owner that the result is affected. The text must not quote data."""
+
 
 def train_round(
     site: OwnSite,
@@ -67,32 +73,38 @@ def train_round(
     image_shifts: str = "off",
     min_steps: int = 0,
 ) -> Response:
-    """One round, from the bundled models `start`, `before` and `average` to `trained`, `personal` and `average`."""
-    test, train, models = site.data("test"), site.data("train"), unbundled(tensors)
-    network, start, before = site.network, models["start"], models.get("before")
-    config = regularised(
-        site.config, network, train, image_shifts=image_shifts, smooths_labels=personalises, min_steps=min_steps
-    )
-    if network.head is None:
-        return _train_with_own_loss(site, start, before or start, config, None if personalises else share)
-    result = train_tensors(
-        network,
-        start,
-        Shard(train, test),
-        config,
-        before=before,
+    """`run_round` with separate settings, which default to plain training."""
+    training = SiteTraining(
         has_prior=has_prior,
-        share=share,
+        smooths_labels=personalises,
         personalises=personalises,
-        average=MovingAverage(models["average"], age) if "average" in models else None,
+        image_shifts=image_shifts,
+        min_steps=min_steps,
     )
+    return run_round(site, tensors, settings=asdict(training), share=share, age=age)
+
+
+def run_round(site: OwnSite, tensors: Tensors, *, settings: dict[str, Any], share: float, age: int) -> Response:
+    """One round, from the bundled models `start`, `before` and `average` to `trained`, `personal` and `average`.
+
+    `settings` has the fields of `SiteTraining`; `share` is as in `local.train`, and `age` is the moving average's.
+    """
+    test, train, models = site.data("test"), site.data("train"), unbundled(tensors)
+    network, start, before = site.network, _bounded_start(site, models["start"]), models.get("before")
+    current = SiteRound(network, train, site.config, SiteTraining(**settings))
+    if network.head is None:
+        return _measured_by_own_loss(site, current, start, before or start, share)
+    average = MovingAverage(models["average"], age) if "average" in models else None
+    result = measured_round(current, start, test, before=before, share=share, average=average)
     files = {"trained": result.model, "personal": result.personal, "average": result.average}
     outputs = {name: parse(content, network.table) for name, content in files.items() if content}
     received, post = _report(result.received), _report(result.post)
     if site.has_evaluate:
         predicting = outputs.get("personal") or between(start, outputs["trained"], share)
         for report, weights in ((received, before or start), (post, predicting)):
-            report["metrics"] = _own_metrics(site, _loaded(site, weights), has_prior) | report["metrics"]
+            report["metrics"] = (
+                _own_metrics(site, _loaded(site, weights), current.training.has_prior) | report["metrics"]
+            )
     training = {"metrics": {"loss": result.losses[-1]}, "samples": len(train)}
     return {"received": received, "training": training, "post": post}, bundled(outputs)
 
@@ -146,24 +158,32 @@ def mean_loss(module: OwnClassifier, data: LabelledData) -> float:
     return total / len(data) if len(data) else nan
 
 
-def _train_with_own_loss(
-    site: OwnSite, start: Tensors, before: Tensors, config: TrainingConfig, share: float | None
-) -> Response:
-    """Without a `share` the site keeps a personalised model. `personal` needs classes, so it is the trained one."""
+def _bounded_start(site: OwnSite, received: Tensors) -> Tensors:
+    start = bounded(site.network, received)
+    if changed := [name for name in start if start[name] is not received[name]]:
+        site.warn(
+            f"the received parameter {changed[0]} exceeds 2^20, and was clipped: "
+            "look for a diverging site, or if the value is intended, initialise it that large in build_model"
+        )
+    return start
+
+
+def _measured_by_own_loss(site: OwnSite, current: SiteRound, start: Tensors, before: Tensors, share: float) -> Response:
+    """A round without classes, whose metrics are the recipe's."""
     received, _ = evaluate_model(site, before)
-    data, module = site.data("train"), _loaded(site, start)
-    with repeatable_torch(config.threads):
-        losses = learn(module, data, config)
+    module, personalises = _loaded(site, start), current.training.personalises
+    with repeatable_torch(site.config.threads):
+        losses = together([current.work(module, start)])[0].losses
     trained = parse(site.network.dump(module), site.network.table)
     del module  # with its gradients, before another copy is loaded
-    post, _ = evaluate_model(site, trained if share is None else between(start, trained, share))
-    outputs = ("trained", "personal", "average") if share is None else ("trained",)
-    training = {"metrics": {"loss": losses[-1]}, "samples": len(data)}
+    post, _ = evaluate_model(site, trained if personalises else between(start, trained, share))
+    outputs = ("trained", "personal", "average") if personalises else ("trained",)
+    training = {"metrics": {"loss": losses[-1]}, "samples": len(current.data)}
     return {"received": received, "training": training, "post": post}, bundled(dict.fromkeys(outputs, trained))
 
 
 def _loaded(site: OwnSite, tensors: Tensors) -> OwnClassifier:
-    return site.network.with_tensors(clipped(tensors)).to(site.config.device)
+    return site.network.with_tensors(bounded(site.network, tensors)).to(site.config.device)
 
 
 def _own_metrics(site: OwnSite, module: OwnClassifier, has_prior: bool) -> Metrics:

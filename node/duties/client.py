@@ -15,7 +15,7 @@ import trio
 
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.chain.task import Exclusion, SettledClient
-from bflnode.consensus.chain.terms import NO_BLOB, ImageShifts, Terms, update_bytes
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, update_bytes
 from bflnode.consensus.chain.transaction import (
     Commit,
     MaskedCommit,
@@ -45,8 +45,8 @@ from bflnode.node.privacy.outputs.personal_models import discard_averages, keep_
 from bflnode.node.privacy.owner.enrolment import register_by_node, registered_dataset
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.privacy_ledger import Event
-from bflnode.node.task_profile import UpdateFormat, task_profile
-from bflnode.node.workers.aggregation_jobs import choice_name, has_prior, stored_memory
+from bflnode.node.task_profile import UpdateFormat, site_training, task_profile
+from bflnode.node.workers.aggregation_jobs import stored_memory
 from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.worker_protocol import LookAhead, Memory, PersonalFiles, StatisticJob, TrainJob
 from bflnode.storage.errors import MissingError, QuotaError, disk_errors
@@ -308,8 +308,8 @@ class ClientWork(Work):
         job = replace(job, ahead=ahead, noise=plan.noise, update_scale=tools.update_scale)
         if tools.update_scale != 1:
             _log.warning("training.update_scale multiplies this node's update by %g", tools.update_scale)
-        if plan.noise is None and has_prior(duty.specification):
-            job = await self._with_prior(job, duty, last, plan)
+        if plan.noise is None:
+            job = await self._with_site_training(job, duty, last, plan)
         training = await complete_training(tools, duty, job, plan)
         result = await tools.trainer.run(training.job)
         before, after = dict(result.received_metrics), dict(result.post_metrics)
@@ -336,18 +336,15 @@ class ClientWork(Work):
             tools.journal.update(slot, **measured)  # the model predicts from now on, even if the update is never sent
         return training.plan, measured
 
-    async def _with_prior(self, job: TrainJob, duty: Train, last: SettledClient | None, plan: Plan) -> TrainJob:
-        """Complete the job of a task whose clients train with their label prior."""
-        slot, shifts = duty.slot, ImageShifts.AUTO if duty.terms is None else duty.terms.image_shifts
-        job = replace(job, min_steps=0 if duty.terms is None else duty.terms.min_steps)
-        if not task_profile(duty.specification, duty.terms).keeps_personal_model:
-            return replace(
-                job,
-                has_prior=True,
-                memory=await self._memory(duty, last),
-                share=share_of_training(INTERPOLATION, slot.number),
-                image_shifts="on" if shifts is ImageShifts.ON else "off",
-            )
+    async def _with_site_training(self, job: TrainJob, duty: Train, last: SettledClient | None, plan: Plan) -> TrainJob:
+        """The job with the task's training techniques, and the files of earlier rounds that those need."""
+        slot, training = duty.slot, site_training(duty.specification, duty.terms)
+        job = replace(job, training=training)
+        if not training.has_prior:
+            return job
+        if not training.personalises:
+            share = share_of_training(INTERPOLATION, slot.number)
+            return replace(job, memory=await self._memory(duty, last), share=share)
         # Training may have diverged in a rejected round, and would spoil the average for many more.
         was_rejected = last is not None and last.exclusion is Exclusion.OVERSIZED
         before = slot.number - 1 if was_rejected else slot.number
@@ -355,7 +352,7 @@ class ClientWork(Work):
         number, previous = await trio.to_thread.run_sync(find)
         model, average = (str(self._tools.scratch_file(purpose, slot)) for purpose in ("personal", "average"))
         files = PersonalFiles(model, average, previous, age=slot.number - number)
-        return replace(job, has_prior=True, personal=files, image_shifts=choice_name(shifts.name))
+        return replace(job, personal=files)
 
     async def _keep_personal_model(self, duty: Train, plan: Plan, files: PersonalFiles, update: Path) -> None:
         """Store a job's personalised model. If that is refused, delete all that the job has written."""

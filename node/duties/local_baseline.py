@@ -1,27 +1,27 @@
 """What this node measures beside the protocol: a model trained on its own data alone, and accuracy on the global test.
 
-Training alone is the control: what a client would have without the network. It trains for `MIN_STEPS` first, then once
-per round, after the COMMIT is sent, in a trainer process of its own with low priority: a duty that waited for it
-would make all others wait.
+The local-only baseline is a site's ordinary round, started from its own last model, with a longer first round. It runs
+after the COMMIT is sent, in a trainer process of its own with low priority, so that no duty waits for it.
 """
 
 import logging
 from dataclasses import dataclass, replace
-from math import ceil
 from pathlib import Path
 
 import trio
 
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.terms import NO_BLOB, ImageShifts, Terms, manifest_id
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id
 from bflnode.consensus.chain.transaction import Slot
-from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.task_model import manifest_bytes
+from bflnode.fl.recipes.installation import Installation
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.guarantee import is_of_table
-from bflnode.node.task_profile import task_profile
+from bflnode.node.privacy.outputs.personal_models import keep_baseline
+from bflnode.node.task_profile import baseline_training, task_profile
 from bflnode.node.tasks.task_file import DEFAULTS
 from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.trainer import Trainer
@@ -36,16 +36,6 @@ _log = logging.getLogger(__name__)
 
 MAX_WAITING = 4
 """Rounds that wait to be measured; a slow machine leaves some out."""
-
-MIN_STEPS = 300
-"""Optimiser steps of a baseline's first round. With only a round's few steps, a small site would be undertrained, and
-any federation would seem to help. `benchmarks.local_baseline` compares the alternatives."""
-
-MIN_RESNET_STEPS = 50
-"""A ResNet's step costs over ten times as much, and with BatchNorm it fits a small dataset in fewer."""
-
-LARGE_MODEL_BYTES = 2**22
-"""A user's own model of more than a million weights takes a ResNet's steps."""
 
 RECIPE_TIMEOUT_S = 6 * 3600.0
 """A baseline has no deadline and low priority, but a recipe that hangs must not block those of other tasks."""
@@ -77,33 +67,40 @@ class Controls:
         self._trainer = trainer
         self._test_set = test_set
         self.problem = ""
+        self._pending: list[Hash] = []
         self._send, self._receive = trio.open_memory_channel[Trained](MAX_WAITING)
+
+    def is_busy(self, task: Hash) -> bool:
+        """Whether a round of the task is waiting or being measured."""
+        return task in self._pending
 
     def note(self, trained: Trained) -> None:
         """A COMMIT has been sent: measure that round when there is time."""
         if not task_profile(trained.specification, trained.terms).trains_baseline:
             return
+        self._pending.append(trained.slot.task)
         try:
             self._send.send_nowait(trained)
         except trio.WouldBlock:
             skipped = self._receive.receive_nowait()  # the oldest, so that a task's last round gets its baseline
+            self._pending.remove(skipped.slot.task)
             self._send.send_nowait(trained)
             _log.info("learning round %d is not evaluated: the trainer is behind", skipped.slot.number)
 
     async def run(self) -> None:
         """Measure rounds until cancelled."""
         async for trained in self._receive:
-            entry = self._tools.journal.entry(trained.slot)
-            if "control" in entry.metrics:
-                continue
             try:
-                await self._measure(trained)
-                self.problem = ""
+                if "control" not in self._tools.journal.entry(trained.slot).metrics:
+                    await self._measure(trained)
+                    self.problem = ""
             except Exception as error:
                 if is_disk_failure(error):
                     raise
                 self.problem = f"the local-only baseline of round {trained.slot.number}: {error_line(error)}"
                 _log.warning("learning round %d is not evaluated: %s", trained.slot.number, error)
+            finally:
+                self._pending.remove(trained.slot.task)
 
     async def _measure(self, trained: Trained) -> None:
         tools, slot, specification = self._tools, trained.slot, trained.specification
@@ -113,11 +110,13 @@ class Controls:
             tools.journal.update(slot, global_accuracy=(await self._trainer.run(evaluate)).accuracy)
         name, home = f"control-{slot.task.hex()[:16]}", tools.open_gate().store.home
         listed = await trio.to_thread.run_sync(load_withdrawals, home)
-        trained_alone = await self._trainer.run(
-            await self._job(trained, tools.journal.directory / f"{name}.safetensors")
-        )
+        job = await self._job(trained, tools.journal.directory / f"{name}.safetensors")
+        trained_alone = await self._trainer.run(job)
         if (await trio.to_thread.run_sync(load_withdrawals, home)).people != listed.people:
             remove_results(tools.journal.directory.glob(f"{name}.*"))  # the job continued a baseline with those people
+        if not is_of_table(trained.terms):
+            measured = Path(job.output_path if job.personal is None else job.personal.model_path)
+            await trio.to_thread.run_sync(keep_baseline, tools.open_gate().store, slot, measured)
         if (reported := tools.journal.entry(slot).reported) is not None:
             reported = {**reported, "control": dict(trained_alone.post_metrics)}
         tools.journal.update(
@@ -127,24 +126,17 @@ class Controls:
     async def _job(self, trained: Trained, model: Path) -> TrainJob:
         """The job that continues the baseline in the file `model`, or starts it from the task's initial model."""
         tools, specification = self._tools, trained.specification
-        job = training_job(specification, tools, base=model, output=model, slot=trained.slot, data=trained.shard)
-        if not is_of_table(trained.terms):
-            shifts = ImageShifts.AUTO if trained.terms is None else trained.terms.image_shifts
-            job = regularised_job(job, image_shifts=shifts.name.lower(), is_private=trained.is_private)
-            job = replace(job, min_steps=0 if trained.terms is None else trained.terms.min_steps)
-        elif trained.is_private:
-            job = replace(job, noise=Noise(0.0, b""))
+        base, is_first = model, not await trio.Path(model).exists()
+        if is_first:
+            await tools.exchange.fetch(specification.initial_model, max_bytes=specification.model_bytes)
+            base = await trio.to_thread.run_sync(tools.blobs.path, specification.initial_model)
+        job = training_job(specification, tools, base=base, output=model, slot=trained.slot, data=trained.shard)
+        job = baseline_job(job, trained.terms, is_first=is_first, is_private=trained.is_private)
         if task_profile(specification, trained.terms).needs_code_approval:
             job = await self._with_recipe(job, trained)
-        if await trio.Path(model).exists():
-            return job
-        await tools.exchange.fetch(specification.initial_model, max_bytes=specification.model_bytes)
-        initial = await trio.to_thread.run_sync(tools.blobs.path, specification.initial_model)
-        start = _first_recipe_job if task_profile(specification, trained.terms).needs_code_approval else first_job
-        return await trio.to_thread.run_sync(start, job, initial)
+        return job
 
     async def _with_recipe(self, job: TrainJob, trained: Trained) -> TrainJob:
-        """The baseline has its own state and log, so that it shares no optimiser or local layer with the task."""
         tools, slot, specification = self._tools, trained.slot, trained.specification
         model = await fetch_task_model(tools, specification, trained.terms)
         binding = await trio.to_thread.run_sync(tools.open_gate().ledger.binding, slot.task.hex())
@@ -152,36 +144,28 @@ class Controls:
             raise DatasetError("the task has no dataset any more")
         run = await approved_recipe(tools, slot.task, model, binding.dataset)
         assert run is not None, "the task's model has a recipe"
-        state, log = run.installation.state, run.installation.log.removesuffix(".log")
-        installation = replace(run.installation, state=f"{state}@baseline", log=f"{log}@baseline.log")
-        run = RecipeRun(installation, slot.number, RECIPE_TIMEOUT_S, specification.rounds)
+        run = RecipeRun(baseline_installation(run.installation), slot.number, RECIPE_TIMEOUT_S, specification.rounds)
         data = await trio.to_thread.run_sync(recipe_input, Path(job.shard_path))
+        if not task_profile(specification, trained.terms).trains_module:  # an own loop has only its own techniques
+            job = replace(job, training=None, personal=None)
         return replace(job, manifest=manifest_bytes(model), recipe=run, shard_path=str(data))
 
 
-def regularised_job(job: TrainJob, *, image_shifts: str = "auto", is_private: bool = False) -> TrainJob:
-    """A baseline's job with the local techniques of the default method, which are no gain of federation."""
-    model = Path(job.output_path)
-    average = model.with_suffix(".average")
-    files = PersonalFiles(str(model.with_suffix(".personal")), str(average), str(average) if average.exists() else "")
+def baseline_installation(task: Installation) -> Installation:
+    """The baseline has its own state and log, so that it shares no optimiser or local layer with the task."""
+    return replace(task, state=f"{task.state}@baseline", log=f"{task.log.removesuffix('.log')}@baseline.log")
+
+
+def baseline_job(job: TrainJob, terms: Terms | None, *, is_first: bool, is_private: bool = False) -> TrainJob:
+    """Turn a task's plain job into a round of its baseline, whose personalised model lies beside the job's output."""
+    if is_private and is_of_table(terms):  # full-batch steps on a table converge without a longer first round
+        return replace(job, noise=Noise(0.0, b""))
     if is_private:  # the task's learning rate is meant for DP-SGD, not for Adam
         job = replace(job, learning_rate=DEFAULTS.training.learning_rate)
-    return replace(job, has_prior=True, personal=files, image_shifts=image_shifts)
-
-
-def first_job(job: TrainJob, initial: Path) -> TrainJob:
-    """A baseline's first job, which takes at least `MIN_STEPS`. Full-batch steps on a table converge without that."""
-    if job.noise is None:
-        batches = ceil(sum(summary(Path(job.shard_path)).histogram) / job.batch_size)
-        steps = MIN_RESNET_STEPS if job.architecture_id.startswith("resnet") else MIN_STEPS
-        job = replace(job, epochs=max(job.epochs, ceil(steps / batches)))
-    return replace(job, base_path=str(initial))
-
-
-def _first_recipe_job(job: TrainJob, initial: Path) -> TrainJob:
-    """`first_job` for a recipe: only its process knows the number of batches, and an own loop keeps its epochs."""
-    steps = MIN_RESNET_STEPS if initial.stat().st_size > LARGE_MODEL_BYTES else MIN_STEPS
-    return replace(job, min_steps=max(job.min_steps, steps), base_path=str(initial))
+    training = baseline_training(terms, is_first=is_first)
+    personal, average = (Path(job.output_path).with_suffix(suffix) for suffix in (".personal", ".average"))
+    files = PersonalFiles(str(personal), str(average), str(average) if average.exists() and not is_first else "")
+    return replace(job, training=training, personal=files if training.personalises else None)
 
 
 def _fits(test_set: Path, trained: Trained) -> bool:

@@ -22,6 +22,7 @@ from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_SUPPLY, TOKEN
 from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.fl.recipes.in_process import defined_names
+from bflnode.fl.train.settings import OPTION_KEYS, PLAIN
 from bflnode.node.config.home import HomeError, expanded
 from bflnode.node.config.toml_file import Section, TomlFileError, parse_table, parse_toml, read_bytes, shown
 from bflnode.node.tasks import task_file
@@ -341,6 +342,9 @@ class Experiment(Section):
                 yield f'{entry.title}: a recipe has no prototypes: use similarity = "updates"'
             if entry.settings.get("interpolation", 1) != 1:
                 yield f"{entry.title}: a recipe's model is evaluated as it was trained: leave out interpolation"
+            for key, value in entry.settings.items() if entry.name == "local" else ():
+                if key in (*OPTION_KEYS, "warm_up") and value != PLAIN:
+                    yield f"{entry.title}: {key} cannot change a recipe's own training loop: leave it out"
 
     def _require_runs_have_names(self) -> None:
         """Results name a run by method, seed and alpha: each of these must be there once, also as it is shown."""

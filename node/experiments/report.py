@@ -31,7 +31,7 @@ from .results import (
     read_table,
     spread,
 )
-from .run_task import min_steps
+from .run_task import entry_training
 from .store import ExperimentFolder, describe
 
 TITLES = {
@@ -150,12 +150,8 @@ def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
     if experiment.attack is not None:
         attack = experiment.attack
         parts.append(f"{attack.share:.0%} of the clients attack with {attack.name}, strength {attack.strength:g}.")
+    parts += _training_sentences(experiment, metadata)
     for entry in experiment.methods:
-        if entry.name == "prior-rows" and (steps := min_steps(experiment, entry)):
-            parts.append(
-                f"With {entry.title}, clients with few images add epochs to reach {steps} steps per round; "
-                "set training.epochs instead to compare methods at equal steps."
-            )
         if entry.name == "private":
             is_fixed = entry.settings.get("edition", 3) >= 4
             delta = "min(1e-5, n^-1.1)" if is_fixed else "max(n, 100)^-1.1 (up to 0.0063)"
@@ -167,6 +163,28 @@ def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
         )
     parts.append(f"{described['finished']} of {len(described['runs'])} runs are done. Made with {used}.")
     return " ".join(parts)
+
+
+def _training_sentences(experiment: Experiment, metadata: dict[str, Any]) -> list[str]:
+    """The resolved training settings, and a caution if the baseline is weaker than a node's."""
+    may_have_tables = experiment.model.defines_inputs and not experiment.encoder
+    is_tabular = metadata.get("is_tabular", experiment.data.kind == "table" and may_have_tables)
+    is_unknown = "is_tabular" not in metadata and experiment.has_sites and may_have_tables  # an older folder
+    sentences = []
+    for entry in experiment.methods:
+        if (training := entry_training(experiment, entry, is_tabular=is_tabular)) is None:
+            continue
+        scope = (
+            ", unless the sites have tables"
+            if is_unknown and entry_training(experiment, entry, is_tabular=True) != training
+            else ""
+        )
+        sentences.append(f"Training of {entry.title}{scope}: {training.text(has_classes=experiment.model.has_head)}.")
+        if entry.name == "local" and not training.warms_up:
+            sentences.append(
+                f"Caution: {entry.title} trains less than a node's local-only baseline, which can overstate the gain."
+            )
+    return sentences
 
 
 def _accuracies(experiment: Experiment, last: dict[tuple[str, float], dict[str, Spread]], metric: str) -> list[str]:

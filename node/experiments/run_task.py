@@ -1,21 +1,27 @@
 """The task settings of one run of an experiment, from its `[task]` table or from one of its methods."""
 
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, Any
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.models.task_model import TaskModel
+from bflnode.fl.train.settings import OPTION_KEYS, PLAIN, REGULARISED, SiteTraining, TrainingOptions, baseline_options
 from bflnode.node.tasks.assembly import with_default_steps
 from bflnode.node.tasks.conflicts import check_settings
-from bflnode.node.tasks.task_file import MICRO, STANDARD_TASK, TaskSettings, Training
+from bflnode.node.tasks.task_file import DEFAULTS, MICRO, STANDARD_TASK, TaskSettings, Training
 from bflnode.node.tasks.venues import EXPERIMENT
 
 from .file import Experiment, MethodEntry
-from .task import TASK_EDITION
+from .task import TASK_EDITION, TASK_LABEL
 
 if TYPE_CHECKING:
     from bflnode.fl.methods.method import Method
+
+BASELINE_EDITION = 7
+"""From this edition on, `local` defaults to a node's baseline instead of the papers'."""
+
+_LOCAL = "local"
 
 _PLAIN_SETTINGS = frozenset({"memory", "interpolation"})
 
@@ -37,36 +43,74 @@ def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSet
     return settings
 
 
-def min_steps(experiment: Experiment, entry: MethodEntry) -> int:
-    """The `min_steps` of the default strategy: its entry's, or that of a task with the experiment's settings."""
-    if "min_steps" in entry.settings:
-        return int(entry.settings["min_steps"])
-    given = experiment.training.model_dump(include=set(Training.model_fields), exclude_unset=True)
-    is_plain = entry.settings.get("local_training") == "plain" or entry.settings.keys() & _PLAIN_SETTINGS
-    settings = TaskSettings.model_construct(
-        architecture=experiment.architecture,
-        encoder=experiment.encoder,
-        recipe=experiment.recipe if experiment.model.has_own_loop else "",
-        training=Training.model_construct(**given),
-        local_training="plain" if is_plain else None,
-    )
-    return with_default_steps(settings, rules_of(experiment.edition)).min_steps
+def entry_options(experiment: Experiment, entry: MethodEntry, *, is_tabular: bool) -> TrainingOptions:
+    """The training options of `prior-rows` or `local`: the entry's own, and otherwise those that a node would use."""
+    own = {key: entry.settings[key] for key in OPTION_KEYS if key in entry.settings}
+    if _is_node_baseline(experiment, entry):
+        task = _task_options(experiment, experiment.task_settings, is_tabular=is_tabular)
+        return replace(baseline_options(task, is_tabular=is_tabular), **own)
+    if entry.name == _LOCAL or _is_plain(entry):
+        return TrainingOptions(**own)
+    follows_task = entry.title == TASK_LABEL and experiment.edition >= BASELINE_EDITION
+    settings = experiment.task_settings if follows_task else DEFAULTS
+    return replace(_task_options(experiment, settings, is_tabular=is_tabular), **own)
+
+
+def entry_training(experiment: Experiment, entry: MethodEntry, *, is_tabular: bool) -> SiteTraining | None:
+    """The resolved techniques of an entry's first round; None for a method that defines its own training."""
+    is_private = entry.title == TASK_LABEL and experiment.task_settings.epsilon
+    if entry.name not in (_LOCAL, DEFAULTS.rule) or is_private or experiment.model.has_own_loop:
+        return None
+    options = entry_options(experiment, entry, is_tabular=is_tabular)
+    if entry.name == _LOCAL:
+        return options.for_baseline(warms_up=_warms_up(experiment, entry))
+    return replace(options.for_task(), has_prior=bool(entry.settings.get("prior", True)))
 
 
 def with_task_defaults(method: "Method", experiment: Experiment, entry: MethodEntry, *, is_tabular: bool) -> "Method":
-    """The default strategy with a task's defaults for all that its entry leaves open. Other methods are unchanged."""
-    from bflnode.fl.methods.prior_rows import REGULARISED, PriorRows
+    """The default strategy or the baseline, with a task's defaults for all that its entry leaves open."""
+    from bflnode.fl.methods.controls import LocalOnly
+    from bflnode.fl.methods.prior_rows import PriorRows
 
-    if type(method) is not PriorRows or experiment.edition == TASK_EDITION:
+    defaults: dict[str, Any]
+    if type(method) is LocalOnly and _is_node_baseline(experiment, entry):
+        defaults = {"warm_up": True}
+    elif type(method) is PriorRows and experiment.edition != TASK_EDITION:
+        defaults = {"clusters": STANDARD_TASK.clusters} | ({} if experiment.robust.name == "mean" else {"shared": 1.0})
+    else:
         return method
-    defaults: dict[str, Any] = {"clusters": STANDARD_TASK.clusters}
-    if experiment.robust.name != "mean":
-        defaults["shared"] = 1.0
-    needs_plain_training = is_tabular or entry.settings.keys() & _PLAIN_SETTINGS
-    if rules_of(experiment.edition).has_regularised_training and not needs_plain_training:
-        defaults["local_training"] = REGULARISED
-        defaults["min_steps"] = min_steps(experiment, entry)
+    options = entry_options(experiment, entry, is_tabular=is_tabular)
+    defaults |= {key: value for key, value in asdict(options).items() if value != getattr(TrainingOptions, key)}
     return replace(method, **{key: value for key, value in defaults.items() if key not in entry.settings})
+
+
+def _task_options(experiment: Experiment, settings: TaskSettings, *, is_tabular: bool) -> TrainingOptions:
+    """The options that a chain would store for these settings, with the experiment's model and `[training]`."""
+    rules = rules_of(experiment.edition)
+    if not is_tabular:
+        given = experiment.training.model_dump(include=set(Training.model_fields), exclude_unset=True)
+        shared = {
+            "architecture": experiment.architecture,
+            "encoder": experiment.encoder,
+            "training": Training.model_construct(**given),
+        }
+        settings = with_default_steps(settings.model_copy(update=shared), rules)
+    has_terms = settings.probe_mode == "public"
+    default = REGULARISED if rules.has_regularised_training and has_terms and not is_tabular else PLAIN
+    chosen = settings.model_dump(include=set(OPTION_KEYS), exclude_none=True)
+    return replace(TrainingOptions(local_training=default), **chosen)
+
+
+def _is_plain(entry: MethodEntry) -> bool:
+    return entry.settings.get("local_training") == PLAIN or bool(entry.settings.keys() & _PLAIN_SETTINGS)
+
+
+def _is_node_baseline(experiment: Experiment, entry: MethodEntry) -> bool:
+    return entry.name == _LOCAL and experiment.edition >= BASELINE_EDITION and not _is_plain(entry)
+
+
+def _warms_up(experiment: Experiment, entry: MethodEntry) -> bool:
+    return bool(entry.settings.get("warm_up", _is_node_baseline(experiment, entry)))
 
 
 def method_settings(experiment: Experiment, entry: MethodEntry, method: "Method", similarity: str) -> TaskSettings:

@@ -9,6 +9,7 @@ from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.fl.data.manifest import ModuleSpec
+from bflnode.fl.train.settings import OPTION_KEYS
 from bflnode.node.tasks.assembly import check_for_venue
 from bflnode.node.tasks.builder import OrderError, aggregation_fields
 from bflnode.node.tasks.conditions import ANY_CLASSIFIER, refuse
@@ -115,6 +116,5 @@ def _method_entry(settings: TaskSettings) -> dict[str, Any]:
     entry: dict[str, Any] = {"name": settings.rule, "label": TASK_LABEL}
     entry |= {key: value for key, value in values.items() if key in STRATEGIES[settings.rule].method_settings}
     if STRATEGIES[settings.rule].has_prior:
-        entry |= settings.model_dump(include={"local_training", "image_shifts"}, exclude_defaults=True)
-        entry |= {"min_steps": settings.min_steps} if settings.is_given("min_steps") else {}
+        entry |= {key: getattr(settings, key) for key in OPTION_KEYS if settings.is_given(key)}
     return entry if settings.rule == "paa" else entry | {"similarity": choice_name(fields["similarity"].name)}

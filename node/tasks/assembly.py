@@ -58,13 +58,27 @@ def resolve_settings(
 
 
 def with_default_steps(settings: TaskSettings, rules: Rules) -> TaskSettings:
-    """Give an image task `DEFAULT_MIN_STEPS`, unless its requester has chosen how long or how fast sites train."""
-    is_chosen = any(map(settings.is_given, ("min_steps", *(f"training.{key}" for key in Training.model_fields))))
+    """Give an image task `DEFAULT_MIN_STEPS`, unless its requester has chosen how long sites train."""
+    if rules.keeps_minimum_steps:
+        has_own_length = settings.training.epochs != Training().epochs
+    else:
+        has_own_length = any(settings.is_given(f"training.{key}") for key in Training.model_fields)
+    is_chosen = has_own_length or settings.is_given("min_steps")
     is_regularised = rules.has_regularised_training and settings.local_training != "plain"
     has_terms = settings.probe_mode == "public"
     if is_chosen or not (is_regularised and has_terms and trains_on_images_with_prior(settings)):
         return settings
     return settings.model_copy(update={"min_steps": DEFAULT_MIN_STEPS}).with_default("min_steps")
+
+
+def lost_steps_warning(resolved: TaskSettings, rules: Rules) -> str:
+    """The warning that an older chain has turned off the default of `with_default_steps`; otherwise empty."""
+    if with_default_steps(resolved, replace(rules, keeps_minimum_steps=True)).min_steps == resolved.min_steps:
+        return ""
+    return (
+        "Warning: before edition 7, any key under [training] turns off the minimum of optimiser steps per round, "
+        f"which costs small sites accuracy. Set min_steps = {DEFAULT_MIN_STEPS} to keep it."
+    )
 
 
 def check_for_venue(settings: TaskSettings, venue: Venue, spell: Spelling = toml_spelling) -> None:

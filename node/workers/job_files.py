@@ -15,7 +15,7 @@ from bflnode.fl.models.task_model import TaskModel, compressed_format
 from bflnode.fl.tensors.compression import DecodedModel, is_compressed, residual_table
 from bflnode.fl.tensors.parts import ComputedModel, LazyTensors, Part, assemble, part_of, placed
 from bflnode.fl.tensors.weights import InvalidWeights, Tensors, TensorTable, check_weights, parse, tensor_views
-from bflnode.fl.train.clipping import clipped
+from bflnode.fl.train.clipping import clipped, variances
 from bflnode.fl.train.interpolation import between
 from bflnode.fl.train.momentum import looked_ahead
 from bflnode.storage.blob_files import Version, version_of
@@ -157,9 +157,11 @@ def lazily_combined(path: str, other: LookAhead | Memory | None, chosen: TaskMod
     if isinstance(other, Memory) and other.share == 1:
         return second
     combine = partial(looked_ahead, statistics=chosen.roles.statistics) if isinstance(other, LookAhead) else between
+    # Only a recipe's process knows which of its tensors may be large, and it clips the others.
+    exempt = variances(received) if chosen.manifest.recipe is None else frozenset(received)
 
     def combined(part: Part) -> Tensors:
-        return combine(clipped(part_of(received, part)), clipped(part_of(second, part)), other.share)
+        return combine(clipped(part_of(received, part), exempt), clipped(part_of(second, part), exempt), other.share)
 
     return ComputedModel(chosen.table, combined)
 

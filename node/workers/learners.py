@@ -23,7 +23,7 @@ from bflnode.fl.data.splitting import held_out
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, RecipeLearner, recipe_learner
-from bflnode.fl.recipes.own_model import RoundOptions, evaluate_model, train_round
+from bflnode.fl.recipes.own_model import evaluate_model, request_round
 from bflnode.fl.recipes.runner.apps import split_received
 from bflnode.fl.recipes.validation import unpack_validation, validation_arrays
 from bflnode.fl.scoring.evaluation import MICRONATS
@@ -58,6 +58,7 @@ from .worker_protocol import (
     RecipeRun,
     ScoreJob,
     ScoreResult,
+    SiteScoreJob,
     TrainJob,
     TrainResult,
 )
@@ -115,7 +116,7 @@ def learner_for(job: TrainJob | EvaluateJob | CoalitionsJob) -> Learner:
     return learner(model, model.manifest.recipe, job.recipe)
 
 
-def has_external_learner(job: TrainJob | ScoreJob) -> bool:
+def has_external_learner(job: TrainJob | ScoreJob | SiteScoreJob) -> bool:
     """Whether a recipe's own process does the job, and so reports its device and any GPU error itself."""
     return job.recipe is not None
 
@@ -124,7 +125,7 @@ def may_use_gpu(job: Job) -> bool:
     """Whether a job asks for a GPU. DP-SGD, and everything that other nodes recompute, runs on the CPU."""
     if isinstance(job, TrainJob):
         return job.device != "cpu" and job.noise is None
-    return isinstance(job, ScoreJob) and job.device != "cpu" and has_external_learner(job)
+    return isinstance(job, ScoreJob | SiteScoreJob) and job.device != "cpu" and has_external_learner(job)
 
 
 def run_score(job: ScoreJob, threads: int) -> ScoreResult:
@@ -189,7 +190,8 @@ class BuiltInLearner:
         """Train with Adam, or with DP-SGD if the job has noise."""
         from bflnode.fl.dp.dp_sgd import Privacy, train_privately
         from bflnode.fl.train.fitting import TrainingConfig
-        from bflnode.fl.train.local import regularised, train_tensors
+        from bflnode.fl.train.local import measured_round
+        from bflnode.fl.train.site_round import SiteRound
 
         if job.device not in DEVICES:
             raise ValueError(f"{job.device!r} is not a valid device: use one of {', '.join(DEVICES)}")
@@ -217,25 +219,13 @@ class BuiltInLearner:
                 privacy = Privacy(job.noise.size, job.noise.secret, job.noise.count)
                 trained = train_privately(chosen.network, bytes(start), shard, config, privacy, report_epoch)
             else:
-                personalises = job.personal is not None
-                config = regularised(
-                    config,
-                    chosen.network,
-                    shard.train,
-                    image_shifts=job.image_shifts,
-                    smooths_labels=personalises,
-                    min_steps=job.min_steps,
-                )
-                trained = train_tensors(
-                    chosen.network,
+                trained = measured_round(
+                    SiteRound(chosen.network, shard.train, config, job.site_training),
                     parse(start, chosen.table),
-                    shard,
-                    config,
+                    shard.test,
                     report_epoch,
                     before=None if predicts_with_start else parse(before, chosen.table),
-                    has_prior=job.has_prior,
                     share=job.share,
-                    personalises=personalises,
                     average=self._moving_average(job.personal),
                 )
                 if job.personal is not None:
@@ -273,7 +263,7 @@ class BuiltInLearner:
         return EvaluateResult(found.accuracy, found.loss, found.samples, found, tuple(metrics_of(found).items()))
 
     def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
-        """The base model with momentum, clipped to values that can be trained."""
+        """The base model with momentum. Validators compare the losses that follow, so variances stay clipped too."""
         from bflnode.fl.train.local import clipped
 
         start = lazily_combined(base_path, ahead, self.model)
@@ -421,16 +411,9 @@ class ModuleLearner(ExternalLearner):
             "before": None if predicts_with_start else self._combined(job.base_path, job.memory),
             "average": _previous_average(files, self.model),
         }
-        options = RoundOptions(
-            has_prior=job.has_prior,
-            share=job.share,
-            personalises=files is not None,
-            age=1 if files is None else files.age,
-            image_shifts=job.image_shifts,
-            min_steps=job.min_steps,
-        )
+        data, age = Path(job.shard_path), 1 if files is None else files.age
         report(0.1, f"training {self.model.label}")
-        found = train_round(self._learner, models, Path(job.shard_path), config, options)
+        found = request_round(self._learner, models, data, config, job.site_training, share=job.share, age=age)
         if files is not None:
             self._write(files.model_path, found.models["personal"])
             self._write(files.average_path, found.models["average"])

@@ -89,7 +89,9 @@ def run_statistic(job: StatisticJob) -> StatisticResult:
     if task.method == MEAN:
         model = task_model(task.architecture_id, task.manifest)
         with mapped_models([job.input_path], model) as (trained,):
-            update = MeanOfUpdates(model).update(start.model, parse(trained, model.table))
+            mean, tensors = MeanOfUpdates(model), parse(trained, model.table)
+        mean.check_statistics(start.model, tensors, max_weight=MAX_COHORT)
+        update = mean.update(start.model, tensors)
         write_pieces(Path(job.output_path), serialize_update(update, max_weight=MAX_COHORT))
     elif task.method == TREES:
         statistic = cast("TreesEngine", engine_for(task)).stored_statistic(start, Path(job.input_path))

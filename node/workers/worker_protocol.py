@@ -22,9 +22,11 @@ from bflnode.fl.aggregate.registry import ServerOptimiser
 from bflnode.fl.recipes.installation import Installation, Sandbox
 from bflnode.fl.scoring.comparison import BestAlone, CalibrationBin, Comparison, Score
 from bflnode.fl.scoring.evaluation import Evaluation
+from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.support.devices import DeviceUse
+from bflnode.fl.train.settings import SiteTraining
 
 from .process_messages import ProcessMessages
 
@@ -125,16 +127,15 @@ class TrainJob:
 
     Attributes:
         shard_path: what `bflnode.fl.data.samples.load_shard` reads.
-        has_prior: whether the shard's label prior is added in training and in measuring; see `bflnode.fl.train.prior`.
         device: "cpu", "cuda", or "auto" for a GPU if there is one.
         ahead: of the base, where training starts; none in a client's first round, as is the next.
         memory: which the client predicts with before training.
         share: of the way from the start to the trained model, at which the client predicts after training.
         noise: trains privately, with a step an epoch; then nothing above but `ahead` and the learning rate counts.
-        personal: with `has_prior`, selects label smoothing, and a personalised model in place of `share`.
-        image_shifts: "on", "off" or "auto". Private training has neither this nor `personal`.
-        min_steps: epochs are added until they have this many optimiser steps; not in private training.
+        personal: the files of the personalised model, which predicts in place of `share`.
         update_scale: multiplies the update after training and measuring, to imitate a faulty site.
+        training: the site's techniques, which private training does not use. It replaces the three released fields
+            that `site_training` reads.
     """
 
     architecture_id: str
@@ -157,6 +158,18 @@ class TrainJob:
     image_shifts: str = "off"
     min_steps: int = 0
     update_scale: float = 1.0
+    training: SiteTraining | None = None
+
+    @property
+    def site_training(self) -> SiteTraining:
+        """`training`, or else the record for the separate fields that released programs set."""
+        return self.training or SiteTraining(
+            has_prior=self.has_prior,
+            smooths_labels=self.personal is not None,
+            personalises=self.personal is not None,
+            image_shifts=self.image_shifts,
+            min_steps=self.min_steps,
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -515,6 +528,38 @@ class CompareResult:
 
 
 @dataclass(frozen=True, slots=True)
+class Candidate:
+    """A model to score: with the site's `Personalisation`, with its smoothed class rates, or as the file is."""
+
+    kind: str
+    round: int | None
+    path: str
+    memory: Memory | None = None
+    personalisation: str = "none"
+    is_personalised: bool = False
+    class_rates: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class SiteScoreJob:
+    """Score a site's models on its test data, and choose one.
+
+    Attributes:
+        default: the kind that is chosen unless another is clearly better.
+        baseline_path: if given, the local-only model is first fitted into this file.
+    """
+
+    architecture_id: str
+    data_path: str
+    candidates: tuple[Candidate, ...]
+    default: str
+    baseline_path: str = ""
+    device: str = "cpu"
+    manifest: bytes = field(default=b"", repr=False)
+    recipe: RecipeRun | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class PredictJob:
     """Classify a person's samples: an .npz whose `inputs` are (samples, channels, height, width), or one image.
 
@@ -619,6 +664,7 @@ Job = (
     | OwnProbeJob
     | EvaluateJob
     | CompareJob
+    | SiteScoreJob
     | PredictJob
     | InitialModelJob
     | StatisticJob
@@ -637,6 +683,7 @@ Result = (
     | OwnProbeResult
     | EvaluateResult
     | CompareResult
+    | SiteScores
     | PredictResult
     | InitialModelResult
     | StatisticResult
@@ -715,9 +762,11 @@ WorkerMessage = Hello | RunJob | Progress | JobDone | JobRefused
 
 WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(OptimiserStep, ServerOptimiser, ScoreJob, ScoreResult),
+    SiteTraining,
     *(LookAhead, Memory, TrainJob, RuleSettings, AggregateJob, PublicProbe, ProbeSamples, MatrixJob, UpdateMatrixJob),
     *(Noise, UnsettledJob, UnsettledResult, OwnProbeJob, EvaluateJob, PredictJob),
     *(InitialModelJob, TrainResult, AggregateResult, MatrixResult, OwnProbeResult, EvaluateResult, PredictResult),
+    *(Candidate, SiteScoreJob, SiteScores, ModelMetrics),
     *(CompareJob, CompareResult, Comparison, Score, CalibrationBin, BestAlone),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation, Sandbox),

@@ -110,8 +110,14 @@ RETIRED = {
         "squared_distance": "fl.train.fitting",
     },
     "fl.methods.prior_rows": {
+        "LOCAL_TRAININGS": "fl.train.settings",
+        "PLAIN": "fl.train.settings",
         "PROTOTYPES": "fl.methods.paa",
         "SIMILARITIES": "fl.methods.paa",
+    },
+    "fl.recipes.own_model": {
+        "RoundOptions": "_compat.names.node.site_training",
+        "train_round": "_compat.names.node.site_training",
     },
     "fl.serving.export": {
         "FORMATS": "_compat.names.fl.serving_export",
@@ -151,9 +157,11 @@ RETIRED = {
     },
     "fl.train.local": {
         "DOUBT": "fl.train.fitting",
+        "LABEL_SMOOTHING": "fl.train.settings",
         "MICRONATS": "fl.scoring.evaluation",
         "Objective": "fl.train.fitting",
         "fit": "fl.train.fitting",
+        "regularised": "_compat.names.node.site_training",
     },
     "node.audit.reexecution": {
         "COPY_BYTES": "_compat.names.node.audit_reexecution",
@@ -281,6 +289,13 @@ RETIRED = {
         "differing": "_compat.names.duties.duties_validator",
         "training_job": "node.duties.client",
     },
+    "node.duties.local_baseline": {
+        "LARGE_MODEL_BYTES": "fl.train.settings",
+        "MIN_RESNET_STEPS": "fl.train.settings:RESNET_WARM_UP_STEPS",
+        "MIN_STEPS": "fl.train.settings:WARM_UP_STEPS",
+        "first_job": "_compat.names.node.site_training",
+        "regularised_job": "_compat.names.node.site_training",
+    },
     "node.duties.runner": {
         "Participant": "node.duties.runner:DutyRunner",
     },
@@ -296,6 +311,9 @@ RETIRED = {
         "MAX_SHOWN": "node.config.toml_file",
         "Probe": "node.experiments.file:ProbeOptions",
         "REMEDIES": "node.config.toml_file",
+    },
+    "node.experiments.run_task": {
+        "min_steps": "_compat.names.node.site_training",
     },
     "node.experiments.task": {
         "NUMERIC_TARGET": "node.tasks.conflicts",

@@ -86,6 +86,10 @@ class ModuleRecipe:
         )
         return metric_numbers(self._code.evaluate(model, samples, self._call))
 
+    def warn(self, text: str) -> None:
+        """Pass a warning to the node's log and status."""
+        alert(text)
+
     def _begin(self, path: Path | None, config: Config) -> None:
         self._built = self._built or own_network(self._code, config.settings)
         site = (config.state, path, path.stat().st_mtime_ns if path and path.is_file() else None)

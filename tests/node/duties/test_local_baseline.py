@@ -10,6 +10,8 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.duties.local_baseline import MAX_WAITING, Controls, Trained
 from bflnode.node.runtime.node import Node
+from bflnode.node.workers.trainer import Trainer
+from bflnode.node.workers.worker_protocol import TrainJob
 from tests.node.networks import eventually
 from tests.node.nodes import opened, running, small_network, until_done
 
@@ -39,6 +41,7 @@ async def test_each_round_has_the_control_and_the_global_accuracy_beside_its_own
         for entry in entries():
             accuracies = (entry.received_accuracy, entry.post_accuracy, entry.control_accuracy, entry.global_accuracy)
             assert all(accuracy is not None and 0.0 <= accuracy <= 1.0 for accuracy in accuracies)
+            assert entry.control_accuracy > 0.6
 
 
 async def test_the_control_has_a_process_of_its_own_with_lower_priority(tmp_path: Path) -> None:
@@ -80,3 +83,18 @@ async def test_a_slow_machine_leaves_rounds_out_instead_of_piling_them_up(tmp_pa
             controls.note(trained(node, number))
         assert controls._receive.statistics().current_buffer_used == MAX_WAITING
         assert controls._receive.receive_nowait().slot.number == 4, "the oldest rounds are skipped"
+
+
+@pytest.mark.slow
+async def test_a_private_tasks_baseline_runs_adam_at_its_usual_rate(tmp_path, monkeypatch):
+    jobs, run = [], Trainer.run
+
+    async def recorded(trainer, job, *arguments, **options):
+        jobs.append(job)
+        return await run(trainer, job, *arguments, **options)
+
+    monkeypatch.setattr(Trainer, "run", recorded)
+    async with running(small_network(tmp_path, validators=1, control=True, agreed={"epsilon": 2}).homes) as [node]:
+        await eventually(lambda: any(entry.control_accuracy is not None for entry in node.journal.entries()))
+    rates = [(job.noise is not None, job.learning_rate) for job in jobs if isinstance(job, TrainJob)]
+    assert rates == [(True, 1.0), (False, 0.001)]

@@ -1,15 +1,13 @@
-"""Small sites take more steps by default, unless the requester has chosen how they train."""
+"""Small sites take more steps by default, unless the requester has chosen how long they train."""
 
-import numpy as np
 import pytest
 import tomli_w
 
 from bflnode.consensus.chain.edition import rules_of
-from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.methods.prior_rows import PriorRows
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import regularised
+from bflnode.fl.train.settings import SiteTraining
 from bflnode.node.config.home import Home
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.run_task import with_task_defaults
@@ -17,11 +15,16 @@ from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.node.tasks.venues import TESTNET
 from tests.node.command_line import run
+from tests.node.nodes import by_command, running, small_network
 
 
 @pytest.mark.parametrize(
     ("given", "edition", "steps"),
     [
+        ({"training": {"epochs": 5}}, 7, 20),
+        ({"training": {"learning_rate": 0.01, "batch_size": 8}}, 7, 20),
+        ({"training": {"epochs": 4}}, 7, 0),
+        ({"min_steps": 0}, 7, 0),
         ({}, 6, 20),
         ({}, 5, 0),
         ({"min_steps": 0}, 6, 0),
@@ -40,15 +43,32 @@ def test_tasks_and_experiments_have_the_same_default(tmp_path, given, edition, s
     assert with_task_defaults(PriorRows(**entry.settings), experiment, entry, is_tabular=False).min_steps == steps
 
 
-@pytest.mark.parametrize(("flags", "steps"), [((), 20), (("--epochs", 5), 0), (("--rule", "paa"), 0)])
-def test_a_flag_keeps_its_meaning_even_with_the_default_value(tmp_path, flags, steps):
+@pytest.mark.parametrize(
+    ("flags", "steps"), [((), 20), (("--epochs", 5), 20), (("--epochs", 4), 0), (("--rule", "paa"), 0)]
+)
+def test_a_flag_with_the_default_value_changes_nothing(tmp_path, flags, steps):
     assert run("testnet", "init", "-o", tmp_path / "net", "-v", 2, *flags).exit_code == 0
     assert Home(tmp_path / "net" / "node0").load_genesis().tasks[0].terms.min_steps == steps
 
 
 @pytest.mark.parametrize(("samples", "epochs", "shifts"), [(10, 20, False), (129, 7, False), (400, 5, True)])
 def test_only_small_sites_add_epochs(samples, epochs, shifts):
-    data = LabelledData(np.zeros((samples, 1, 16, 16), np.uint8), np.zeros(samples, np.int64), ("a", "b"))
     network = architecture("cnn/1x16x16/2")
-    config = regularised(TrainingConfig(), network, data, image_shifts="auto", smooths_labels=True, min_steps=20)
+    config = SiteTraining(image_shifts="auto", min_steps=20).configured(TrainingConfig(), network, samples)
     assert (config.epochs, config.shifts_images) == (epochs, shifts)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("edition", "steps"), [(6, 0), (7, 20)])
+async def test_a_dry_run_and_task_show_print_the_resolved_settings(tmp_path, edition, steps):
+    file = tmp_path / "task.toml"
+    file.write_text('name = "a"\narchitecture = "mlp/1x8x8/10"\nreward = 0.1\ntraining.learning_rate = 0.01')
+    expected = "epochs 5, batch size 64, learning rate 0.01; "
+    expected += f"regularised; image shifts auto; local label prior; min_steps {steps}"
+    homes = small_network(tmp_path, validators=1, edition=edition, epochs=5, learning_rate_micro=10_000).homes
+    async with running(homes) as [node]:
+        planned = (await by_command(node, "task", "publish", file, "--dry-run")).output
+        shown = (await by_command(node, "task", "show", 0)).output
+    assert expected in planned
+    assert expected in shown
+    assert ("Set min_steps = 20 to keep it" in planned) == (edition == 6)

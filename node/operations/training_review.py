@@ -1,0 +1,41 @@
+"""A task's resolved training settings, and the warnings about them, for `task publish` and `task show`."""
+
+import json
+from collections.abc import Iterator
+
+from bflnode.consensus.chain.edition import Rules
+from bflnode.consensus.chain.specification import Combination, TaskSpecification
+from bflnode.consensus.chain.terms import Terms, is_masked
+from bflnode.consensus.codec.record_json import RecordJsonError, parse_record
+from bflnode.fl.train.clipping import variances
+from bflnode.node.api.learning_types import Task
+from bflnode.node.task_profile import training_text
+from bflnode.node.tasks.assembly import lost_steps_warning
+from bflnode.node.tasks.publish import Draft
+
+_BY_DISTANCE = (Combination.KRUM, Combination.MULTI_KRUM, Combination.NORM_CLIPPING)
+
+
+def training_facts(task: Task) -> list[tuple[str, object]]:
+    """The line on local training, derived from the task's records so that a node of any version can be asked."""
+    try:
+        specification = parse_record(TaskSpecification, json.dumps(task["specification"]), "specification")
+        terms = None if task["terms"] is None else parse_record(Terms, json.dumps(task["terms"]), "terms")
+    except RecordJsonError:
+        return [("local training", "has settings that this version does not know: update bflnode")]
+    text = training_text(specification, terms)
+    return [("local training", text)] if text else []
+
+
+def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
+    """Warnings about a draft that is published under these rules."""
+    if draft.settings is not None and (warning := lost_steps_warning(draft.settings, rules)):
+        yield warning
+    recipe = draft.model.manifest.recipe
+    if recipe is None or not variances(recipe.statistics):
+        return
+    remedy = "If a BatchNorm layer sees raw values, such as incomes, divide them by a constant first."
+    if is_masked(draft.body.terms):
+        yield f"Secure aggregation cannot sum the variance of a standard deviation above about 8,000. {remedy}"
+    if draft.body.specification.combination in _BY_DISTANCE:
+        yield f"Krum and norm clipping compare BatchNorm statistics too, and large ones hide the weights. {remedy}"

@@ -223,6 +223,8 @@ class Terms(Record):
     min_steps: Annotated[int, Between(0, 1000)] = 0
     """A client whose epochs have fewer optimiser steps adds epochs. Consensus never reads it."""
     recipe_training: RecipeTraining = RecipeTraining.LOOP
+    serves_best_model: bool = False
+    """Whether sites predict with their best model by default. The chain sets it, and consensus never reads it."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -269,6 +271,7 @@ def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
         terms = replace(terms, sums=replace(terms.sums, version=SECOND_TREE_VERSION))
     return replace(
         terms,
+        serves_best_model=rules.serves_best_model and not is_analysis(terms),
         has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0,
         input_version=CORRECTED_INPUT_VERSION if rules.has_input_versions and terms.schema == NO_BLOB else 0,
     )
@@ -295,6 +298,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "optimiser": rules.has_server_optimisers,
         "selection": rules.has_selection,
         "recipe_training": rules.has_own_models,
+        "serves_best_model": rules.serves_best_model,
         "screen": rules.screens_updates,
         "local_training": rules.has_regularised_training,
         "min_steps": rules.has_regularised_training,

@@ -215,8 +215,14 @@ class Importance:
 
 
 def importances(model: Tensors, columns: Sequence[str]) -> list[Importance]:
-    """The importance of each of the schema's columns in the finished trees, the most important first."""
+    """The importance of each of the schema's columns in the finished trees, the most important first.
+
+    Raises:
+        ValueError: the trees split on encoded inputs instead of columns, as a local-only model's do.
+    """
     forest = Forest.of(model)
+    if len(forest.edges) > len(columns):
+        raise ValueError("these trees split on encoded inputs, not on columns: use the task's global model")
     counts = (model["splits.gain"] > 0) & np.reshape(forest.leaves.any(axis=(1, 2)), (-1, 1))
     used = forest.split_columns[counts]
     gains, splits = np.bincount(used, model["splits.gain"][counts], len(columns)), np.bincount(used, None, len(columns))

@@ -4,7 +4,7 @@ The choice is made by cross-validation on the training rows, so the test rows gi
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from importlib.util import find_spec
 from typing import Any
@@ -13,12 +13,17 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import Inputs, LabelledData, as_float
+from bflnode.fl.models import forest
+from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.scoring.comparison import BaselineName, Comparison, Outputs, compare, with_best_alone
 from bflnode.fl.scoring.decision_rule import ModelFunction
 from bflnode.fl.scoring.evaluation import sample_losses
 from bflnode.fl.sums.heads import blend
 from bflnode.fl.sums.local import local_only
 from bflnode.fl.sums.scoring import BLOCK_ROWS, linear_outputs
+from bflnode.fl.tensors.weights import Tensors, read_table, serialize
+
+from .baseline_trees import storable_settings, tree_tensors
 
 MIN_UNITS = 200
 """With fewer rows or persons, trees have few leaves, and validation cannot tell two models apart."""
@@ -48,11 +53,13 @@ class Baseline:
         linear: ridge logistic or linear regression.
         boosting: None unless it had the lower validation loss.
         note: why boosting was not tried, or saw only a sample of the rows; otherwise empty.
+        weights: the better model's canonical weights; see `baseline_network`.
     """
 
     linear: ModelFunction
     boosting: ModelFunction | None = None
     note: str = ""
+    weights: bytes = field(default=b"", repr=False)
 
     @property
     def name(self) -> BaselineName:
@@ -71,18 +78,31 @@ def fit_baseline(train: LabelledData, *, is_blended: bool = False) -> Baseline:
 
     With `is_blended` the rows are embeddings, and the baseline is the site's blend without the global head.
     """
+    tensors = blend.local_only(train) if is_blended else local_only(train)
+    linear = Baseline(partial(linear_outputs, tensors), weights=serialize(tensors))
     if is_blended:
-        return Baseline(partial(linear_outputs, blend.local_only(train)))
-    linear = fit_linear(train)
+        return linear
     if obstacle := boosting_obstacle(train):
-        return Baseline(linear, note=f"boosting was not tried, because {obstacle}")
+        return replace(linear, note=f"boosting was not tried, because {obstacle}")
     sample = sampled(train, MAX_CELLS)
     note = f"boosting used {len(sample):,} of {len(train):,} training rows" if len(sample) < len(train) else ""
     folds = validation_folds(sample)
     iterations, losses = tuned_boosting(folds)
     if losses.mean() >= validation_losses(fit_linear, folds).mean():
-        return Baseline(linear, note=note)
-    return Baseline(linear, _Boosting(sample).grow(iterations), note)
+        return replace(linear, note=note)
+    if (trees := _Boosting(sample).stored(iterations)) is None:
+        return replace(linear, note=note)
+    return Baseline(linear.linear, partial(forest.forest_outputs, trees), note, serialize(trees))
+
+
+def baseline_network(task: Architecture, weights: bytes) -> Architecture:
+    """The `linear` or `trees` architecture of a fitted baseline's weights, for a task with any architecture."""
+    shapes = {spec.name: spec.shape for spec in read_table(weights).tensors}
+    sizes = f"{'x'.join(map(str, task.input_shape))}/{task.classes}"
+    if "splits.column" not in shapes:
+        return architecture(f"linear/{sizes}")
+    trees, nodes = shapes["splits.column"]
+    return architecture(f"{forest.TREES}/{sizes}/{trees}x{nodes.bit_length()}")
 
 
 def fit_linear(train: LabelledData) -> ModelFunction:
@@ -94,6 +114,8 @@ def boosting_obstacle(train: LabelledData) -> str:
     """Why boosting cannot be validated on these rows; empty if it can."""
     if _units(train).max() + 1 < MIN_UNITS:
         return f"the site has fewer than {MIN_UNITS} training {'rows' if train.units is None else 'persons'}"
+    if train.classes > forest.MAX_CLASSES:
+        return f"the task has more than {forest.MAX_CLASSES} classes"
     return "" if find_spec("sklearn") else "scikit-learn is not installed"
 
 
@@ -163,6 +185,26 @@ class _Boosting:
             with _one_thread():
                 self._model.set_params(max_iter=iterations).fit(self._rows, outcomes)
         return self._outputs
+
+    def stored(self, iterations: int) -> Tensors | None:
+        """Fit within the limits of a `trees` model, and return its tensors; None if there is nothing to learn."""
+        if self._model is None:
+            return None
+        scores = forest.score_count(self._classes)
+        settings = storable_settings(iterations, scores)
+        self._model.set_params(**settings)
+        self.grow(settings["max_iter"])
+        weight, bias = np.zeros((self._classes, scores), np.float32), np.zeros(self._classes, np.float32)
+        if self._classes == 1:
+            weight[:], bias[:] = self._scale, self._centre
+        else:
+            present = self._model.classes_
+            scored = present if len(present) > 2 else present[1:]
+            weight[scored, np.arange(len(scored))] = 1
+            bias[:] = np.log(0.5 / len(self._outcomes))  # about half a row for a class that the training rows lack
+            bias[present] = 0
+        trees = tree_tensors(self._model, self._varies, self._classes)
+        return trees | {"decision.weight": weight, "decision.bias": bias}
 
     def _outputs(self, inputs: Inputs) -> Outputs:
         outputs = np.zeros((len(inputs), self._classes))

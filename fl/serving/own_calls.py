@@ -11,11 +11,13 @@ import numpy as np
 import torch
 from torch import nn
 
+from bflnode.fl.models.architectures import MASKED_BIAS
 from bflnode.fl.models.inference import as_tensor, forward_in_batches, repeatable_torch
 from bflnode.fl.models.own_network import OwnClassifier, OwnModelError
 from bflnode.fl.tensors.bundles import unbundled
 from bflnode.fl.tensors.weights import Tensors
-from bflnode.fl.train.own_site import OwnSite, Response
+from bflnode.fl.train.own_data import uniform_batches
+from bflnode.fl.train.own_site import OwnSite, Response, evaluate_model
 from bflnode.fl.train.prior import WithPrior, folded_tensors, with_prior
 
 from .program import ABOUT, EXAMPLES, Signature, exported_file
@@ -29,6 +31,42 @@ def predict(site: OwnSite, tensors: Tensors, *, counts: Sequence[int]) -> Respon
     module = _module(site, parts["model"], counts).to(site.config.device)
     with repeatable_torch(site.config.threads):
         return {}, {"outputs": forward_in_batches(module, module, inputs)}
+
+
+def assess(site: OwnSite, tensors: Tensors, *, counts: Sequence[int]) -> Response:
+    """The recipe's own metrics, and the test samples' `logits` and `labels`, or with an own loss their `losses`."""
+    test = site.data("test")
+    arrays: dict[str, Any] = {} if test.units is None else {"units": np.unique(test.units, return_inverse=True)[1]}
+    with repeatable_torch(site.config.threads), torch.no_grad():
+        if site.network.head is None:
+            return evaluate_model(site, tensors)[0], arrays | {"losses": _sample_losses(site, tensors)}
+        module = _module(site, tensors, counts).to(site.config.device)
+        arrays |= {"logits": forward_in_batches(module, module, test.inputs), "labels": test.labels}
+        return {"metrics": _own_metrics(site, module) if site.has_evaluate else {}}, arrays
+
+
+def _sample_losses(site: OwnSite, tensors: Tensors) -> Any:
+    """Empty if the loss needs whole batches, as one that squeezes its arguments or contrasts samples does."""
+    device = site.config.device
+    module = site.network.with_tensors(tensors).to(device).eval()
+    assert module.own_objective is not None, "a model without a head has its own loss"
+    losses = []
+    for inputs, targets in uniform_batches(site.data("test"), 1):
+        try:
+            loss = module.own_objective(module, as_tensor(inputs).to(device), torch.from_numpy(targets).to(device))
+        except (ValueError, RuntimeError, IndexError):
+            return np.zeros(0, np.float32)
+        losses.append(loss.item())
+    return np.array(losses, np.float32)
+
+
+def _own_metrics(site: OwnSite, module: OwnClassifier | WithPrior) -> dict[str, float]:
+    """The recipe's `evaluate` expects its own class, so a hook adds the prior."""
+    if not isinstance(module, WithPrior):
+        return site.own_metrics(module.eval().model)
+    classifier, log_prior = cast(OwnClassifier, module.classifier), module.log_prior.clamp(min=MASKED_BIAS)
+    with classifier.decision.register_forward_hook(lambda _, __, logits: logits + log_prior):
+        return site.own_metrics(classifier.eval().model)
 
 
 def personalise(site: OwnSite, tensors: Tensors, *, counts: Sequence[int]) -> Response:

@@ -1,19 +1,23 @@
 """Applies and exports an own model in its recipe's process, and so in its sandbox. This process needs no torch."""
 
 import io
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.samples import DatasetError, as_float, read_npz
 from bflnode.fl.loaders.datasets import PREDICTION_INPUTS
 from bflnode.fl.recipes.installation import RecipeConfig, RecipeError
-from bflnode.fl.recipes.learner import RecipeLearner
-from bflnode.fl.recipes.own_model import run_on_module
+from bflnode.fl.recipes.learner import RecipeLearner, defined_metrics
+from bflnode.fl.recipes.own_model import class_counts, run_on_module
+from bflnode.fl.recipes.runner.channel import Failure
 from bflnode.fl.scoring.comparison import Outputs
+from bflnode.fl.scoring.model_choice import Errors
+from bflnode.fl.scoring.site_scores import Assessment
 from bflnode.fl.tensors.bundles import bundled
 from bflnode.fl.tensors.weights import Tensors, parse, serialize
 
@@ -35,14 +39,42 @@ class RecipeRun:
     dataset: str
     path: Path | None
 
+    def class_counts(self) -> tuple[int, ...]:
+        """The training samples of each class; empty without a dataset, or for a model without classes."""
+        module = self.learner.spec.module
+        if self.path is None or module is None or not module.classes:
+            return ()
+        return class_counts(self.learner.installation, self.path, self.config)
+
 
 @dataclass(frozen=True, slots=True)
 class OwnModel:
-    """Weights of an own model, with a label prior if there are `counts`. Methods raise `RecipeError`."""
+    """Weights of an own model, with a label prior of `counts`, or else any `rates`. Methods raise `RecipeError`."""
 
     run: RecipeRun
     tensors: Tensors
     counts: tuple[int, ...] = ()
+    rates: ClassRates | None = None
+
+    @property
+    def _prior(self) -> tuple[float, ...]:
+        return self.counts or (self.rates.values if self.rates else ())
+
+    def assess(self) -> Assessment:
+        """Test the model on the dataset's test split."""
+        counts = self.counts or self.run.class_counts()
+        response, arrays = self._call("assess", self.tensors)
+        try:
+            metrics, units = defined_metrics(response), arrays.get("units")
+            if not counts:
+                losses = arrays["losses"].astype(np.float64)
+                errors = Errors(losses) if len(losses) and np.isfinite(losses).all() else None
+                return Assessment(metrics, int(response["samples"]), errors, units)
+            logits = np.nan_to_num(arrays["logits"], nan=0.0).astype(np.float64)
+            found = Assessment.of_logits(logits, arrays["labels"].astype(np.int64), ClassRates.of_counts(counts), units)
+        except (Failure, LookupError, TypeError, ValueError) as error:
+            raise RecipeError("the model's test results are malformed: try it with `bflnode recipe check`") from error
+        return replace(found, metrics=metrics | found.metrics)
 
     def outputs(self, inputs: NDArray[Any]) -> NDArray[Any]:
         """The module's output for each sample."""
@@ -71,7 +103,7 @@ class OwnModel:
 
     def personalised_weights(self) -> bytes:
         """Canonical weights that include the label prior."""
-        weights = serialize(self._call("personalise", self.tensors)[1] if self.counts else self.tensors)
+        weights = serialize(self._call("personalise", self.tensors)[1] if self._prior else self.tensors)
         parse(weights, self.run.learner.spec.table)
         return weights
 
@@ -91,7 +123,7 @@ class OwnModel:
     def _call(self, name: str, tensors: Tensors, **arguments: object) -> tuple[dict[str, Any], Tensors]:
         run, function = self.run, f"{__package__}.own_calls:{name}"
         installation = run.learner.installation
-        return run_on_module(installation, function, run.config, run.path, tensors, counts=self.counts, **arguments)
+        return run_on_module(installation, function, run.config, run.path, tensors, counts=self._prior, **arguments)
 
 
 def read_model_inputs(path: Path) -> Unlabelled:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
+from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.samples import Inputs, LabelledData
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.forest import forest_outputs
@@ -32,12 +33,14 @@ class SiteModel:
         is_newton: fitted by Newton's method, and personalised by `sums.local.fine_tuned`; trees by their intercept.
         is_fitted: otherwise, whether `own_model` personalises it instead of the label prior.
         is_blended: a head from class means, personalised by `sums.heads.blend`; this overrides the other two.
+        rates: the class rates for weights that assume equal ones. They apply only without training data.
     """
 
     network: Architecture
     is_newton: bool
     is_fitted: bool
     is_blended: bool = False
+    rates: ClassRates | None = None
 
     @property
     def personalises_weights(self) -> bool:
@@ -55,10 +58,30 @@ class SiteModel:
         adapt = with_site_intercept if self.network.trees else blended if self.is_blended else fine_tuned
         return serialize(adapt(parse(weights, self.network.table), train))
 
+    @property
+    def is_fine_tuned(self) -> bool:
+        """Whether personalising changes the weights, instead of only adding the label prior."""
+        return self.personalises_weights or self.is_fitted
+
+    def with_rates(self, weights: bytes) -> bytes:
+        """Canonical weights with any `rates` in the head's bias."""
+        if self.rates is None:
+            return weights
+        tensors = parse(weights, self.network.table)
+        offsets = self.rates.logit_offsets(ClassRates.equal(self.network.classes))
+        return serialize(tensors | {"decision.bias": tensors["decision.bias"] + offsets})
+
+    def applied(self, weights: bytes, train: LabelledData | None = None) -> tuple[bytes, ModelFunction]:
+        """`function`, and the weights that identify it: those after any fine-tuning, and before any class rates."""
+        if train is None or not self.is_fine_tuned:
+            return weights, self.function(weights, train)
+        tuned = self.personalised(weights, train)
+        return tuned, self.function(tuned) if self.personalises_weights else self.function(weights, train)
+
     def function(self, weights: bytes, train: LabelledData | None = None) -> ModelFunction:
         """The model with these canonical weights, personalised if training data is given."""
         if self.personalises_weights:
-            chosen = weights if train is None else self.personalised(weights, train)
+            chosen = self.with_rates(weights) if train is None else self.personalised(weights, train)
             return partial(forest_outputs if self.network.trees else linear_outputs, parse(chosen, self.network.table))
         from bflnode.fl.models.inference import logits, repeatable_torch
 
@@ -75,6 +98,8 @@ class SiteModel:
         """The same model as a torch module, which can be exported."""
         from bflnode.fl.train.local import predicting
 
-        if self.personalises_weights and train is not None:
+        if train is None:
+            weights = self.with_rates(weights)
+        elif self.personalises_weights:
             weights, train = self.personalised(weights, train), None
         return predicting(self.network, weights, train, is_fitted=self.is_fitted)

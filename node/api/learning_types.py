@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
 from .selection_types import Selection
+from .site_model_types import AppliedModel, SiteModels
 
 Json: TypeAlias = dict[str, Any]
 """A record of the chain: its fields by name, those that have their default left out."""
@@ -743,6 +744,10 @@ class Model(Consequences):
     memory: Memory | None
     has_missed_round: NotRequired[bool]
     """True if `memory` is a personalised model, and the node's update of the last round is missing or rejected."""
+    site: NotRequired[SiteModels]
+    """Only for the node's current model of a task, and only for the node's owner."""
+    applied: NotRequired[AppliedModel]
+    """Only in the output of a command that predicts, evaluates or exports."""
     is_stored: bool
     path: str | None
     size_bytes: int | None

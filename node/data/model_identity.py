@@ -7,6 +7,8 @@ import json
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
+from bflnode.node.api.site_model_text import applied_text
+
 if TYPE_CHECKING:
     from bflnode.node.api.learning_types import Model
 
@@ -20,6 +22,14 @@ def identity_text(model: "Model") -> str:
     """One line that is safe in a terminal and in a spreadsheet cell."""
     task = f"{json.dumps(model['task_name'])} ({model['task'][:12]})"
     return f"task {task}, round {model.get('round', 'unknown')}, model {model['id']}"
+
+
+def origin_text(model: "Model") -> str:
+    """`identity_text`, followed by the weights that were applied unless they are just that model's."""
+    applied = model.get("applied")
+    if applied is None or (applied["id"] == model["id"] and applied["class_rates"] in (None, "equal")):
+        return identity_text(model)
+    return f"{identity_text(model)}; applied: {applied_text(applied)}"
 
 
 def identity_headers(model: "Model") -> tuple[tuple[str, str], ...]:

@@ -7,21 +7,21 @@ from typing import Any
 from bflnode.fl.serving.predictions import Predictions
 from bflnode.node.api.learning_types import Model
 
-from .model_identity import identity_json, identity_text
+from .model_identity import identity_json, origin_text
 
 
 @dataclass(frozen=True, kw_only=True)
 class PredictionFile(Predictions):
-    """Predictions with the additional JSON key `model`, and the last CSV column `predicted by`."""
+    """Predictions with the additional JSON keys `model` and `applied`, and the last CSV column `predicted by`."""
 
     model: Model
 
     def records(self) -> Iterator[dict[str, Any]]:
         """One record per sample, in order."""
         identity = identity_json(self.model)
-        return ({**record, "model": identity} for record in super().records())
+        return ({**record, "model": identity, "applied": self.model.get("applied")} for record in super().records())
 
     def _cells(self) -> Iterator[list[object]]:
-        rows, identity = super()._cells(), identity_text(self.model)
+        rows, identity = super()._cells(), origin_text(self.model)
         yield [*next(rows), "predicted by"]
         yield from ([*row, identity] for row in rows)

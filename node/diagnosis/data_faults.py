@@ -1,4 +1,4 @@
-"""Faults of a home's datasets, encoders and recipes, for `doctor` and the debug dump. No recipe is run."""
+"""Faults of a home's datasets, models, encoders and recipes, for `doctor` and the debug dump. No recipe is run."""
 
 import shutil
 from collections.abc import Iterator
@@ -12,11 +12,14 @@ from bflnode.fl.encoders import load_encoder
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.tables.schemas.labels import doubtful_classes
+from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.formatting import short
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.outputs.personal_models import RESTORE_ADVICE, DamagedModelError, stored_models
 from bflnode.node.privacy.owner.findings import findings
 from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.state.journal import Journal
@@ -25,7 +28,7 @@ from bflnode.storage.errors import StorageError
 
 @dataclass(frozen=True, slots=True)
 class DataFault:
-    """A fault of a `dataset`, an `encoder`, a `recipe` or `privacy`, or a kind of `Finding`, with the next step."""
+    """A fault of a `dataset`, `model`, `encoder`, `recipe` or `privacy`, or a kind of `Finding`, with the next step."""
 
     kind: str
     text: str
@@ -36,6 +39,7 @@ def data_faults(home: Home) -> list[DataFault]:
     """All faults; raises `HomeError` if the settings cannot be read."""
     store = DatasetStore.of(home)
     faults = [fault for name in store.names() for fault in _dataset_faults(store, name)]
+    faults += _model_faults(home)
     return [*faults, *_recipe_faults(RecipeStore(home), store.names()), *_privacy_faults(store)]
 
 
@@ -45,6 +49,20 @@ def recipe_access(home: Home) -> list[str]:
         return [f"recipe {one.name} ({one.digest[:12]}) {one.reach}" for one in RecipeStore(home).approvals()]
     except DatasetError:
         return []
+
+
+def _model_faults(home: Home) -> Iterator[DataFault]:
+    for stored in (*stored_models(home, PERSONALISED), *stored_models(home, LOCAL_ONLY)):
+        text = f"the {stored.kind} model of task {short(stored.task)}"
+        file = f"data/own/{short(stored.task)}*{stored.path.suffix}"  # a debug dump must not have the id
+        try:
+            stored.check()
+        except FileNotFoundError:  # the running node has replaced it
+            continue
+        except OSError as error:
+            yield DataFault("model", f"{text} cannot be read ({file}): {error.strerror}", "check disk and permissions")
+        except DamagedModelError:
+            yield DataFault("model", f"{text} is damaged ({file})", RESTORE_ADVICE)
 
 
 def _privacy_faults(store: DatasetStore) -> list[DataFault]:

@@ -11,7 +11,7 @@ Functions raise `HomeError` or `StorageError`; callers hold the home's lock.
 import json
 import os
 import shutil
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -177,14 +177,13 @@ def switch_chain(home: Home, continuation: Continuation) -> Home:
     has the old genesis without the closed WAL.
     """
     previous = _previous_home(home, continuation)
-    moved = (home.admission_file, choice_file(home), home.snapshots, home.joining_chain, home.evidence, home.rounds)
     with disk_errors(previous.root, "moving the old chain aside"):
         if home.load_genesis().chain_id != continuation.genesis.chain_id:
             _close_old_chain(home, previous)
             write_durably(home.genesis_file, continuation.to_bytes())
         if previous.root.exists() and not previous.chain.exists():
             write_durably(home.first_start_file, b"")
-            for path in filter(Path.exists, (*moved, home.blobs, home.signer_wal, home.chain)):
+            for path in filter(Path.exists, _chain_files(home)):
                 target = previous.root / path.relative_to(home.root)
                 shutil.move(path, target)
                 sync_folder(target.parent)
@@ -208,11 +207,30 @@ def _close_old_chain(home: Home, previous: Home) -> None:
         make_private_folder(folder)
         sync_folder(folder.parent)
     write_durably(previous.genesis_file, home.genesis_file.read_bytes())
-    shared = {*home.genesis_file.parent.iterdir(), home.shard, home.data_sets, home.privacy_ledger.parent}
-    for path in filter(Path.exists, shared - {home.admission_file, choice_file(home)}):
+    _link_shared(home, previous, [*home.genesis_file.parent.iterdir(), *home.chain.parent.iterdir()])
+
+
+def _chain_files(home: Home) -> tuple[Path, ...]:
+    """The files that belong to one chain, in the order in which they move."""
+    small = (home.admission_file, choice_file(home), home.snapshots, home.joining_chain, home.evidence, home.rounds)
+    return (*small, home.blobs, home.signer_wal, home.chain)
+
+
+def _link_shared(home: Home, previous: Home, paths: Iterable[Path]) -> None:
+    """Link what does not move, so that the old home predicts as before, and withdrawals reach it."""
+    unshared = {*_chain_files(home), previous.root.parent, home.first_start_file, home.scratch}
+    for path in filter(Path.exists, set(paths) - unshared):
         link = previous.root / path.relative_to(home.root)
-        if not link.exists():
+        if not os.path.lexists(link):
             link.symlink_to(os.path.relpath(path.resolve(), link.parent.resolve()))
+
+
+def link_previous_homes(home: Home) -> None:
+    """Add the links to personalised models and recipes that a continuation before format 7 left out."""
+    data = home.chain.parent
+    for chain in data.glob("previous/*/data/chain"):
+        with disk_errors(chain.parent, "linking the old chain's home"):
+            _link_shared(home, Home(chain.parent.parent), [home.own_models, home.test_set, data / "recipes"])
 
 
 def _require_local_key(home: Home) -> None:

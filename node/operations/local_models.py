@@ -14,16 +14,26 @@ from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api.client import fetch_model
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.learning_types import Model, Task
+from bflnode.node.api.site_model_text import choice_text, status_text
+from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, PERSONALISED
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.outputs.personal_models import (
+    RESTORE_ADVICE,
+    DamagedModelError,
+    StoredModel,
+    read_latest_model,
+)
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.state.privacy_ledger import bound_dataset
 from bflnode.node.workers.worker_protocol import Memory
 
 from .errors import OperationError
+from .results import fetch_result
+from .waiting import Notify
 
 FETCH_WAIT_S = 10.0
 """How long a running node is given to fetch the model that it trains from next: a learning round has just ended."""
@@ -75,6 +85,61 @@ def stored_memory(found: Model, *, is_wanted: bool | None) -> Memory | None:
         )
     is_used = found["has_prior"] if is_wanted is None else is_wanted
     return Memory(**found["memory"]) if found["memory"] and is_used else None
+
+
+def chosen_kind(found: Model, which: str, notify: Notify) -> str:
+    """The kind of model for a value of `--which`, by default the one in service, with the warnings that concern it.
+
+    Returns:
+        Empty for the site's default model, unless that was asked for by name.
+    """
+    if which and which not in CHOICES:
+        raise OperationError(f"there is no model {which!r}: choose from {', '.join(CHOICES)}")
+    if which == PERSONALISED and not found["has_prior"]:
+        raise OperationError(f"the sites of this task have no personalised model: choose {GLOBAL} or {BEST_MODEL}")
+    if (site := found.get("site")) is None:
+        if which in (BEST_MODEL, LOCAL_ONLY):
+            raise OperationError(f"the node does not report its {which} model: restart it with this version")
+        return which
+    for warning in site["warnings"] if not which else site["warnings"][: site["is_uninformative"]]:
+        notify(warning)
+    if which not in ("", BEST_MODEL):
+        return which
+    kind = site["best"] if which else site["served"]
+    if kind != site["default"]:
+        notify(choice_text(site))
+    elif site["status"] == "failed" or (which and site["status"] != "scored"):
+        notify(status_text(site))
+    return "" if kind == site["default"] else kind
+
+
+def global_model(home: Home, found: Model, notify: Notify) -> Model:
+    """The result of a model's task, on this disk."""
+    if "site" in found and found["site"]["result"] == found["id"]:
+        return found
+    with open_reader(home) as reader:
+        return fetch_result(reader, found["task"], "", notify)
+
+
+def site_weights(home: Home, found: Model, kind: str) -> tuple[StoredModel, bytes] | None:
+    """The stored personalised or local-only model of a task, checked against its id; None if there is none."""
+    try:
+        return read_latest_model(home, kind, found["task"])
+    except DamagedModelError as error:
+        raise OperationError(f"{error}: {RESTORE_ADVICE}; --no-memory uses the shared model") from error
+    except OSError as error:
+        raise OperationError(f"cannot read {error.filename}: {error.strerror}: check disk and permissions") from error
+
+
+def local_model(home: Home, found: Model) -> tuple[StoredModel, bytes]:
+    """`site_weights` of the local-only model, which must exist."""
+    if stored := site_weights(home, found, LOCAL_ONLY):
+        return stored
+    if "site" in found and found["site"]["status"] in ("training", "pending"):
+        remedy = "try again when `bflnode model list` shows the final scores"
+    else:
+        remedy = "a withdrawal deletes it, and only a site with `training.control` makes one; see `bflnode model list`"
+    raise OperationError(f"this home has no local-only model of the task: {remedy}")
 
 
 def own_data(home: Home, found: Model) -> Path:

@@ -6,8 +6,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Self
 
 from bflnode.consensus.codec.keys import parse_account
+from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import ModuleSpec, Preprocessing
 from bflnode.fl.data.samples import Inputs, LabelledData, concatenated, load_shard, numbered_classes
 from bflnode.fl.images.labels import LabelOptions
@@ -15,23 +17,25 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_processes
 from bflnode.fl.recipes.own_model import Measured, class_counts, evaluate_model
 from bflnode.fl.scoring.decision_rule import ModelFunction
+from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.serving.own_model import OwnModel, RecipeRun
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.api.learning_types import Model
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.data.datasets import read_data, recipe_input
-from bflnode.node.data.model_files import checked_model, content_id, own_module, task_model_of
+from bflnode.node.data.model_files import assumes_equal_rates, own_module, task_model_of
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.privacy_ledger import bound_dataset
 
 from .errors import OperationError
-from .local_models import dataset_file, stored_memory
-from .predictor import Predictor, choose_predictor, remembered_weights
+from .local_models import dataset_file
+from .predictor import Predictor, choose_predictor, chosen_weights, wanted_kind
 from .waiting import Notify
 
 
@@ -60,6 +64,16 @@ class OwnPredictor(Predictor):
         """A recipe's task prescribes none, so this is the local dataset's."""
         return (self.dataset or self.model.manifest).preprocessing
 
+    def with_rates(self, rates: ClassRates | None) -> Self:
+        """The same shared weights for other class rates; None leaves them as they are."""
+        return replace(self, rates=rates, own=replace(self.own, rates=rates))
+
+    def test_metrics(self) -> tuple[Metrics, int]:
+        """The metrics on the local dataset's test split, and its size."""
+        data_path(self.own.run)
+        found = self.own.assess()
+        return found.metrics, found.samples
+
     def function(self) -> ModelFunction:
         """The function from inputs to logits."""
         return self.own.logits
@@ -77,10 +91,11 @@ class OwnPredictor(Predictor):
 
     def export(self, content: bytes, form: str) -> bytes:
         """The model in a format that needs no bflnode; `content` is the shared model's file."""
+        rates = self._assumed_rates(content)
         about = {
-            "id": content_id(checked_model(content)[0]),
+            **self._about(content),
             "classes": self.spec.class_names or numbered_classes(self.spec.classes),
-            "is_personalised": any(self.to_json().values()),
+            "class_rates": None if rates is None else rates.to_json(),
             "input_shape": self.spec.input_shape,
         }
         return self.own.export(form, about)
@@ -116,23 +131,26 @@ class OwnPredictor(Predictor):
 
 @contextmanager
 def open_predictor(
-    home: Home, found: Model, prior: bool | None, memory: bool | None, notify: Notify
+    home: Home, found: Model, prior: bool | None, memory: bool | None, notify: Notify, *, which: str = ""
 ) -> Iterator[Predictor]:
     """`choose_predictor` for a built-in or an own model. The latter's process ends with the block."""
     spec = own_module(found)
     if spec is None:
-        yield choose_predictor(home, found, prior, memory, notify)
+        yield choose_predictor(home, found, prior, memory, notify, which=which)
         return
+    kind, model = wanted_kind(found, prior, memory, notify, which), task_model_of(found)
     with open_recipe(home, found) as run:
-        is_personal = (found["has_prior"] and run.path is not None) if prior is None else prior
+        is_adapted = found["has_prior"] or kind == LOCAL_ONLY
+        is_personal = (is_adapted and run.path is not None) if prior is None else prior
         has_prior = is_personal and spec.classes > 0
         counts = class_counts(run.learner.installation, data_path(run), run.config) if has_prior else ()
-        remembered = stored_memory(found, is_wanted=memory if is_personal else bool(memory))
-        model = task_model_of(found)
-        weights = remembered_weights(found, remembered, model, notify)
+        source, weights, has_memory = chosen_weights(home, found, kind, memory, notify, has_prior=is_personal)
         dataset = None if spec.loads_data or run.path is None else load_shard(run.path, exact=False)
-        own = OwnModel(run, parse(weights, model.table), counts)
-        yield OwnPredictor(model, weights, remembered is not None, dataset, None, False, own=own, spec=spec)
+        rates = ClassRates.of_counts(counts) if kind == GLOBAL and counts and assumes_equal_rates(found) else None
+        own = OwnModel(run, parse(weights, model.table), () if kind == GLOBAL else counts, rates)
+        yield OwnPredictor(
+            model, weights, has_memory, dataset, None, False, rates=rates, source=source, own=own, spec=spec
+        )
 
 
 def data_path(run: RecipeRun) -> Path:

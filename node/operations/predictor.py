@@ -1,27 +1,51 @@
 """A model with this site's personalisation, as evaluations, predictions and exports apply it."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Self
 
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.data.class_rates import EQUAL, SITE, ClassRates
 from bflnode.fl.data.manifest import FIRST_VERSION, Preprocessing
 from bflnode.fl.data.samples import DatasetError, Inputs, LabelledData, Shard, load_shard
 from bflnode.fl.models.task_model import BuiltInModel, TaskModel
 from bflnode.fl.scoring.decision_rule import ModelFunction
+from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.scoring.site_scores import Assessment
+from bflnode.fl.serving.baseline import baseline_network
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.node.api.learning_types import Model
+from bflnode.node.api.site_model_text import choice_text
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, SHARED, AppliedModel
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import OTHER_SCHEMA, summary_of
-from bflnode.node.data.model_files import checked_model, content_id, export_program, task_model_of, with_description
+from bflnode.node.data.model_files import (
+    assumes_equal_rates,
+    checked_model,
+    content_id,
+    export_program,
+    task_model_of,
+    with_description,
+)
+from bflnode.node.data.model_identity import origin_text
 from bflnode.node.state.privacy_ledger import bound_dataset
 from bflnode.node.task_profile import Personalisation
 from bflnode.node.workers.job_files import combined_model
 from bflnode.node.workers.worker_protocol import Memory
 
 from .errors import OperationError
-from .local_models import own_data, stored_memory, stored_path
+from .local_models import chosen_kind, global_model, local_model, own_data, site_weights, stored_memory, stored_path
 from .waiting import Notify
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """Where a predictor's weights come from: the chain's model that was asked for, and the site's kind of model."""
+
+    found: Model
+    kind: str
+    round: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +62,8 @@ class Predictor:
         is_fitted: whether the model is fine-tuned on `prior`, as for a differentially private task.
         is_newton: whether the task uses Newton's method, which has its own fine-tuning.
         is_blended: whether the model is a head from class means, which is blended with heads fitted to `prior`.
+        rates: the class rates for shared weights that assume equal ones; `prior` overrides them.
+        source: None only where a released program has built the predictor.
     """
 
     model: TaskModel
@@ -48,6 +74,51 @@ class Predictor:
     is_fitted: bool
     is_newton: bool = False
     is_blended: bool = False
+    rates: ClassRates | None = None
+    source: Source | None = None
+    _fitted: list[tuple[bytes, ModelFunction]] = field(default_factory=list, init=False, repr=False, compare=False)
+
+    @property
+    def is_personal(self) -> bool:
+        """Whether the model holds more of the site's data than its class rates."""
+        return any(self.to_json().values()) or (self.source is not None and self.source.kind == LOCAL_ONLY)
+
+    @property
+    def applied(self) -> AppliedModel:
+        """The identity of the weights that predict."""
+        is_tuned = self.prior is not None and self.site_model().is_fine_tuned
+        identifier = content_id(self._fit()[0] if is_tuned else self.weights)
+        kind, number = (self.source.kind, self.source.round) if self.source else (SHARED, None)
+        if self.class_counts or kind == LOCAL_ONLY:
+            rates = SITE if self.model.classes > 1 else None
+        elif self.rates is not None:
+            rates = self.rates.source
+        else:
+            rates = EQUAL if self.source and assumes_equal_rates(self.source.found) else None
+        return {"kind": kind, "id": identifier, "round": number, "class_rates": rates}
+
+    @property
+    def origin(self) -> str:
+        """The task and `applied` in one line, for an exported file."""
+        return "" if self.source is None else origin_text({**self.source.found, "applied": self.applied})
+
+    def with_rates(self, rates: ClassRates | None) -> Self:
+        """The same shared weights for other class rates; None leaves them as they are."""
+        return replace(self, rates=rates)
+
+    def test_metrics(self) -> tuple[Metrics, int]:
+        """The metrics on the local dataset's test split, and its size."""
+        if self.dataset is None or not len(self.dataset.test):
+            raise OperationError("this home has no test data for the task: see `bflnode data list`")
+        self.require_inputs(self.dataset.test.inputs)
+        found = Assessment.of(self.function()(self.dataset.test.inputs), self.dataset)
+        return found.metrics, found.samples
+
+    def _fit(self) -> tuple[bytes, ModelFunction]:
+        """`SiteModel.applied`, computed once: fine-tuning on a large table takes seconds."""
+        if not self._fitted:
+            self._fitted.append(self.site_model().applied(self.weights, self.prior))
+        return self._fitted[0]
 
     @property
     def input_shape(self) -> tuple[int, int, int] | None:
@@ -61,11 +132,11 @@ class Predictor:
 
     def site_model(self) -> SiteModel:
         """The architecture with its way of personalising."""
-        return SiteModel(self.model.network, self.is_newton, self.is_fitted, self.is_blended)
+        return SiteModel(self.model.network, self.is_newton, self.is_fitted, self.is_blended, self.rates)
 
     def function(self) -> ModelFunction:
         """Personalise the model, and return the function from inputs to its outputs."""
-        return self.site_model().function(self.weights, self.prior)
+        return self._fit()[1]
 
     def require_inputs(self, inputs: Inputs) -> None:
         """Refuse inputs that are empty or have another shape than the model's."""
@@ -89,36 +160,131 @@ class Predictor:
         """Empty unless the prior rules classes out. `shared` is the front end's way to the shared model."""
         if self.is_fitted or not (absent := self.class_counts.count(0)):
             return ""
+        kind = LOCAL_ONLY if self.source and self.source.kind == LOCAL_ONLY else PERSONALISED
         return (
-            f"the personalised model never predicts {absent} of {self.model.classes} classes, which your "
+            f"the {kind} model never predicts {absent} of {self.model.classes} classes, which your "
             f"training data lacks: the shared model ({shared}) considers all classes"
         )
 
     def personalised_weights(self) -> bytes:
         """Canonical weights that include the personalisation."""
-        return self.weights if self.prior is None else self.site_model().personalised(self.weights, self.prior)
+        site = self.site_model()
+        if self.prior is None:
+            return site.with_rates(self.weights)
+        return self._fit()[0] if site.is_fine_tuned else site.personalised(self.weights, self.prior)
 
     def personalised_file(self, content: bytes) -> bytes:
         """A described model file with the personalised weights, and their id, in place of its own."""
-        weights, description = self.personalised_weights(), checked_model(content)[1]
-        assert description is not None, "a personalised export is described"
-        return with_description(weights, replace(description, id=content_id(weights)))
+        return self._described(content, self.personalised_weights())
 
     def export(self, content: bytes, form: str) -> bytes:
         """The personalised model in a format that needs no bflnode; `content` is the described model file."""
-        return export_program(content, form, self.site_model(), personalised=self.weights, prior=self.prior)
+        described = self._described(content, self.weights)
+        return export_program(described, form, self.site_model(), prior=self.prior, about=self._about(content))
+
+    def _about(self, content: bytes) -> dict[str, object]:
+        """The metadata that identifies a program. Its `id` is that of the chain's model."""
+        identifier = content_id(checked_model(content)[0])
+        return {"id": identifier, "is_personalised": self.is_personal, "applied": self.applied, "origin": self.origin}
+
+    def _assumed_rates(self, content: bytes) -> ClassRates | None:
+        description = checked_model(content)[1]
+        return None if self.is_personal or description is None else self.rates or description.class_rates
+
+    def _described(self, content: bytes, weights: bytes) -> bytes:
+        description = checked_model(content)[1]
+        assert description is not None, "a personalised export is described"
+        description = replace(description, id=content_id(weights), architecture=self.model.id, origin=self.origin)
+        return with_description(weights, replace(description, class_rates=self._assumed_rates(content)))
 
 
-def choose_predictor(home: Home, found: Model, prior: bool | None, memory: bool | None, notify: Notify) -> Predictor:
-    """Personalise a built-in classifier. Where an option is None, do as the task's clients do when they evaluate.
+def choose_predictor(
+    home: Home, found: Model, prior: bool | None, memory: bool | None, notify: Notify, *, which: str = ""
+) -> Predictor:
+    """A built-in model as the site applies it: the one that `which` names, and without options the one in service.
 
-    Without the prior there is no memory by default, so that `--no-prior` gives the shared model itself.
+    Where only `prior` or `memory` is None, do as the task's clients do when they evaluate. Without the prior there is
+    no memory by default, so that `--no-prior` gives the shared model itself.
     """
-    model, path = trained_model(found), own_data(home, found)
+    kind, model = wanted_kind(found, prior, memory, notify, which), trained_model(found)
+    is_newton = found["personalisation"] == Personalisation.NEWTON_STEPS
+    is_blended = found["personalisation"] == Personalisation.BLEND
+    is_fitted = is_newton or is_blended or found["personalisation"] == Personalisation.FINE_TUNING
+    dataset, train = _local_data(home, found, prior, notify, is_needed=kind == LOCAL_ONLY)
+    if kind == LOCAL_ONLY and (found.get("schema") or is_newton or is_blended):
+        stored, weights = local_model(home, found)
+        model = trained_model({**found, "architecture": baseline_network(model.network, weights).id})
+        return Predictor(model, weights, False, dataset, None, True, True, source=Source(found, kind, stored.round))
+    source, weights, has_memory = chosen_weights(home, found, kind, memory, notify, has_prior=train is not None)
+    if kind == LOCAL_ONLY:
+        return Predictor(model, weights, False, dataset, train, False, source=source)
+    predictor = Predictor(model, weights, has_memory, dataset, train, is_fitted, is_newton, is_blended, source=source)
+    if kind != GLOBAL:
+        return predictor
+    rates = ClassRates.of_counts(train.histogram()) if train is not None and assumes_equal_rates(found) else None
+    return replace(predictor, prior=None, rates=rates)
+
+
+def wanted_kind(found: Model, prior: bool | None, memory: bool | None, notify: Notify, which: str) -> str:
+    """`chosen_kind`, unless `prior` or `memory` says how to apply the received model."""
+    if prior is None and memory is None:
+        return chosen_kind(found, which, notify)
+    if (site := found.get("site")) and prior is not False and memory is not False and site["best"] != site["default"]:
+        notify(f"{choice_text(site)} `--which {site['best']}` selects it.")
+    return ""
+
+
+def chosen_weights(
+    home: Home, found: Model, kind: str, memory: bool | None, notify: Notify, *, has_prior: bool
+) -> tuple[Source, bytes, bool]:
+    """The source and the weights of a kind of model, and whether they include the site's personalised weights.
+
+    Args:
+        home: the site's.
+        found: the received model, or another that the user chose.
+        kind: as from `chosen_kind`.
+        memory: as for `choose_predictor`.
+        notify: receives warnings.
+        has_prior: whether the model will be adapted to the local dataset.
+    """
+    if kind in (PERSONALISED, LOCAL_ONLY) and not has_prior:
+        raise OperationError(f"the {kind} model needs the task's dataset, which this home lacks: choose {GLOBAL}")
+    if kind == LOCAL_ONLY:
+        stored, weights = local_model(home, found)
+        return Source(found, kind, stored.round), weights, False
+    model, site = task_model_of(found), found.get("site")
+    if kind == GLOBAL:
+        result = global_model(home, found, notify)
+        return Source(found, kind, result["round"]), remembered_weights(result, None, model, notify), False
+    remembered = stored_memory(found, is_wanted=memory if has_prior else bool(memory))
+    if remembered is not None and remembered.share == 1 and (personal := site_weights(home, found, PERSONALISED)):
+        stored, weights = personal
+        if not stored.id:  # a file of format 6, of which only the layout can be checked
+            weights = remembered_weights(found, remembered, model, notify)
+        elif not (site and site["cautions"]):
+            _warn_of_missed_round(found, notify)
+        return Source(found, PERSONALISED, stored.round), weights, True
+    lacks_own_weights = found["memory"] is not None or (site is not None and site["default"] == SHARED)
+    if remembered is not None or (has_prior and not lacks_own_weights):
+        kind = PERSONALISED
+    elif kind == PERSONALISED:
+        raise OperationError(f"this home has no personalised model of the task: choose {GLOBAL} or best")
+    else:
+        is_result = "rounds" in found or (site is not None and site["result"] == found["id"])
+        kind = GLOBAL if is_result and not has_prior else SHARED
+    weights = remembered_weights(found, remembered, model, notify)
+    return Source(found, kind, found.get("round")), weights, remembered is not None
+
+
+def _local_data(
+    home: Home, found: Model, prior: bool | None, notify: Notify, *, is_needed: bool
+) -> tuple[Shard | None, LabelledData | None]:
+    """The task's dataset, and its training split if the model is to be adapted to it."""
+    path = own_data(home, found)
     dataset, local = None, None
     try:
         dataset = load_shard(path, exact=False)
-        if found["has_prior"] if prior is None else prior:
+        if is_needed or (found["has_prior"] if prior is None else prior):
             local = require_fit(dataset, path, found).train
     except DatasetError as error:
         if prior:
@@ -130,23 +296,21 @@ def choose_predictor(home: Home, found: Model, prior: bool | None, memory: bool 
                 "is gone: predicting without its column mapping and" if dataset is None else "does not fit: using no"
             )
             notify(f"the task's dataset {name} {fault} prior")
-    remembered = stored_memory(found, is_wanted=bool(memory) if local is None else memory)
-    if found["personalisation"] == Personalisation.NEWTON_STEPS:
-        return Predictor(model, Path(stored_path(found)).read_bytes(), False, dataset, local, True, is_newton=True)
-    if found["personalisation"] == Personalisation.BLEND:
-        return Predictor(model, Path(stored_path(found)).read_bytes(), False, dataset, local, True, is_blended=True)
-    weights = remembered_weights(found, remembered, model, notify)
-    is_fitted = found["personalisation"] == Personalisation.FINE_TUNING
-    return Predictor(model, weights, remembered is not None, dataset, local, is_fitted)
+    return dataset, local
 
 
-def remembered_weights(found: Model, remembered: Memory | None, model: TaskModel, notify: Notify) -> bytes:
-    """The canonical weights of a model, combined with the site's own if these are given."""
-    if remembered is not None and found.get("has_missed_round"):
+def _warn_of_missed_round(found: Model, notify: Notify) -> None:
+    if found.get("has_missed_round"):
         notify(
             "this node's update of the last round is missing or was rejected, so its personalised model may be poor: "
             "compare `bflnode model eval` with and without --no-memory"
         )
+
+
+def remembered_weights(found: Model, remembered: Memory | None, model: TaskModel, notify: Notify) -> bytes:
+    """The canonical weights of a model, combined with the site's own if these are given."""
+    if remembered is not None:
+        _warn_of_missed_round(found, notify)
     try:
         with combined_model(stored_path(found), remembered, model) as weights:
             return bytes(weights)

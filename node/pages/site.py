@@ -22,7 +22,7 @@ from jinja2 import DictLoader, Environment, StrictUndefined
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from bflnode.node.api import comparison_text
+from bflnode.node.api import comparison_text, site_model_text
 from bflnode.node.api.chain_types import QUEUE_ROLES
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import OPEN, JournalEntry, Task, TaskLine
@@ -123,6 +123,7 @@ class Pages:
             selection_facts=selection_facts, pooled_chart=pooled_chart, format_metric=format_metric
         )
         self._templates.globals.update(comparison_text=comparison_text, calibration_plot=calibration_plot)
+        self._templates.globals.update(site_model_text=site_model_text)
         self._templates.globals.update(report_sections=report_sections, table_files=analysis_files.table_files)
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {
             "/": self._home,

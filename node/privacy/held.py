@@ -22,6 +22,13 @@ def own_model_path(home: Home, task: Hash) -> Path:
     return home.own_models / f"{task.hex()}.safetensors"
 
 
+def site_model_patterns(home: Home, task: str) -> list[Path]:
+    """Glob patterns of a task's personalised and local-only models and their scores, also of a continued chain."""
+    baseline = home.rounds / f"control-{task[:16]}.*"
+    previous = home.chain.parent / "previous" / "*" / baseline.relative_to(home.root)
+    return [home.own_models / f"{task}.*", baseline, previous]
+
+
 def ensure_folder(folder: Path) -> None:
     """Create a folder durably, for its owner alone; raises `StorageError`."""
     if not folder.is_dir():

@@ -49,10 +49,12 @@ from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.selection_types import BEST
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import SHORT_ID
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, public_json
+from bflnode.node.privacy.outputs.final_scores import site_task
 from bflnode.node.runtime.member_names import MemberNames, founders_of
 from bflnode.node.runtime.standing_advice import advice
-from bflnode.node.state.journal import Journal
+from bflnode.node.state.journal import Journal, RoundEntry
 from bflnode.node.state.participation import task_notes
 from bflnode.node.state.results import attendance_cautions
 from bflnode.node.state.served_task import last_successful_round, served_task, was_cancelled
@@ -60,6 +62,7 @@ from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
+from bflnode.storage.errors import StorageError
 
 from . import models as inspection_models
 from . import rewards as inspection_rewards
@@ -132,6 +135,7 @@ class Inspector:
         self._store = sources.store
         self._state = sources.history
         self._counting, self._rounds = Lock(), TaskHistory[int]()
+        self._datasets: DatasetStore | None = None
         self._names = MemberNames(sources.home)
 
     @property
@@ -151,7 +155,8 @@ class Inspector:
         tip = self._store.tip()
         record = ACCOUNTS.get(self._state, self.account_id)
         validators = current_validators(self._state)
-        latest = latest_entry(self._sources.state, self._sources.journal.entries())
+        released = (one for one in self._sources.journal.entries() if not one.is_unreleased)
+        latest = latest_entry(self._sources.state, released)
         return {
             "chain": self._store.genesis.name,
             "chain_id": self._store.genesis.chain_id.hex(),
@@ -511,7 +516,8 @@ class Inspector:
             InspectionError: there is none with this number.
         """
         found, owner = self.find_round(number, task)
-        journal = [entry for entry in self._sources.journal.entries() if _is_of(entry.task, entry.number, found)]
+        released = (one for one in self._sources.journal.entries() if not one.is_unreleased)
+        journal = [entry for entry in released if _is_of(entry.task, entry.number, found)]
         told = epsilons_told(self._state, owner, found.slot.number)
         answer = inspection_rounds.round_json(found, owner, told, journal)
         answer["expelled"] = expelled_accounts(self._state, owner)
@@ -674,7 +680,7 @@ class Inspector:
                 f"{owner.number}` shows its result"
             )
         base_of = partial(inspection_models.update_base, self._state, owner)
-        return inspection_models.model_json(
+        answer = inspection_models.model_json(
             self._sources.blobs,
             owner,
             found,
@@ -685,6 +691,17 @@ class Inspector:
             memory_base=None if remembered is None else base_of(last_settled(self._state, owner), remembered.hex()),
             home=home,
         )
+        return answer if home is None else self._with_site_models(answer, owner, home)
+
+    def _with_site_models(self, found: learning_types.Model, task: Task, home: Home) -> learning_types.Model:
+        """The shared model stays available if the settings or the privacy ledger are damaged."""
+        part = site_task(self._state, task, self.account_id)
+        try:
+            self._datasets = self._datasets or DatasetStore.of(home)
+            return inspection_models.with_site_models(found, self._datasets, part)
+        except (HomeError, StorageError):
+            caution = "This site's own models and their scores cannot be checked: run `bflnode doctor`."
+            return {**found, "cautions": [*found["cautions"], caution]}
 
     def _model_by_id(self, prefix: str, task: str) -> tuple[Task, learning_types.ModelLine]:
         """A model of the named task; without one, of the served task, or else of the oldest task that has it."""
@@ -702,12 +719,18 @@ class Inspector:
     def journal(self, count: int | None = None, task: str | None = None) -> list[learning_types.JournalEntry]:
         """What this node measured in each learning round, or in so many last ones, by task and round."""
         entries = self._sources.journal.entries(count, None if task is None else self.resolve_task(task).id)
+        entries = tuple(one for one in entries if not self._awaits_release(one))
         lines = [inspection_rounds.entry_json(entry) for entry in entries]
         if len({entry.task for entry in entries}) > 1:
             for entry, line in zip(entries, lines, strict=True):
                 is_known = self._store.archives.has(Hash(bytes.fromhex(entry.task)))
                 line["settled_height"] = settled_height(self._state, entry) if is_known else None
         return lines
+
+    def _awaits_release(self, entry: RoundEntry) -> bool:
+        """Whether an entry is of a running round, between training and the release of its model."""
+        is_known = entry.is_unreleased and self._store.archives.has(Hash(bytes.fromhex(entry.task)))
+        return is_known and settled_height(self._state, entry) is None
 
 
 def _is_of(task: str, number: int, found: LearningRound | SettledRound) -> bool:

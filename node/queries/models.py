@@ -1,4 +1,4 @@
-"""Which models and sample files a task has, where they come from, and which of them are on this disk."""
+"""Which models and sample files a task has, which of them are on this disk, and how they score at this site."""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -18,13 +18,22 @@ from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.sums import has_failed, state_among
 from bflnode.consensus.store.tables import SETTLED, round_of, settled_key
 from bflnode.consensus.store.tree import StateReader
+from bflnode.fl.data.class_rates import SITE
+from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.fl.train.interpolation import MEMORY
 from bflnode.node.api.learning_types import Memory, Model, ModelLine
+from bflnode.node.api.site_model_text import choice_text
+from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, SHARED, ModelScore, SiteModels
 from bflnode.node.api.task_kinds import consequences
 from bflnode.node.config.home import Home
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.guarantee import epsilon_asked
+from bflnode.node.privacy.outputs.final_scores import SiteFiles, SiteTask, load_scores, site_files
 from bflnode.node.privacy.outputs.personal_models import personal_memory
+from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.state.results import result_cautions
+from bflnode.node.state.served_task import has_stopped_training
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.blob_store import BlobStore
 
@@ -248,3 +257,105 @@ def _row(blobs: BlobStore, kind: str, blob: BlobId, origin: str) -> ModelLine:
         "is_stored": is_stored,
         "size_bytes": blobs.size(blob) if is_stored else None,
     }
+
+
+def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model:
+    """The node's current model of a task, with the key `site` and the cautions about the personalised model."""
+    files, task = site_files(store, part), part.task
+    stored = load_scores(store.home, files)
+    scores = SiteScores() if stored is None else stored.scores
+    best = scores.best or files.default
+    site: SiteModels = {
+        "status": "none" if stored is None else stored.outcome,
+        "scores": [_score_json(one, files) for one in scores.models],
+        "result": part.result.hex() if any(part.result) else "",
+        "default": files.default,
+        "best": best,
+        "served": best if task.terms is not None and task.terms.serves_best_model else files.default,
+        "is_uninformative": scores.is_uninformative,
+        "cautions": _cautions(store, files),
+        "warnings": [],
+    }
+    if files.version and not has_stopped_training(task):
+        site["status"] = "training"
+    elif files.version and part.round and stored is None:
+        site["status"] = "pending"
+    site["warnings"] = _warnings(site)
+    return {**found, "cautions": [*found["cautions"], *site["cautions"]], "site": site}
+
+
+def without_site_models(found: Model, home: Home) -> Model:
+    """The answer for others than the owner. Even a personalised model's id is derived from the site's data."""
+    public = found.copy()
+    if (site := public.pop("site", None)) is not None:
+        public["cautions"] = [text for text in found["cautions"] if text not in site["cautions"]]
+    if (memory := found["memory"]) is not None and memory["share"] == 1:
+        public["memory"] = {**memory, "path": str(home.own_models.absolute() / f"{found['task']}.personal")}
+    return public
+
+
+def _score_json(score: ModelMetrics, files: SiteFiles) -> ModelScore:
+    return {
+        "kind": score.kind,
+        "id": score.id,
+        "round": score.round,
+        "class_rates": score.class_rates,
+        "metrics": dict(score.metrics),
+        "samples": score.samples,
+        "command": f"bflnode {_command(score, files)}",
+    }
+
+
+def _command(score: ModelMetrics, files: SiteFiles) -> str:
+    task, profile = files.part.task, profile_of(files.part.task)
+    if score.kind == BEST_ROUND:
+        return f"task result {task.number} --best -o FILE"
+    if score.kind == GLOBAL and score.class_rates not in (None, SITE):
+        return f"task result {task.number} -o FILE"
+    option = f" --which {score.kind}"
+    if not (profile.defines_inputs or profile.trains_module):
+        return f"model get -o FILE --task {task.number}{'' if score.kind == SHARED else option}"
+    if score.kind == SHARED:
+        option = " --no-prior" if profile.personalisation is Personalisation.NONE else " --prior"
+    output = "" if profile.has_classes else " -o OUTPUT.npz"
+    return f"model predict FILE{output} --task {task.number}{option}"
+
+
+def _warnings(site: SiteModels) -> list[str]:
+    warnings, best = [], site["best"]
+    if site["is_uninformative"]:
+        warnings.append(
+            "The task's result is no better than a constant prediction on this site's test data: check the data and "
+            "the labels, or train another model or more rounds."
+        )
+    if best != site["served"]:
+        warnings.append(f"{choice_text(site)} Predict with `--which {best}`.")
+    return warnings
+
+
+def _cautions(store: DatasetStore, files: SiteFiles) -> list[str]:
+    """Sentences if the stored personalised model is not the one that the task's last round made."""
+    part, personal = files.part, files.personal
+    if not profile_of(part.task).keeps_personal_model:
+        return []
+    compare = f"Compare the models with `bflnode model list --task {part.task.number}`."
+    if personal is not None and personal.round is None:
+        return [f"This home does not record the round of its personalised model, which may be an early one. {compare}"]
+    if personal is not None and (personal.round or 0) < part.round:
+        return [
+            f"The personalised model is from round {personal.round}, but the task has reached round {part.round}: this "
+            f"site missed the later rounds, or was restored from an earlier backup. {compare}"
+        ]
+    if personal is not None or not part.has_trained:
+        return []
+    if _was_withdrawn(store, files):
+        return ["A withdrawal has deleted this site's personalised model: only further training makes a new one."]
+    return ["This site's personalised model is missing: restore data/own/ from a backup."]
+
+
+def _was_withdrawn(store: DatasetStore, files: SiteFiles) -> bool:
+    """Whether people were withdrawn from the task's dataset after the site last trained."""
+    entries = store.ledger.entries(files.part.task.id.hex())
+    trained_ms = max((entry.time_ms for entry in entries if entry.event is Event.MODEL), default=0)
+    later = (change for change in load_withdrawals(store.home).history if change.time_ms >= trained_ms)
+    return any(files.dataset in (*change.rows, *change.unreached) for change in later)

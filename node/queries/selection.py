@@ -3,19 +3,16 @@
 from collections.abc import Iterator, Sequence
 
 from bflnode.consensus.chain.selection_terms import MILLIONTHS, PooledMetric
-from bflnode.consensus.chain.task import SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB, scores_initial_model, scores_received_models, selection_of
-from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.lightclient.proof_file import ProvenResult, describe_result
-from bflnode.consensus.rounds.registration import largest_cluster
-from bflnode.consensus.rounds.screening import SCREENED_OUT
-from bflnode.consensus.store.membership import lineage
-from bflnode.consensus.store.tables import METRICS, PARTICIPANTS, SETTLED, participant_key, settled_key
+from bflnode.consensus.store.tables import METRICS, SETTLED, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.selection_types import NO_REPORTS, PooledRound, Selection
-from bflnode.node.state.results import has_cluster_models
+from bflnode.node.state.results import best_model, has_cluster_models, received_model
 from bflnode.node.state.served_task import last_successful_round
 
 MAX_ROUNDS = 1000
@@ -103,21 +100,8 @@ def best_result(state: StateReader, task: Task, account: AccountId) -> ProvenRes
     assert settled is not None, "metrics are recorded for settled rounds"
     if task.best.round == 0:
         return describe_result(task, settled, task.best.model)
-    scored = _received_model(state, settled, account) if scores_received_models(task.terms) else NO_BLOB
+    scored = best_model(state, task, account)
     return describe_result(task, settled, NO_BLOB if scored == task.best.model else scored)
-
-
-def _received_model(state: StateReader, settled: SettledRound, account: AccountId) -> BlobId:
-    """The model that a round gave an account; `NO_BLOB` if it is no site of the task."""
-    keys, aggregation = lineage(state, account), settled.aggregation
-    is_site = any(PARTICIPANTS.get(state, participant_key(settled.slot.task, key)) for key in keys)
-    if aggregation is None or not is_site:
-        return NO_BLOB
-    if any(one.account in keys and one.exclusion in SCREENED_OUT for one in settled.clients):
-        return aggregation.outputs[-1]
-    members = zip(settled.included, aggregation.labels, strict=True)
-    own = (label for position, label in members if settled.clients[position].account in keys)
-    return aggregation.outputs[next(own, largest_cluster(aggregation.labels))]
 
 
 def best_cautions(state: StateReader, found: ProvenResult, account: AccountId) -> list[str]:
@@ -125,7 +109,7 @@ def best_cautions(state: StateReader, found: ProvenResult, account: AccountId) -
     task, selection = found.task, selection_json(state, found.task)
     cautions = [] if selection is None else selection["cautions"]
     is_of_clusters = scores_received_models(task.terms) and not found.is_initial and has_cluster_models(found.settled)
-    if is_of_clusters and _received_model(state, found.settled, account) == NO_BLOB:
+    if is_of_clusters and received_model(state, found.settled, account) == NO_BLOB:
         cautions.append(
             "The sites scored their cluster models, and this global model may be much worse: write those with "
             f"`bflnode model get --task {task.number} --round {found.round} --cluster N -o FILE`."

@@ -31,7 +31,7 @@ from bflnode.node.queries.analyses import locate_analysis
 from bflnode.node.queries.dispatch import INSPECTIONS, bind
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.manifests import known_model
-from bflnode.node.queries.models import note_file
+from bflnode.node.queries.models import note_file, without_site_models
 from bflnode.node.queries.peers import ban_peer, network_information, unban_peer
 from bflnode.node.queries.proofs import collect, finish
 from bflnode.node.queries.references import digest
@@ -151,6 +151,8 @@ class RpcMethods:
             return self._health(is_owner=False)
         if method == "journal":
             return await self._shareable(answer)
+        if method == "model":
+            return without_site_models(answer, self.home)
         if method == "round":
             return {**answer, "own": await self._shareable(answer["own"])}
         if method in ("task", "tasks"):

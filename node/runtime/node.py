@@ -33,10 +33,12 @@ from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Configuration, shard_path
 from bflnode.node.duties.context import Tools
+from bflnode.node.duties.final_scoring import FinalScorer
 from bflnode.node.duties.local_baseline import Controls
 from bflnode.node.duties.requester import SealKeys
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.duties.scoring import Scorer
+from bflnode.node.founding.continuation import link_previous_homes
 from bflnode.node.founding.founding_file import read_founding_file
 from bflnode.node.invitations.applicant import Applicant
 from bflnode.node.invitations.reception import Reception
@@ -69,6 +71,7 @@ from bflnode.node.p2p.transport.late_nursery import LateNursery
 from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.p2p.transport.tunnel import usable_proxy
 from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.outputs.personal_models import migrate_site_models
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.participation import awaited_sites
@@ -347,6 +350,9 @@ class Node:
             controls = Controls(replace(tools, context=self._privacy_context), background, test_set)
         self._controls, self._report_problems = controls, tools.report_problems
         self.scorer = Scorer(self.chain, tools, background, test_set)
+        self.final_scorer = FinalScorer(self.chain, replace(tools, context=self._privacy_context), background, controls)
+        migrate_site_models(tools.open_gate().store, self.journal)
+        link_previous_homes(self.home)
         return DutyRunner(
             self.chain,
             self.relay,
@@ -372,7 +378,8 @@ class Node:
 
     def evaluation_problems(self) -> list[str]:
         """Why local metrics are missing; for the owner only."""
-        problems = [part.problem for part in (self.scorer, self._controls) if part is not None and part.problem]
+        parts = (self.scorer, self._controls, self.final_scorer)
+        problems = [part.problem for part in parts if part is not None and part.problem]
         unreported = (self._report_problems.get(task.id) for task in open_tasks(self.chain.tree))
         return [*problems, *filter(None, unreported)]
 
@@ -417,6 +424,7 @@ class Node:
             nursery.start_soon(self.relay.run)
             nursery.start_soon(self.participant.run)
             nursery.start_soon(self.scorer.run)
+            nursery.start_soon(self.final_scorer.run)
             nursery.start_soon(keep_manifests, self.chain, self.exchange, self.key.account)
             nursery.start_soon(keep_names, self.home, self.chain)
             nursery.start_soon(fetch_archives, self.chain, self.network, self.peers)

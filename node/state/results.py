@@ -18,8 +18,10 @@ from bflnode.consensus.chain.terms import (
 )
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.duties import last_part
+from bflnode.consensus.rounds.registration import largest_cluster
+from bflnode.consensus.rounds.screening import SCREENED_OUT
 from bflnode.consensus.rounds.sums import state_among
-from bflnode.consensus.store.membership import current_key
+from bflnode.consensus.store.membership import current_key, lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.task_profile import profile_of
@@ -66,6 +68,28 @@ def best_outputs(reader: StateReader, task: Task) -> tuple[BlobId, ...]:
     if scores_received_models(task.terms) and profile_of(task).has_clusters:
         models += [model for one in candidates for model in _round_outputs(reader, task, one.round)]
     return tuple(models)
+
+
+def best_model(reader: StateReader, task: Task, account: AccountId) -> BlobId:
+    """The best round's model for an account: the one that it scored, or else the global one; `NO_BLOB` if none."""
+    if task.best is None:
+        return NO_BLOB
+    settled = SETTLED.get(reader, settled_key(task.id, task.best.round))
+    scored = received_model(reader, settled, account) if settled and scores_received_models(task.terms) else NO_BLOB
+    return task.best.model if scored == NO_BLOB else scored
+
+
+def received_model(state: StateReader, settled: SettledRound, account: AccountId) -> BlobId:
+    """The model that a round gave an account; `NO_BLOB` if it is no site of the task."""
+    keys, aggregation = lineage(state, account), settled.aggregation
+    is_site = any(PARTICIPANTS.get(state, participant_key(settled.slot.task, key)) for key in keys)
+    if aggregation is None or not is_site:
+        return NO_BLOB
+    if any(one.account in keys and one.exclusion in SCREENED_OUT for one in settled.clients):
+        return aggregation.outputs[-1]
+    members = zip(settled.included, aggregation.labels, strict=True)
+    own = (label for position, label in members if settled.clients[position].account in keys)
+    return aggregation.outputs[next(own, largest_cluster(aggregation.labels))]
 
 
 def result_models(reader: StateReader, task: Task) -> tuple[BlobId, ...]:

@@ -22,6 +22,7 @@ from .worker_protocol import (
     Job,
     Result,
     ScoreJob,
+    SiteScoreJob,
     StatisticJob,
     TrainJob,
     WarmUpJob,
@@ -49,6 +50,7 @@ class Lane(Enum):
 _LANES: dict[type, Lane] = {
     TrainJob: Lane.TRAINING,
     ScoreJob: Lane.TRAINING,  # shares a recipe's process
+    SiteScoreJob: Lane.TRAINING,
     CompressJob: Lane.STATISTICS,
     StatisticJob: Lane.STATISTICS,
     CompareJob: Lane.STATISTICS,

@@ -1,17 +1,100 @@
-"""The job that evaluates a tabular model or a head from class means at a site. Its result stays in the journal."""
+"""The jobs that compare a site's models on its test data. Their results stay at the site."""
 
+from collections.abc import Iterator
+from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
 
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.fl.data.class_rates import SITE, ClassRates
 from bflnode.fl.data.samples import load_shard
-from bflnode.fl.models.task_model import task_model
+from bflnode.fl.models.task_model import TaskModel, task_model
+from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_processes
 from bflnode.fl.scoring.comparison import compare
 from bflnode.fl.scoring.evaluation import evaluation_of
-from bflnode.fl.serving.baseline import Baseline, fit_baseline
+from bflnode.fl.scoring.model_choice import choose_model
+from bflnode.fl.scoring.site_scores import Assessment, ModelMetrics, SiteScores
+from bflnode.fl.serving.baseline import Baseline, baseline_network, fit_baseline
+from bflnode.fl.serving.own_model import OwnModel, RecipeRun
+from bflnode.fl.serving.site_model import SiteModel
+from bflnode.fl.tensors.weights import parse
+from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY
+from bflnode.node.task_profile import Personalisation
 
-from .job_files import combined_model
+from .job_files import combined_model, write_result
 from .learners import site_model_for
-from .worker_protocol import CompareJob, CompareResult
+from .worker_protocol import Candidate, CompareJob, CompareResult, SiteScoreJob
+
+_Tested = tuple[Candidate, bytes, Assessment]
+"""A model with the class rates that were applied, the weights that identify it, and its test."""
+
+
+def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
+    """Do a `SiteScoreJob`."""
+    model = task_model(job.architecture_id, job.manifest)
+    rows: list[ModelMetrics] = []
+    servable: dict[str, Assessment] = {}
+    for one, weights, found in _test_recipe(job, model, threads) if job.recipe else _test_built_in(job, model):
+        if metrics := tuple(found.metrics.items()):
+            identifier = manifest_of([weights]).id.hex()
+            rows.append(ModelMetrics(one.kind, identifier, one.round, one.class_rates, metrics, found.samples))
+        if one.kind != BEST_ROUND:
+            servable.setdefault(one.kind, found)  # of the global model, the form with the site's class rates
+    errors = {kind: found.errors for kind, found in servable.items() if found.errors is not None}
+    best = choose_model(errors, job.default, servable[job.default].units) if job.default in errors else job.default
+    return SiteScores(tuple(rows), best, GLOBAL in servable and servable[GLOBAL].is_uninformative)
+
+
+def _test_built_in(job: SiteScoreJob, model: TaskModel) -> Iterator[_Tested]:
+    path = Path(job.data_path)
+    stored, dataset = path.stat(), load_shard(path, exact=False)
+    for one in job.candidates if len(dataset.train) and len(dataset.test) else ():
+        site = SiteModel(
+            model.network,
+            is_newton=one.personalisation == Personalisation.NEWTON_STEPS,
+            is_fitted=one.personalisation == Personalisation.FINE_TUNING,
+            is_blended=one.personalisation == Personalisation.BLEND,
+            rates=ClassRates.of_counts(dataset.train.histogram()) if one.class_rates == SITE else None,
+        )
+        if one.kind == LOCAL_ONLY and job.baseline_path:
+            weights = _baseline(path, (stored.st_ino, stored.st_mtime_ns), site.is_blended).weights
+            write_result(Path(job.baseline_path), weights)
+            site = SiteModel(baseline_network(model.network, weights), is_newton=True, is_fitted=False)
+        else:
+            weights = _weights(one, model)
+        weights, function = site.applied(weights, dataset.train if one.is_personalised else None)
+        has_site_rates = model.classes > 1 and (one.is_personalised or one.kind == LOCAL_ONLY)
+        tested = replace(one, class_rates=SITE) if has_site_rates else one
+        yield tested, weights, Assessment.of(function(dataset.test.inputs), dataset)
+
+
+def _test_recipe(job: SiteScoreJob, model: TaskModel, threads: int) -> Iterator[_Tested]:
+    """The task has ended, so the recipe's process ends with this job."""
+    recipe, spec, data = job.recipe, model.manifest.recipe, Path(job.data_path)
+    assert recipe is not None and spec is not None, "the job is for a recipe"  # noqa: PT018
+    config = RecipeConfig(
+        round=recipe.round, seed=0, device=job.device, threads=threads, timeout_s=recipe.timeout_s, rounds=recipe.rounds
+    )
+    run = RecipeRun(recipe_learner(recipe.installation, spec), config, "", data)
+    try:
+        counts = run.class_counts()
+        for one in job.candidates:
+            weights = _weights(one, model)
+            tensors = parse(weights, model.table)
+            if spec.module is None:
+                yield one, weights, Assessment(run.learner.measure(tensors, data, config))
+            elif one.is_personalised and counts:
+                yield replace(one, class_rates=SITE), weights, OwnModel(run, tensors, counts).assess()
+            else:
+                rates = ClassRates.of_counts(counts) if one.class_rates == SITE else None
+                yield one, weights, OwnModel(run, tensors, rates=rates).assess()
+    finally:
+        stop_processes(recipe.installation.log)
+
+
+def _weights(candidate: Candidate, model: TaskModel) -> bytes:
+    with combined_model(candidate.path, candidate.memory, model) as weights:
+        return bytes(weights)
 
 
 def run_comparison(job: CompareJob) -> CompareResult:

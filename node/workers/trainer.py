@@ -20,6 +20,7 @@ from typing import Protocol, TypeVar, overload
 
 import trio
 
+from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY
 
 from .gpus import GPU_ATTEMPTS, GPU_IDLE_S, Gpu, Gpus
@@ -57,6 +58,7 @@ from .worker_protocol import (
     ScoreResult,
     ScreenJob,
     ScreenResult,
+    SiteScoreJob,
     StatisticJob,
     StatisticResult,
     SumJob,
@@ -198,6 +200,8 @@ class JobRunner(ABC):
     @overload
     async def run(self, job: CompareJob, on_progress: OnProgress | None = None) -> CompareResult: ...
     @overload
+    async def run(self, job: SiteScoreJob, on_progress: OnProgress | None = None) -> SiteScores: ...
+    @overload
     async def run(self, job: PredictJob, on_progress: OnProgress | None = None) -> PredictResult: ...
     @overload
     async def run(self, job: InitialModelJob, on_progress: OnProgress | None = None) -> InitialModelResult: ...
@@ -272,7 +276,7 @@ class Trainer(JobRunner):
             self._is_kept_warm |= isinstance(job, WarmUpJob)
             try:
                 await self._gpus.discover()
-                if isinstance(job, (TrainJob, ScoreJob)) and may_use_gpu(job):
+                if isinstance(job, (TrainJob, ScoreJob, SiteScoreJob)) and may_use_gpu(job):
                     answer = await self._run_on_gpu(job, on_progress)
                 else:
                     answer = await self._run_once(job, self._gpu or self._gpus.choose(None), on_progress)
@@ -282,7 +286,9 @@ class Trainer(JobRunner):
             raise JobError(job, RefusalReason(answer.reason), answer.explanation, answer.gpu_fault)
         return answer.result
 
-    async def _run_on_gpu(self, job: TrainJob | ScoreJob, on_progress: OnProgress | None) -> JobDone | JobRefused:
+    async def _run_on_gpu(
+        self, job: TrainJob | ScoreJob | SiteScoreJob, on_progress: OnProgress | None
+    ) -> JobDone | JobRefused:
         """Try `GPU_ATTEMPTS` processes, and then the CPU if the job's device is "auto"."""
         failed, fault = None, ""
         for _ in range(GPU_ATTEMPTS):

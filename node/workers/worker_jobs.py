@@ -38,7 +38,7 @@ from .job_files import (
 )
 from .learners import Report, learner_for, run_score
 from .optimiser_jobs import take_step
-from .scoring_jobs import run_comparison
+from .scoring_jobs import run_comparison, run_site_scores
 from .sum_jobs import run_statistic, run_sum, run_sum_coalitions
 from .valuation_jobs import run_coalitions
 from .worker_protocol import (
@@ -66,6 +66,7 @@ from .worker_protocol import (
     ScoreJob,
     ScreenJob,
     ScreenResult,
+    SiteScoreJob,
     StatisticJob,
     SumJob,
     SumRound,
@@ -124,6 +125,8 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
             return run_score(job, threads)
         case CompareJob():
             return run_comparison(job)
+        case SiteScoreJob():
+            return run_site_scores(job, threads)
         case PredictJob():
             return _predict(job)
         case InitialModelJob():

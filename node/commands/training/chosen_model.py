@@ -7,7 +7,7 @@ import click
 
 from bflnode.node.commands.console.options import CommandError, Function, command_errors, reading
 from bflnode.node.commands.console.output import printable
-from bflnode.node.data.model_identity import identity_text
+from bflnode.node.data.model_identity import origin_text
 
 if TYPE_CHECKING:
     from bflnode.fl.models.model_file import ModelDescription
@@ -50,7 +50,7 @@ def model_task_option(function: Function) -> Function:
 def announce_model(found: "learning_types.Model", as_json: bool) -> None:
     """Name the model on standard error, since scripts parse standard output. JSON output names it already."""
     if not as_json:
-        click.echo(f"using {identity_text(found)}", err=True)
+        click.echo(f"using {origin_text(found)}", err=True)
 
 
 def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learning_types.Model":
@@ -81,7 +81,8 @@ def _mention_best(reader: "Reader", found: "learning_types.Model") -> None:
     if selection and selection["trains"] and (best := selection["best"]) and best["round"] != found["round"]:
         click.echo(
             f"? this is the model of round {found['round']}; the best pooled {selection['metric']} was in round "
-            f"{best['round']}: see `bflnode task result {found['task'][:12]} --best`",
+            f"{best['round']}: see `bflnode task result {found['task'][:12]} --best`. Personalised models of earlier "
+            "rounds are not kept",
             err=True,
         )
         for caution in selection.get("cautions", ()):

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from bflnode.node.api.named_metrics import format_metric
+from bflnode.node.api.site_model_text import applied_text
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY
 from bflnode.node.commands.console.comparison import print_comparison
 from bflnode.node.commands.console.measures import area, recalls
 from bflnode.node.commands.console.options import CommandError, examples, home_option, json_option, reading
@@ -24,7 +26,7 @@ from .chosen_model import (
     model_task_option,
     path_of,
 )
-from .predictor import model_error, site_predictor, warn_of_absent_classes
+from .predictor import check_which, model_error, site_predictor, warn, warn_of_absent_classes, which_option
 
 if TYPE_CHECKING:
     from bflnode.fl.data.samples import LabelledData
@@ -80,6 +82,7 @@ if TYPE_CHECKING:
     help="Use this node's personalised weights; after plain local training, the average with its last trained model. "
     "Default: on if the task's clients do so, except with --on global, or with --data and --no-prior.",
 )
+@which_option("as in `model predict`")
 @home_option
 @json_option
 @model_task_option
@@ -92,11 +95,12 @@ def model_eval(
     memory: bool | None,
     home: "Home",
     as_json: bool,
+    which: str = "",
     **choice: Any,
 ) -> None:
     """Evaluate a model on the local or the global test set.
 
-    By default this measures the same personalised model that `model predict` applies. For a recipe task it runs the
+    By default this measures the same model that `model predict` applies. For a recipe task it runs the
     approved recipe, and shows the recipe's own metrics.
 
     For a table it also compares the global model, the fine-tuned model and the local-only baseline by AUC and log loss
@@ -111,6 +115,7 @@ def model_eval(
         raise click.UsageError("--on global and --data contradict each other: give one of them.")
     if (text or target) and not source:
         raise click.UsageError("--text and --outcome need --data.")
+    check_which(which, prior, memory, choice)
     found = find_model(home, **choice)
     is_built_in, module = found["defines_inputs"], own_module(found)
     has_other_data = data == "global" or bool(source)
@@ -121,19 +126,21 @@ def model_eval(
         )
     if prior is False and memory is None and not has_other_data:  # the released meaning of the flag
         memory = memory_of(found, is_wanted=None) is not None
-    prior = False if data == "global" else prior
+    prior = False if data == "global" and not which else prior
     try:
         if module is not None:
             other = source or (str(home.test_set) if has_other_data else "")
-            measured = _measure_own(home, found, site_predictor(home, found, prior, memory), other, (text, target))
+            measured = _measure_own(
+                home, found, site_predictor(home, found, prior, memory, which), other, (text, target)
+            )
         elif not is_built_in:
-            measured = _measure_recipe(home, found)
+            measured = _measure_recipe(home, found, which)
         else:
             samples = _registered_test_set(home, found, source) if source and not (text or target) else None
             is_file = bool(source) and samples is None
             if samples is None:
                 samples = _read_labelled(home, found, source, text, target) if source else _test_set(home, found, data)
-            predictor = site_predictor(home, found, prior, memory)
+            predictor = site_predictor(home, found, prior, memory, which)
             if is_file:
                 _warn_of_differences(predictor, source)
             measured = _measure(home, found, predictor, samples)
@@ -142,6 +149,8 @@ def model_eval(
         raise CommandError(str(error)) from error
     except (ValueError, OSError) as error:
         raise model_error(error) from error
+    if "applied" in measured:
+        found["applied"] = measured["applied"]
     announce_model(found, as_json)
     emit(
         {**found, "on": source or data, **measured},
@@ -229,13 +238,16 @@ def _measure(
     from bflnode.fl.data.text_flags import text_warnings
     from bflnode.fl.scoring.evaluation import evaluate_outputs, margin
     from bflnode.fl.scoring.metrics import metrics_of
+    from bflnode.node.task_profile import Personalisation
 
     predictor.require_inputs(samples.inputs)
     if samples.classes != predictor.model.classes:
         raise CommandError(f"the data has {samples.classes} classes, but the model has {predictor.model.classes}")
     outputs = predictor.function()(samples.inputs)
-    result, is_compared = evaluate_outputs(outputs, samples), found.get("schema") or predictor.is_blended
+    result = evaluate_outputs(outputs, samples)
+    is_compared = found.get("schema") or found["personalisation"] == Personalisation.BLEND
     return {
+        "applied": predictor.applied,
         **predictor.to_json(),
         **asdict(result),
         **({"margin": margin([result])} if samples.targets is None else {"accuracy": None, "margin": None}),
@@ -253,9 +265,13 @@ def _compare(
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.scoring.comparison import compare
     from bflnode.fl.serving.baseline import fit_baseline
-    from bflnode.node.operations.predictor import require_fit
+    from bflnode.node.operations.predictor import choose_predictor, require_fit
+    from bflnode.node.operations.waiting import ignore
 
-    shared = replace(predictor, weights=Path(path_of(found)).read_bytes(), prior=None).function()(samples.inputs)
+    if predictor.applied["kind"] == LOCAL_ONLY:
+        predictor = choose_predictor(home, found, False, False, ignore)
+    received = replace(predictor, weights=Path(path_of(found)).read_bytes(), prior=None, rates=None)
+    shared = received.function()(samples.inputs)
     try:
         dataset = predictor.dataset and require_fit(predictor.dataset, Path(), found)
     except DatasetError:
@@ -264,7 +280,7 @@ def _compare(
         return compare(samples, shared, None, None)
     tuned = None if predictor.prior is None else outputs
     if tuned is None and found["has_prior"]:
-        tuned = site_predictor(home, found, None, None).function()(samples.inputs)
+        tuned = choose_predictor(home, found, True, None, ignore).function()(samples.inputs)
     return fit_baseline(dataset.train, is_blended=predictor.is_blended).compare(samples, shared, tuned)
 
 
@@ -278,24 +294,35 @@ def _measure_own(
     if source:
         warn_of_absent_classes(predictor)
         return _measure(home, found, predictor, predictor.read_labelled(home, source, *columns))
-    result = predictor.evaluate()
-    main = {name: result.metrics.get(name) for name in ("accuracy", "loss")}
-    tested = {"dataset": predictor.own.run.dataset, "samples": result.samples, "metrics": result.metrics}
-    return {**predictor.to_json(), **main, **tested}
+    metrics, samples = predictor.test_metrics()
+    main = {name: metrics.get(name) for name in ("accuracy", "loss")}
+    tested = {"dataset": predictor.own.run.dataset, "samples": samples, "metrics": metrics}
+    return {"applied": predictor.applied, **predictor.to_json(), **main, **tested}
 
 
-def _measure_recipe(home: "Home", found: "learning_types.Model") -> dict[str, Any]:
+def _measure_recipe(home: "Home", found: "learning_types.Model", which: str) -> dict[str, Any]:
+    from bflnode.node.operations.local_models import chosen_kind, global_model
+
     from .recipe_evaluation import evaluate_recipe
 
+    if (kind := chosen_kind(found, which, warn)) == LOCAL_ONLY:
+        raise CommandError("the node itself evaluates this recipe's local-only model: see `bflnode model list`")
+    if kind == GLOBAL:
+        found.update(global_model(home, found, warn))
     dataset, metrics = evaluate_recipe(home, found)
     common = {"has_prior": False, "has_memory": False, "accuracy": metrics.get("accuracy"), "loss": metrics.get("loss")}
     return {**common, "dataset": dataset, "metrics": metrics}
 
 
+def _model_facts(answer: dict[str, Any]) -> list[tuple[str, str]]:
+    lines, applied = [("model", f"{answer['id']} ({answer['origin']})")], answer.get("applied")
+    return lines if applied is None or applied["id"] == answer["id"] else [*lines, ("applied", applied_text(applied))]
+
+
 def _render_metrics(answer: dict[str, Any]) -> None:
     facts(
         [
-            ("model", f"{answer['id']} ({answer['origin']})"),
+            *_model_facts(answer),
             *([("personalised", "for this site")] if answer["has_prior"] or answer["has_memory"] else []),
             ("evaluated by", f"{answer['model_label']}, on the test split of dataset {answer['dataset']}"),
             *((printable(name), format_metric(name, value)) for name, value in answer["metrics"].items()),
@@ -305,7 +332,7 @@ def _render_metrics(answer: dict[str, Any]) -> None:
 
 def _render_evaluation(answer: dict[str, Any]) -> None:
     if answer["accuracy"] is None:
-        facts([("model", f"{answer['id']} ({answer['origin']})"), ("test set", answer["on"])])
+        facts([*_model_facts(answer), ("test set", answer["on"])])
     else:
         _render_classifier(answer)
     if answer["comparison"] is not None:
@@ -325,7 +352,7 @@ def _render_classifier(answer: dict[str, Any]) -> None:
     memory = ", personalised weights" if is_stored else ", averaged with the last local model"
     facts(
         [
-            ("model", f"{answer['id']} ({answer['origin']})"),
+            *_model_facts(answer),
             (
                 "accuracy",
                 f"{percent(answer['accuracy'])} ± {percent(answer['margin'])} of {answer['samples']} test samples ("

@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.api.site_model_text import status_text
 from bflnode.node.commands.console.options import CommandError, examples, home_option, json_option, reading
 from bflnode.node.commands.console.output import emit
 from bflnode.node.data.model_identity import identity_text
@@ -71,6 +72,8 @@ def _usable_model(reader: "Reader", reference: str) -> "Model":
 
 def _render(answer: dict[str, Any]) -> None:
     click.echo(f"serving {'no model' if answer['model'] is None else identity_text(answer['model'])}")
+    if (site := (answer["model"] or {}).get("site")) and site["status"] == "scored":
+        click.echo("\n".join([status_text(site), *site["warnings"]]))
     if answer["is_chosen"]:
         click.echo("you chose this task; `bflnode model use --clear` returns to the default")
     else:

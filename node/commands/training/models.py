@@ -1,16 +1,20 @@
 """The verbs about models: list them, export one, measure one, classify with one."""
 
 import sys
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.api import site_model_text
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, SiteModels
 from bflnode.node.commands.console.members import Labels, labels_of, task_labels
 from bflnode.node.commands.console.options import (
     CommandError,
     OwnPath,
+    command_errors,
     examples,
     reading,
     reading_options,
@@ -25,7 +29,7 @@ from .chosen_model import announce_model, choice_options, find_model, model_task
 from .evaluation import model_eval
 from .importance import model_importance
 from .model_use import model_use
-from .predictor import model_error, site_predictor, warn_of_absent_classes
+from .predictor import check_which, model_error, site_predictor, warn, warn_of_absent_classes, which_option
 
 if TYPE_CHECKING:
     from bflnode.fl.models.model_file import ModelDescription
@@ -59,20 +63,59 @@ model.add_command(model_importance)
 
 @model.command("list", epilog=examples("bflnode model list", "bflnode model list --round 3 --json"))
 @round_selector("", "[N]")
+@click.option("--scores", is_flag=True, help="Show only the final scores of this site's models, also with --json.")
 @reading_options
 @model_task_option
-def model_list(number: str, home: "Home", as_json: bool, task: str) -> None:
-    """List the models and sample files of a task.
+def model_list(number: str, home: "Home", as_json: bool, task: str, scores: bool = False) -> None:
+    """List a task's models and this site's final scores.
 
-    Also shows which of them are stored on this node. N limits the list to one learning round.
+    Shows which models and sample files are stored on this node. N limits the list to one learning round. After the
+    last round it also compares the global, personalised and local-only models on this site's test data.
     """
+    from bflnode.node.api.errors import QuestionError
+
+    if scores:
+        _list_scores(number, home, as_json, task)
+        return
+    site = None
     with reading(home) as reader:
         answer = reader.models(number=number, task=task)
+        if not (number or as_json):
+            with suppress(QuestionError):  # an analysis has files, but no model
+                site = reader.model(task=task).get("site")
         label = labels_of(reader, home)
         title = task_labels(reader).get(answer[0].get("task", "")) if answer else None
     if title and not as_json:
         paragraph(f"task {title}")
     emit(answer, as_json, partial(_show_models, label=label))
+    if site is not None and (site["status"] != "none" or site["cautions"]):
+        click.echo()
+        _show_scores(site)
+
+
+def _list_scores(number: str, home: "Home", as_json: bool, task: str) -> None:
+    if number:
+        raise click.UsageError("final scores are those after the last round: leave out the round.")
+    with reading(home) as reader:
+        site = reader.model(task=task).get("site")
+    if site is None:
+        raise CommandError("final scores stay at the site: use --home at a node of version 0.6.0 or later")
+    emit(site, as_json, _show_scores)
+
+
+def _show_scores(site: SiteModels) -> None:
+    if rows := site_model_text.score_rows(site):
+        paragraph(site_model_text.score_title(site))
+        table([printable(name) for name in site_model_text.score_headings(site)], rows)
+        click.echo()
+        kinds = [score["kind"] for score in site["scores"]]
+        for score in site["scores"]:
+            rates = f", {score['class_rates']} rates" if kinds.count(score["kind"]) > 1 else ""
+            click.echo(f"{score['kind'] + rates + ':':<21}{score['command']}")
+        click.echo()
+    paragraph(site_model_text.status_text(site))
+    for text in (*site["cautions"], *site["warnings"]):
+        warn(text)
 
 
 def _show_models(rows: "list[learning_types.ModelLine]", label: Labels) -> None:
@@ -94,7 +137,7 @@ def _show_models(rows: "list[learning_types.ModelLine]", label: Labels) -> None:
         "bflnode model get -o mine.safetensors",
         "bflnode model get --client 3fa9 --round 3 -o theirs.safetensors",
         "bflnode model get --cluster 0 --rpc http://127.0.0.1:26657 --described -o model.safetensors",
-        "bflnode model get --format onnx --prior -o model.onnx",
+        "bflnode model get --format onnx --which personalised -o model.onnx",
     ),
 )
 @choice_options
@@ -125,8 +168,9 @@ def _show_models(rows: "list[learning_types.ModelLine]", label: Labels) -> None:
 @click.option(
     "--memory/--no-memory",
     default=None,
-    help="With --prior: use this node's personalised weights instead of the shared ones. Default: as `model predict`.",
+    help="With --prior: use this node's personalised weights instead of the shared ones. Default: on.",
 )
+@which_option("the shared model that the site last received")
 @reading_options
 @model_task_option
 def model_get(
@@ -139,15 +183,19 @@ def model_get(
     home: "Home",
     as_json: bool,
     compressed: bool = False,
+    which: str = "",
     **choice: Any,
 ) -> None:
     """Export a model, checked against its content id.
 
     The weights of a recipe task have the recipe's own tensor names, for `load_state_dict` or peft.
     """
+    from bflnode.node.data.model_files import own_module
+
     url = rpc_url()
-    if prior and (compressed or url is not None):
-        raise click.UsageError("--prior cannot be used with --compressed or --rpc.")
+    check_which(which, prior or None, memory, choice)
+    if (prior or which) and (compressed or url is not None):
+        raise click.UsageError(f"{'--prior' if prior else '--which'} cannot be used with --compressed or --rpc.")
     if memory is not None and not prior:
         raise click.UsageError("--memory and --no-memory need --prior.")
     if compressed and (described or form != "safetensors" or url is not None):
@@ -161,14 +209,21 @@ def model_get(
             found = reader.model(**choice)
     _check_format(found, form, prior)
     require_free(output, force)
-    is_described = described or prior or form != "safetensors"
+    if which:
+        found, which = _resolve_export(home, found, which)
+    is_described = described or prior or bool(which) or form != "safetensors"
     if url is None:
         content = _stored(found, _complete_description(home, found) if is_described else None)
     else:
         content = _fetched(url, found, is_described)
     try:
         runs_code = form != "safetensors" and not found["defines_inputs"]
-        predictor = site_predictor(home, found, prior, memory) if prior or runs_code else None
+        predictor = None
+        if which and not found["defines_inputs"] and own_module(found) is None:
+            found, content = _recipe_baseline(home, found)
+        elif which or prior or runs_code:
+            predictor = site_predictor(home, found, None if which else prior, memory, which)
+            found["applied"] = predictor.applied
         _write(output, _weights(content, predictor) if form == "safetensors" else _program(content, form, predictor))
     except ValueError as error:
         raise model_error(error) from error
@@ -176,12 +231,33 @@ def model_get(
     answer = {**found, **(predictor.to_json() if predictor else {}), "output": str(output)}
     if "base_path" in found and not compressed:
         answer["path"] = str(output)  # the decoded file is temporary
-    label = found.get("model_label", found["architecture"]) + ("; personalised: do not share it" if prior else "")
-    emit(
-        answer,
-        as_json,
-        lambda shown: click.echo(f"wrote {shown['output']}: {printable(shown['origin'])} ({printable(label)})"),
-    )
+    origin, label = found["origin"], found.get("model_label", found["architecture"])
+    if prior or which:
+        kind = found["applied"]["kind"]
+        origin, label = site_model_text.model_name(kind), label if predictor is None else predictor.model.label
+        label += f"; {'no privacy noise' if kind == LOCAL_ONLY else 'personalised'}: do not share it"
+    emit(answer, as_json, lambda _: click.echo(f"wrote {output}: {printable(origin)} ({printable(label)})"))
+
+
+@command_errors()
+def _resolve_export(home: "Home", found: "learning_types.Model", which: str) -> "tuple[learning_types.Model, str]":
+    """The chain's model to export, and `which` if the file is to hold a model of the site's own instead."""
+    from bflnode.node.operations.local_models import chosen_kind, global_model
+    from bflnode.node.operations.site_export import exported_kind
+
+    kind = exported_kind(found, which)
+    if kind != GLOBAL and (kind or found["has_prior"]):
+        return found, which
+    chosen_kind(found, which, warn)
+    return global_model(home, found, warn) if kind == GLOBAL else found, ""
+
+
+@command_errors()
+def _recipe_baseline(home: "Home", found: "learning_types.Model") -> "tuple[learning_types.Model, bytes]":
+    """The described file of the local-only model of a recipe with its own loop."""
+    from bflnode.node.operations.site_export import recipe_file
+
+    return recipe_file(home, found, LOCAL_ONLY, warn)
 
 
 def _check_format(found: "learning_types.Model", form: str, prior: bool) -> None:

@@ -23,7 +23,7 @@ from bflnode.node.commands.datasets.tables import show_findings, table_of_task
 from bflnode.node.formatting import percent
 
 from .chosen_model import announce_model, choice_options, description, find_model, model_task_option, refuse_recipe
-from .predictor import model_error, site_predictor, switch, warn_of_absent_classes
+from .predictor import check_which, model_error, site_predictor, switch, warn_of_absent_classes, which_option
 
 if TYPE_CHECKING:
     from bflnode.fl.data.samples import Shard
@@ -87,7 +87,7 @@ SHOWN_PREDICTIONS = 50
     help="Personalise the model with the local label prior; with Newton's method or differential privacy, fine-tune "
     "it on the local dataset. Default: on if the task's clients use the prior.",
 )
-@click.option("--no-prior", is_flag=True, help="Predict with the global model, without personalising it.")
+@click.option("--no-prior", is_flag=True, help="Predict with the received shared model, without personalising it.")
 @click.option(
     "--memory",
     is_flag=True,
@@ -95,6 +95,7 @@ SHOWN_PREDICTIONS = 50
     "Default: on with the prior, if the task's clients do so.",
 )
 @click.option("--no-memory", is_flag=True, help="Use the shared weights instead of the personalised ones.")
+@which_option("the model in service, which `bflnode model list` shows")
 @choice_options
 @home_option
 @json_option
@@ -115,13 +116,15 @@ def model_predict(
     threshold: float | None = None,
     positive: str = "",
     intensity: tuple[float, float] | None = None,
+    which: str = "",
     **choice: Any,
 ) -> None:
     """Predict classes or numeric values with a model.
 
     INPUT is a table, an image, a folder or archive of images, or an .npz file whose array `inputs` has the shape
     (samples, channels, height, width). For a text model it is a sentence, a table, or a .txt file with one text per
-    line. By default the model is personalised exactly as in `model eval`.
+    line. By default this uses the personalised model; after a task of edition 7 or later, the global or local-only
+    model instead if that is clearly better on the site's test data.
 
     A table needs no target column, and is read with the column mapping of this node's dataset. Each prediction lists
     the features that support it most: "pain 4 (x3.1)" means that the odds of the class are 3.1 times what they would be
@@ -134,15 +137,17 @@ def model_predict(
     if output is not None:
         require_free(output, force)
     wanted = switch("prior", prior, no_prior), switch("memory", memory, no_memory)
+    check_which(which, *wanted, choice)
     found = find_model(home, **choice)
     refuse_recipe(found, "`model predict`")
     try:
         names = description(home, found).class_names
         _check_output(output, has_classes=bool(names), needs_classes=threshold is not None or bool(positive or keep))
         rule = Threshold.of(threshold, positive, names)
-        predictor = site_predictor(home, found, *wanted)
+        predictor = site_predictor(home, found, *wanted, which)
         schema = _schema(home, found, predictor.dataset)
         samples = _samples(path, predictor, schema, text=text, keep=keep, is_sentence=sentence, intensity=intensity)
+        found["applied"] = predictor.applied
         if output is not None and not names:
             _write_outputs(output, predictor, samples, found, as_json)
             return
@@ -194,13 +199,13 @@ def _check_output(output: Path | None, *, has_classes: bool, needs_classes: bool
 def _write_outputs(
     output: Path, predictor: "Predictor", samples: "Unlabelled", found: "learning_types.Model", as_json: bool
 ) -> None:
-    from bflnode.node.data.model_identity import identity_text
+    from bflnode.node.data.model_identity import origin_text
     from bflnode.node.operations.own_predictor import OwnPredictor
     from bflnode.storage.durable import write_durably
 
     assert isinstance(predictor, OwnPredictor), "a built-in model has classes or a target"
     predictor.require_inputs(samples.inputs)
-    write_durably(output, predictor.own.outputs_file(samples, identity_text(found)))
+    write_durably(output, predictor.own.outputs_file(samples, origin_text(found)))
     announce_model(found, as_json)
     answer = {**found, **predictor.to_json(), "output": str(output), "samples": len(samples.names)}
     emit(

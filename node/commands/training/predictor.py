@@ -1,10 +1,12 @@
 """The options and warnings about personalisation that `model eval`, `model predict` and `model get` share."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.commands.console.options import CommandError, command_errors
+from bflnode.node.api.site_model_types import CHOICES
+from bflnode.node.commands.console.options import CommandError, Function, command_errors
 from bflnode.node.commands.console.output import printable
 
 if TYPE_CHECKING:
@@ -13,15 +15,36 @@ if TYPE_CHECKING:
     from bflnode.node.operations.predictor import Predictor
 
 
-def site_predictor(home: "Home", found: "learning_types.Model", prior: bool | None, memory: bool | None) -> "Predictor":
+def which_option(default: str) -> Callable[[Function], Function]:
+    """`--which`; `default` describes the model without it."""
+    text = (
+        "Which of this site's models to use: the task's result (global), the personalised model, the local-only "
+        f"baseline, or the best of them on the site's test data. Default: {default}."
+    )
+    return click.option("--which", type=click.Choice(CHOICES), callback=lambda _, __, value: value or "", help=text)
+
+
+def check_which(which: str, prior: bool | None, memory: bool | None, choice: Mapping[str, Any]) -> None:
+    """Refuse `--which` beside another way of choosing a model."""
+    others = (prior, memory, *(value for name, value in choice.items() if name != "task"))
+    if which and any(value not in (None, "") for value in others):
+        raise click.UsageError(
+            "--which chooses the model by itself: leave out --id, --client, --cluster, --round, and the options for "
+            "the prior and the memory."
+        )
+
+
+def site_predictor(
+    home: "Home", found: "learning_types.Model", prior: bool | None, memory: bool | None, which: str = ""
+) -> "Predictor":
     """The site's predictor, with its warnings on standard error. An own model's process ends with the command."""
     from bflnode.node.operations.own_predictor import open_predictor
     from bflnode.node.operations.predictor import choose_predictor
 
     with command_errors():
         if found["defines_inputs"]:
-            return choose_predictor(home, found, prior, memory, _warn)
-        return click.get_current_context().with_resource(open_predictor(home, found, prior, memory, _warn))
+            return choose_predictor(home, found, prior, memory, warn, which=which)
+        return click.get_current_context().with_resource(open_predictor(home, found, prior, memory, warn, which=which))
 
 
 def model_error(error: Exception) -> CommandError:
@@ -36,10 +59,11 @@ def model_error(error: Exception) -> CommandError:
 def warn_of_absent_classes(predictor: "Predictor") -> None:
     """Say so if the label prior rules classes out."""
     if warning := predictor.absent_classes_warning("--no-prior"):
-        _warn(warning)
+        warn(warning)
 
 
-def _warn(text: str) -> None:
+def warn(text: str) -> None:
+    """Print a warning on standard error."""
     click.echo(f"? {text}", err=True)
 
 

@@ -1,31 +1,104 @@
-"""The files of a site's personalised models (`fl.train.personal`). No peer can fetch them.
+"""The files of a site's personalised (`fl.train.personal`) and local-only models. No peer can fetch them.
 
-data/own/TASK.personal                the model that the node measured last, and predicts with
+data/own/TASK.ROUND.ID.personal       the personalised model after a round; ID is its content id
+data/own/TASK.ROUND.ID.local          the local-only model
 data/own/TASK.ROUND.VERSION.average   the moving average after a round, on one version of the dataset
+data/own/TASK.personal                a personalised model of format 6, until the node starts
 
-A withdrawal deletes all of them. Pruning deletes none, and the end of the task only the averages.
+The rename that stores a model also stores its identity. Round 0 means that the round is unknown. A withdrawal deletes
+all these files, and pruning none.
 """
 
+import re
+import shutil
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import Hash
-from bflnode.node.config.home import Home
+from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
+from bflnode.node.config.home import KEY_MODE, Home
 from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
 from bflnode.node.privacy.held import ensure_folder
+from bflnode.node.state.journal import Journal
 from bflnode.node.state.privacy_ledger import Entry
 from bflnode.node.workers.worker_protocol import Memory, PersonalFiles
-from bflnode.storage.durable import sync_folder
+from bflnode.storage.durable import atomic_file, sync_folder
 from bflnode.storage.errors import disk_errors
+
+_SUFFIXES: dict[str, str] = {PERSONALISED: "personal", LOCAL_ONLY: "local"}
+
+_NAME = re.compile(r"(?P<task>[0-9a-f]{64})(\.(?P<round>[0-9]+)\.(?P<id>[0-9a-f]{64}))?\.(personal|local)")
+
+_PIECE_BYTES = 2**20
+"""Hashed at once, so that the node never holds a large model in memory."""
+
+_READ_ATTEMPTS = 3
+"""A running task may replace a file between the listing and the read."""
+
+RESTORE_ADVICE = "restore the file from a backup, or delete it"
+
+
+class DamagedModelError(ValueError):
+    """A stored model does not have the content id in its name."""
+
+
+@dataclass(frozen=True, slots=True)
+class StoredModel:
+    """A personalised or local-only model on this disk. A file of format 6 has no `id`."""
+
+    kind: str
+    task: str
+    round: int | None
+    id: str
+    path: Path
+
+    def check(self, content: bytes | None = None) -> None:
+        """Raise `DamagedModelError` unless the file, or its given content, has the id. Also raises `OSError`."""
+        found = _file_id(self.path) if content is None else manifest_of([content]).id.hex()
+        if self.id not in ("", found):
+            raise DamagedModelError(f"the {self.kind} model {self.path} is damaged")
+
+
+def stored_models(home: Home, kind: str, task: str = "") -> list[StoredModel]:
+    """The unchecked models of one kind, of a task or of all, by round."""
+    with disk_errors(home.own_models, f"looking for {kind} models"):
+        paths = sorted(home.own_models.absolute().glob(f"{task}*.{_SUFFIXES[kind]}"))
+    found = []
+    for path in paths:
+        if name := _NAME.fullmatch(path.name):
+            number = int(name["round"]) if name["id"] else _unnamed_round(home, name["task"])
+            found.append(StoredModel(kind, name["task"], number or None, name["id"] or "", path))
+    return sorted(found, key=lambda one: one.round or 0)
+
+
+def latest_model(home: Home, kind: str, task: str) -> StoredModel | None:
+    """The unchecked model of a task's latest round."""
+    return next(reversed(stored_models(home, kind, task)), None)
+
+
+def read_latest_model(home: Home, kind: str, task: str) -> tuple[StoredModel, bytes] | None:
+    """`latest_model` with its checked weights; raises as `StoredModel.check`."""
+    for _ in range(_READ_ATTEMPTS):
+        if (stored := latest_model(home, kind, task)) is None:
+            break
+        try:
+            weights = stored.path.read_bytes()
+        except FileNotFoundError:
+            continue
+        stored.check(weights)
+        return stored, weights
+    return None
 
 
 def personal_memory(home: Home, task: Hash) -> Memory | None:
     """A task's personalised model, as a memory that replaces the received model; None if there is none."""
-    path = _model_path(home, task)
-    with disk_errors(path, "looking for the personalised model"):
-        return Memory(str(path.absolute()), share=1.0) if path.is_file() else None
+    stored = latest_model(home, PERSONALISED, task.hex())
+    return None if stored is None else Memory(str(stored.path), share=1.0)
 
 
 def latest_average(home: Home, task: Hash, version: str, before: int) -> tuple[int, str]:
@@ -44,24 +117,82 @@ def keep_personal_model(store: DatasetStore, slot: Slot, entry: Entry, files: Pe
     """
     folder, task = store.home.own_models, slot.task.hex()
     average = folder / f"{task}.{slot.number}.{entry.version}.average"
+    with disk_errors(Path(files.model_path), "reading the personalised model"):
+        target = _model_path(store.home, PERSONALISED, task, slot.number, Path(files.model_path))
     with store.ledger.locked(), disk_errors(folder, "storing the personalised model"):
         check_withdrawals(store, entry)
         ensure_folder(folder)
         Path(files.average_path).replace(average)
-        Path(files.model_path).replace(_model_path(store.home, slot.task))
+        Path(files.model_path).replace(target)
+        others = [one for one in stored_models(store.home, PERSONALISED, task) if one.path != target]
+        # A program may just have been given the path of the previous round's model.
+        previous = [one for one in others if one.id and (one.round or 0) < slot.number][-1:]
+        for stored in set(others) - set(previous):
+            stored.path.unlink(missing_ok=True)
         for path in set(folder.glob(f"{task}.*.average")) - {average, Path(files.previous_path)}:
             path.unlink(missing_ok=True)
         sync_folder(folder)
 
 
+def keep_baseline(store: DatasetStore, slot: Slot, source: Path) -> None:
+    """Store a round's local-only model, unless a withdrawal has just deleted `source`."""
+    with store.ledger.locked():
+        if source.is_file():
+            copy_baseline(store.home, slot.task.hex(), slot.number, source)
+
+
+def copy_baseline(home: Home, task: str, number: int, source: Path) -> None:
+    """Replace a task's local-only model by a copy of a file. The caller holds the ledger's lock."""
+    ensure_folder(home.own_models)
+    with disk_errors(home.own_models, "storing the local-only model"):
+        target = _model_path(home, LOCAL_ONLY, task, number, source)
+        with source.open("rb") as original, atomic_file(target, mode=KEY_MODE) as copy:
+            shutil.copyfileobj(original, copy)
+        for stored in stored_models(home, LOCAL_ONLY, task):
+            if stored.path != target:
+                stored.path.unlink(missing_ok=True)
+
+
 def discard_averages(home: Home, context: Context) -> None:
-    """Delete the moving averages of tasks that have ended."""
+    """Delete the moving averages of tasks that have ended, and all but their last personalised models."""
     with disk_errors(home.own_models, "removing moving averages"):
         for path in home.own_models.glob("*.average"):
             task = context.task(path.name.partition(".")[0])
             if task is not None and not task.is_open:
+                for stored in stored_models(home, PERSONALISED, task.key)[:-1]:
+                    stored.path.unlink(missing_ok=True)
                 path.unlink(missing_ok=True)
 
 
-def _model_path(home: Home, task: Hash) -> Path:
-    return home.own_models / f"{task.hex()}.personal"
+def migrate_site_models(store: DatasetStore, journal: Journal) -> None:
+    """Give the models of a format 6 home their round and id. Each step is atomic, so this can be repeated."""
+    home = store.home
+    unnamed = [one for one in stored_models(home, PERSONALISED) if not one.id]
+    kept = {one.task for one in stored_models(home, LOCAL_ONLY)}
+    baselines = {entry.task: entry.number for entry in journal.entries() if "control" in entry.metrics}
+    for stored in unnamed:
+        with store.ledger.locked(), disk_errors(stored.path, "renaming a personalised model"):
+            stored.path.replace(_model_path(home, PERSONALISED, stored.task, stored.round or 0, stored.path))
+            sync_folder(home.own_models)
+    for task in sorted(baselines.keys() - kept):
+        slot = Slot(Hash(bytes.fromhex(task)), baselines[task], 0)
+        keep_baseline(store, slot, home.rounds / f"control-{task[:16]}.personal")
+
+
+def _unnamed_round(home: Home, task: str) -> int:
+    """The round of a format 6 file. Averages are backed up with it, so they overrule the journal."""
+    rounds = [path.name.split(".")[1] for path in home.own_models.glob(f"{task}.*.average")]
+    if averaged := [int(number) for number in rounds if number.isdecimal()]:
+        return max(averaged)
+    folders = filter(Path.is_dir, (home.rounds, *home.chain.parent.glob("previous/*/data/rounds")))
+    entries = (entry for folder in folders for entry in Journal(folder).entries(task=bytes.fromhex(task)))
+    return max((entry.number for entry in entries if "post" in entry.metrics), default=0)
+
+
+def _file_id(path: Path) -> str:
+    with path.open("rb") as file:
+        return manifest_of(iter(partial(file.read, _PIECE_BYTES), b"")).id.hex()
+
+
+def _model_path(home: Home, kind: str, task: str, number: int, source: Path) -> Path:
+    return home.own_models.absolute() / f"{task}.{number}.{_file_id(source)}.{_SUFFIXES[kind]}"

@@ -27,4 +27,4 @@ class Predictor(predictor.Predictor):
 def choose_predictor(home: Home, found: Model, prior: bool | None, memory: bool | None) -> Predictor:
     """Personalise a built-in classifier."""
     chosen = site_predictor(home, found, prior, memory)
-    return Predictor(*(getattr(chosen, field.name) for field in fields(Predictor)))
+    return Predictor(*(getattr(chosen, field.name) for field in fields(Predictor) if field.init))

@@ -1,0 +1,86 @@
+"""Chooses among a site's models by paired tests on its test data, and detects a model that has learnt nothing."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from math import sqrt
+from typing import Any, Self
+
+import numpy as np
+from numpy.typing import NDArray
+
+from .comparison import NEGLIGIBLE, Outputs
+from .evaluation import evaluation_of, log_probabilities
+
+MIN_UNITS = 20
+"""With fewer test samples or persons, the standard error of a difference is itself too uncertain."""
+
+MIN_STANDARD_ERRORS = 1.28
+"""The lead that counts as clear: a one-sided test at the 10 % level."""
+
+
+@dataclass(frozen=True, slots=True)
+class Errors:
+    """A model's errors on a test set.
+
+    Attributes:
+        losses: one per sample. A classifier has Brier scores, which follow the accuracy but vary less.
+        accuracy: 0 unless the model is a classifier.
+    """
+
+    losses: NDArray[np.float64]
+    accuracy: float = 0.0
+
+    @classmethod
+    def of(cls, outputs: Outputs, truth: NDArray[Any]) -> Self:
+        """From logits and labels, or from the predicted values (samples, 1) and true values of a numeric target."""
+        if outputs.shape[1] == 1:
+            return cls((outputs[:, 0] - truth) ** 2)
+        residuals = np.exp(log_probabilities(outputs))
+        residuals[np.arange(len(truth)), truth] -= 1
+        return cls((residuals**2).sum(axis=1), float((outputs.argmax(axis=1) == truth).mean()))
+
+
+def choose_model(errors: Mapping[str, Errors], default: str, units: NDArray[Any] | None = None) -> str:
+    """The best of the models that are clearly better than `default`, or else that one.
+
+    Args:
+        errors: by model, on the same samples.
+        default: a key of `errors`.
+        units: each sample's person, if persons have several samples.
+    """
+    better = [name for name, own in errors.items() if _is_clearly_better(own, errors[default], units)]
+    return min(better, key=lambda name: float(errors[name].losses.mean()), default=default)
+
+
+def _is_clearly_better(model: Errors, default: Errors, units: NDArray[Any] | None) -> bool:
+    gains = default.losses - model.losses
+    if model.accuracy < default.accuracy or gains.sum() <= NEGLIGIBLE * abs(default.losses.sum()):
+        return False
+    if units is not None:
+        gains = np.bincount(np.unique(units, return_inverse=True)[1], gains).astype(np.float64)
+    if len(gains) < MIN_UNITS:
+        return False
+    standard_error = gains.std(ddof=1) / sqrt(len(gains))
+    return bool(gains.mean() > MIN_STANDARD_ERRORS * standard_error)
+
+
+def is_uninformative(outputs: Outputs, truth: NDArray[Any], constant: Sequence[float]) -> bool:
+    """Whether a model is no better than a constant prediction by any metric; False if the test set cannot tell.
+
+    Args:
+        outputs: as in `Errors.of`.
+        truth: as in `Errors.of`.
+        constant: the logarithms of the training data's class rates, or the mean of its numeric target.
+    """
+    if len(truth) < MIN_UNITS or len(np.unique(truth)) < 2:
+        return False
+    constants = np.tile(np.array(constant, np.float64), (len(truth), 1))
+    if Errors.of(outputs, truth).losses.mean() < (1 - NEGLIGIBLE) * Errors.of(constants, truth).losses.mean():
+        return False
+    if outputs.shape[1] == 1:
+        return True
+    model, guess = evaluation_of(outputs, truth), evaluation_of(constants, truth)
+    majority = float(np.bincount(truth).max()) / len(truth)
+    standard_error = sqrt(majority * (1 - majority) / len(truth))
+    is_more_accurate = model.accuracy > majority + MIN_STANDARD_ERRORS * standard_error
+    return not is_more_accurate and model.loss >= (1 - NEGLIGIBLE) * guess.loss

@@ -1,0 +1,69 @@
+"""The results of testing a site's models on its own test data."""
+
+from dataclasses import dataclass
+from typing import Any, Self
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data.class_rates import ClassRates
+from bflnode.fl.data.samples import Labels, Shard
+
+from .comparison import Outputs
+from .evaluation import evaluate_outputs, evaluation_of
+from .metrics import Metrics, metrics_of
+from .model_choice import Errors, is_uninformative
+
+
+@dataclass(frozen=True, slots=True)
+class Assessment:
+    """One model on the test split. A recipe with its own loop reports only metrics.
+
+    Attributes:
+        units: each sample's person, if persons have several samples.
+        is_uninformative: the model is no better than a constant prediction.
+    """
+
+    metrics: Metrics
+    samples: int = 0
+    errors: Errors | None = None
+    units: NDArray[Any] | None = None
+    is_uninformative: bool = False
+
+    @classmethod
+    def of(cls, outputs: Outputs, dataset: Shard) -> Self:
+        """From a model's outputs for a dataset's test split."""
+        train, test = dataset.train, dataset.test
+        if test.targets is None or train.targets is None:
+            return cls.of_logits(outputs, test.labels, ClassRates.of_counts(train.histogram()), test.units)
+        metrics = metrics_of(evaluate_outputs(outputs, test))
+        is_useless = is_uninformative(outputs, test.targets, [float(train.targets.mean())])
+        return cls(metrics, len(test), Errors.of(outputs, test.targets), test.units, is_useless)
+
+    @classmethod
+    def of_logits(cls, logits: Outputs, labels: Labels, rates: ClassRates, units: NDArray[Any] | None) -> Self:
+        """From a classifier's logits; `rates` are those of the training split."""
+        metrics = metrics_of(evaluation_of(logits, labels))
+        is_useless = is_uninformative(logits, labels, np.log(rates.values).tolist())
+        return cls(metrics, len(labels), Errors.of(logits, labels), units, is_useless)
+
+
+@dataclass(frozen=True, slots=True)
+class ModelMetrics:
+    """A model's identity and its metrics. `class_rates` is the source of the rates that were applied, if any."""
+
+    kind: str
+    id: str
+    round: int | None
+    class_rates: str | None
+    metrics: tuple[tuple[str, float], ...]
+    samples: int
+
+
+@dataclass(frozen=True, slots=True)
+class SiteScores:
+    """A site's models of one task, the kind that is best, and whether the task's result is uninformative."""
+
+    models: tuple[ModelMetrics, ...] = ()
+    best: str = ""
+    is_uninformative: bool = False

@@ -1,0 +1,80 @@
+"""A site's models and final scores in words, for the commands and the dashboard."""
+
+from bflnode.node.formatting import short
+
+from .named_metrics import format_metric
+from .site_model_types import AppliedModel, SiteModels
+
+_STATUS_TEXTS = {
+    "training": "This site scores its models after the task's last round.",
+    "pending": "This site's models are not scored yet: the running node does that once it has them all.",
+    "failed": "This site's models could not be scored: `bflnode health` has the cause, and a restart tries again.",
+    "none": "There are no final scores: this site has no test data or approved evaluation for the task.",
+}
+
+_RATE_TEXTS = {"site": "the site's", "given": "the given", "pooled": "the pooled"}
+
+
+def model_name(kind: str) -> str:
+    """Such as `local-only model`."""
+    return f"{kind} model"
+
+
+def applied_text(applied: AppliedModel) -> str:
+    """Such as `personalised model ID of round 6, with the site's class rates`."""
+    number = "an unknown round" if applied["round"] is None else f"round {applied['round']}"
+    text, rates = f"{model_name(applied['kind'])} {applied['id']} of {number}", applied["class_rates"]
+    return text if rates is None else f"{text}, with {_RATE_TEXTS.get(rates, rates)} class rates"
+
+
+def choice_text(site: SiteModels) -> str:
+    """The sentence that compares the best model with the default one."""
+    best, default = (next(one for one in site["scores"] if one["kind"] == site[key]) for key in ("best", "default"))
+    pairs = [
+        f"{name} {format_metric(name, value)} against {format_metric(name, default['metrics'].get(name))}"
+        for name, value in best["metrics"].items()
+        if name in ("accuracy", "loss")
+    ]
+    return (
+        f"The {model_name(site['best'])} is clearly better than the {model_name(site['default'])} on this site's "
+        f"{best['samples']} test samples: {', '.join(pairs)}."
+    )
+
+
+def status_text(site: SiteModels) -> str:
+    """The model in service and the reason for it, or the reason why there are no scores."""
+    if site["status"] != "scored":
+        return _STATUS_TEXTS[site["status"]]
+    if site["served"] == site["default"]:
+        return f"In service: the {model_name(site['served'])}."
+    return f"In service: the {model_name(site['served'])}. {choice_text(site)}"
+
+
+def score_title(site: SiteModels) -> str:
+    """The heading of the table of scores."""
+    samples = max((one["samples"] for one in site["scores"]), default=0)
+    return f"Final scores on this site's {f'{samples} test samples' if samples else 'test data'}"
+
+
+def score_headings(site: SiteModels) -> list[str]:
+    """The columns of `score_rows`."""
+    return ["model", "model id", "round", "class rates", *_metric_names(site)]
+
+
+def score_rows(site: SiteModels) -> list[list[str]]:
+    """One row for each score, in order. Metric names are a recipe's text."""
+    return [
+        [
+            score["kind"],
+            short(score["id"]),
+            "unknown" if score["round"] is None else str(score["round"]),
+            score["class_rates"] or ("trained" if "accuracy" in score["metrics"] else "-"),
+            *(format_metric(name, score["metrics"].get(name)) for name in _metric_names(site)),
+        ]
+        for score in site["scores"]
+    ]
+
+
+def _metric_names(site: SiteModels) -> list[str]:
+    names = dict.fromkeys(name for score in site["scores"] for name in score["metrics"])
+    return sorted(names, key=lambda name: (name != "accuracy", name == "loss"))

@@ -1,0 +1,66 @@
+"""The models that a site can predict with, and their scores on its test data."""
+
+from typing import Final, Literal, TypedDict
+
+GLOBAL: Final = "global"
+"""The task's result."""
+
+PERSONALISED: Final = "personalised"
+
+LOCAL_ONLY: Final = "local-only"
+
+SHARED: Final = "shared"
+"""Any other model of the chain, such as the cluster's model that stands in for a lost personalised model."""
+
+BEST_ROUND: Final = "best-round"
+"""The model that the task's `select` chose."""
+
+BEST_MODEL: Final = "best"
+
+CHOICES: Final = (BEST_MODEL, GLOBAL, PERSONALISED, LOCAL_ONLY)
+"""The values of `--which`."""
+
+
+class AppliedModel(TypedDict):
+    """The weights behind a prediction, an export or a score."""
+
+    kind: str
+    """`global`, `personalised`, `local-only`, `shared` or `best-round`."""
+    id: str
+    """The content id of the weights, before class rates are applied."""
+    round: int | None
+    """None for a file of version 0.5 whose round the home does not record."""
+    class_rates: str | None
+    """`site`, `equal` or another source of the assumed class rates; None for those that training has put in."""
+
+
+class ModelScore(AppliedModel):
+    """A model's metrics on the site's test data."""
+
+    metrics: dict[str, float]
+    samples: int
+    """0 if a recipe does not tell."""
+    command: str
+    """The command that gives exactly this model."""
+
+
+class SiteModels(TypedDict):
+    """A site's final scores of a task, and the model that it is served."""
+
+    status: Literal["training", "pending", "scored", "failed", "none"]
+    """`none` if this node has no data in the task. After `failed`, `health` has the cause."""
+    scores: list[ModelScore]
+    """A global model that assumes equal class rates comes twice: with the site's rates, then as its file is."""
+    result: str
+    """The id of the global model; empty if the task has none."""
+    default: str
+    """The kind of model that is served unless another is clearly better."""
+    best: str
+    served: str
+    """`best` for a task from edition 7 on, otherwise `default`."""
+    is_uninformative: bool
+    """The global model is no better than a constant prediction at this site."""
+    cautions: list[str]
+    """Those of the model's `cautions` that say that the personalised model is old or missing."""
+    warnings: list[str]
+    """Sentences about the scores; with `is_uninformative`, the first says so."""

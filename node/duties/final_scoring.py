@@ -1,0 +1,265 @@
+"""After a task's last round, scores its result, the personalised model and the local-only model on the site's data.
+
+It follows the chain and the home instead of the node's duties, so it also covers a missed end, a restored backup and a
+changed dataset. The scores stay at the site.
+"""
+
+import logging
+from dataclasses import replace
+from pathlib import Path
+
+import trio
+
+from bflnode.consensus.chain.task import Task
+from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.store.tree import StateReader
+from bflnode.fl.data.class_rates import EQUAL, SITE
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.models.task_model import manifest_bytes
+from bflnode.fl.scoring.site_scores import SiteScores
+from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY
+from bflnode.node.data.datasets import recipe_input, summary
+from bflnode.node.privacy.guarantee import is_of_table
+from bflnode.node.privacy.outputs.final_scores import (
+    Outcome,
+    SiteFiles,
+    SiteTask,
+    keep_scores,
+    load_scores,
+    site_files,
+    site_task,
+)
+from bflnode.node.privacy.outputs.personal_models import RESTORE_ADVICE, DamagedModelError
+from bflnode.node.state.chain import Chain
+from bflnode.node.state.results import best_model, description_files
+from bflnode.node.state.served_task import has_stopped_training
+from bflnode.node.state.task_history import TaskHistory, recent_tasks
+from bflnode.node.task_profile import Personalisation, profile_of
+from bflnode.node.workers.aggregation_jobs import stored_memory
+from bflnode.node.workers.job_files import remove_results
+from bflnode.node.workers.trainer import JobError, Trainer, TrainerError
+from bflnode.node.workers.worker_protocol import Candidate, Memory, SiteScoreJob
+from bflnode.storage.task_archives import MissingArchiveError
+
+from .context import Tools
+from .errors import DatasetUnusableError
+from .failures import error_line, is_disk_failure
+from .local_baseline import Controls, baseline_installation
+from .models import approved_recipe, fetch_task_model
+from .scoring import MAX_FAILURES, MAX_PAUSE_S, PAUSE_S
+
+_log = logging.getLogger(__name__)
+
+WATCH_S = 2.0
+"""Between two looks at the datasets and models of an idle home, which commands may change."""
+
+WATCHED_TASKS = 4
+"""The latest ended tasks, which are checked again whenever a model is stored: a slow site may finish after the end."""
+
+
+class FinalScorer:
+    """Keeps the final scores of this node's ended tasks up to date.
+
+    Args:
+        chain: says which tasks have ended.
+        tools: the node's stores and its trainer.
+        background: the low-priority trainer. Without it no baseline is fitted.
+        controls: trains baselines, whose last round is awaited.
+    """
+
+    def __init__(self, chain: Chain, tools: Tools, background: Trainer | None, controls: Controls | None) -> None:
+        self._chain, self._tools = chain, tools
+        self._background, self._controls = background, controls
+        self._store = tools.open_gate().store
+        self._tasks = TaskHistory[Task]()
+        self._done: set[Hash] = set()
+        self._tried: dict[Hash, tuple[str, ...]] = {}
+        """By task, the `SiteFiles.basis` of the last attempt. A failure is tried again only after a restart."""
+        self._problems: dict[Hash, str] = {}
+        self._stamps: tuple[object, object] = None, None
+
+    @property
+    def problem(self) -> str:
+        """Why a task has no final scores, for the owner only; otherwise empty."""
+        return next(reversed(self._problems.values()), "")
+
+    @property
+    def _history(self) -> StateReader:
+        return self._chain.store.history(self._chain.tree)
+
+    async def run(self) -> None:
+        """Follow the chain until cancelled."""
+        pause_s = PAUSE_S
+        while True:
+            changed = self._chain.changed
+            is_complete = await self.catch_up()
+            pause_s = PAUSE_S if is_complete else min(2 * pause_s, MAX_PAUSE_S)
+            await trio.sleep(pause_s)
+            with trio.move_on_after(WATCH_S):
+                await changed.wait()
+
+    async def catch_up(self) -> bool:
+        """Score what is new, the latest task first; False if a model could not be fetched yet."""
+        self._tasks.update(self._chain.tree, lambda task: task)
+        ended = [*self._tasks.ended, *filter(has_stopped_training, self._tasks.open.values())]
+        if not ended:
+            return True
+        stamps = await trio.to_thread.run_sync(self._home_stamps)
+        if stamps != self._stamps:
+            has_new_data = stamps[0] != self._stamps[0]
+            self._done -= {task.id for task in (ended if has_new_data else ended[-WATCHED_TASKS:])}
+        self._stamps, is_complete = stamps, True
+        for task in reversed(ended):
+            if task.id in self._done or (self._controls is not None and self._controls.is_busy(task.id)):
+                continue
+            if await self._try_update(task):
+                self._done.add(task.id)
+            else:
+                is_complete = False
+        return is_complete
+
+    def _home_stamps(self) -> tuple[object, object]:
+        """Values that change with the datasets, and with the stored models."""
+        folder = self._store.home.own_models
+        try:
+            return self._store.sets.state(), folder.is_dir() and folder.stat().st_mtime_ns
+        except FileNotFoundError:  # removed a moment ago
+            return None, None
+
+    async def _try_update(self, task: Task) -> bool:
+        """`_update`, which must not stop the node unless the disk fails."""
+        await trio.lowlevel.checkpoint()
+        try:
+            part = site_task(self._history, task, self._tools.key.account)
+            return not (part.is_client and part.round) or await self._update(part)
+        except MissingArchiveError:
+            return False
+        except Exception as error:  # noqa: BLE001 - `_note_failure` logs it
+            self._note_failure(task, error)
+            return True
+
+    def _note_failure(self, task: Task, error: Exception) -> None:
+        if is_disk_failure(error):
+            raise error
+        cause = f"{error}: {RESTORE_ADVICE}" if isinstance(error, DamagedModelError) else error_line(error)
+        self._problems[task.id] = f"the final scores of task {task.number}: {cause}"
+        _log.warning("task %d has no final scores: %s", task.number, error)
+
+    async def _update(self, part: SiteTask) -> bool:
+        """Score a task unless its scores are current; False if that has to be tried again."""
+        task, files = part.task, await trio.to_thread.run_sync(site_files, self._store, part)
+        stored = await trio.to_thread.run_sync(load_scores, self._store.home, files)
+        if stored is not None and (stored.outcome == "scored" or self._tried.get(task.id) == files.basis):
+            return True
+        self._problems.pop(task.id, None)
+        if not files.version:
+            return True
+        best = best_model(self._history, task, self._tools.key.account)
+        if not await self._fetch(task, {part.received, part.result, best} - {NO_BLOB}):
+            return task not in recent_tasks(self._chain.tree)  # peers may have pruned an older task's files
+        fitted = self._tools.scratch_file("baseline", Slot(task.id, part.round, 0))
+        remove_results([fitted])
+        try:
+            outcome, scores = await self._outcome(files, best, fitted)
+            self._tried[task.id] = files.basis
+            return await trio.to_thread.run_sync(keep_scores, self._store, files, outcome, scores, fitted)
+        finally:
+            remove_results([fitted])
+
+    async def _fetch(self, task: Task, models: set[BlobId]) -> bool:
+        for model in sorted(models):
+            if not await self._tools.exchange.attempt(model, max_bytes=task.specification.model_bytes):
+                return False
+        return all(map(self._tools.blobs.has, description_files(task)))  # other services fetch these
+
+    async def _outcome(self, files: SiteFiles, best: BlobId, fitted: Path) -> tuple[Outcome, SiteScores]:
+        task = files.part.task
+        try:
+            scores = await self._score(files, await trio.to_thread.run_sync(self._job, files, best, fitted))
+        except (DatasetError, DatasetUnusableError) as error:
+            _log.info("task %d is not scored: %s", task.number, error)
+            return "none", SiteScores()
+        except Exception as error:  # noqa: BLE001 - `_note_failure` logs it
+            self._note_failure(task, error)
+            return "failed", SiteScores()
+        return "scored" if scores.models else "none", scores
+
+    async def _score(self, files: SiteFiles, job: SiteScoreJob) -> SiteScores:
+        """A recipe runs where it has trained: a second copy of its model may not fit in memory."""
+        tools, task = self._tools, files.part.task
+        specification = task.specification
+        model = await fetch_task_model(tools, specification, task.terms)
+        job = replace(job, manifest=manifest_bytes(model))
+        run = await approved_recipe(tools, task.id, model, files.dataset)
+        if run is None:
+            return await self._run(job, in_background=True)
+        timeout_s = specification.deadlines.commit_ms / 1000
+        run = replace(run, round=files.part.round, timeout_s=timeout_s, rounds=specification.rounds)
+        job = replace(job, recipe=run, device=tools.device)
+        if files.local is None or profile_of(task).trains_module:
+            return await self._run(job, in_background=False)
+        *federated, local = job.candidates  # an own loop may keep local layers in its state
+        scores = await self._run(replace(job, candidates=tuple(federated)), in_background=False)
+        run = replace(run, installation=baseline_installation(run.installation))
+        alone = await self._run(replace(job, candidates=(local,), recipe=run), in_background=True)
+        return replace(scores, models=scores.models + alone.models)
+
+    async def _run(self, job: SiteScoreJob, *, in_background: bool) -> SiteScores:
+        trainer = self._background if in_background and self._background else self._tools.trainer
+        for _ in range(MAX_FAILURES - 1):
+            try:
+                return await trainer.run(job)
+            except TrainerError as error:
+                if isinstance(error, JobError):
+                    raise
+                _log.warning("scoring starts again: %s", error)
+        return await trainer.run(job)
+
+    def _job(self, files: SiteFiles, best: BlobId, fitted: Path) -> SiteScoreJob:
+        """The job without the task's manifest and recipe. Reads files."""
+        task, profile = files.part.task, profile_of(files.part.task)
+        data = self._store.view(files.dataset, task.terms)
+        if profile.needs_code_approval:
+            data = recipe_input(data)
+        elif misfit := summary(data).misfit(task.specification, task.terms, is_named=True):
+            raise DatasetError(f"dataset {files.dataset} {misfit}")
+        candidates = self._federated(files, best)
+        is_fitted = is_of_table(task.terms) or not profile.trains_baseline
+        refits = is_fitted and profile.defines_inputs and (self._background is not None or files.local is not None)
+        if refits:
+            candidates.append(Candidate(LOCAL_ONLY, files.part.round, str(fitted), None, profile.personalisation))
+        elif (local := files.local) is not None:
+            local.check()
+            adapted = Personalisation.LABEL_PRIOR
+            candidates.append(Candidate(LOCAL_ONLY, local.round, str(local.path), None, adapted, is_personalised=True))
+        architecture = task.specification.architecture
+        return SiteScoreJob(architecture, str(data), tuple(candidates), files.default, str(fitted) if refits else "")
+
+    def _federated(self, files: SiteFiles, best: BlobId) -> list[Candidate]:
+        """The models that come from the task, each in the form in which a command gives it."""
+        part, task, profile = files.part, files.part.task, profile_of(files.part.task)
+        adapted, blobs = profile.personalisation, self._tools.blobs
+        assumes_equal_rates = profile.has_classes and adapted in (Personalisation.LABEL_PRIOR, Personalisation.BLEND)
+
+        def plain(kind: str, model: BlobId, number: int) -> Candidate:
+            rates = EQUAL if assumes_equal_rates else None
+            return Candidate(kind, number, str(blobs.path(model)), None, adapted, class_rates=rates)
+
+        candidates = []
+        if part.result != NO_BLOB:
+            result = plain(GLOBAL, part.result, part.round)
+            candidates += [replace(result, class_rates=SITE), result] if assumes_equal_rates else [result]
+        if task.best is not None and best != part.result:
+            candidates.append(plain(BEST_ROUND, best, task.best.round))
+        if files.default == GLOBAL:
+            return candidates
+        own = plain(files.default, part.received, part.round)
+        own = replace(own, is_personalised=adapted is not Personalisation.NONE, class_rates=None)
+        if (personal := files.personal) is not None:
+            personal.check()
+            own = replace(own, round=personal.round, memory=Memory(str(personal.path), share=1.0))
+        elif own.is_personalised and profile.allows_memory and not profile.keeps_personal_model:
+            own = replace(own, memory=stored_memory(blobs, part.last, task.terms))
+        return [*candidates, own]

@@ -1,0 +1,157 @@
+"""The models that a site has of a task, and the file `data/own/TASK.scores` with their final scores.
+
+The file names the models and the dataset version that were scored, and counts only while all of them are unchanged.
+"""
+
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Literal
+
+from pydantic import TypeAdapter, ValidationError
+
+from bflnode.consensus.chain.task import SettledClient, Task
+from bflnode.consensus.chain.terms import NO_BLOB, selection_of
+from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.economy.reputation import settled_rounds
+from bflnode.consensus.rounds.duties import last_part
+from bflnode.consensus.rounds.registration import newcomers_base
+from bflnode.consensus.store.membership import lineage
+from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
+from bflnode.consensus.store.tree import StateReader
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.scoring.site_scores import SiteScores
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, SHARED
+from bflnode.node.config.home import KEY_MODE, Home
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
+from bflnode.node.privacy.held import ensure_folder
+from bflnode.node.state.results import final_outputs
+from bflnode.node.state.served_task import last_successful_round
+from bflnode.node.task_profile import Personalisation, profile_of
+from bflnode.storage.durable import write_durably
+from bflnode.storage.errors import disk_errors
+
+from .personal_models import StoredModel, copy_baseline, latest_model
+
+
+@dataclass(frozen=True, slots=True)
+class SiteTask:
+    """A site's part in a task, according to the chain.
+
+    Attributes:
+        round: the last round with a result.
+        received: the last model that the site was given.
+        result: the global model; `NO_BLOB` for a task without terms, which has none.
+        last: the site's part in the last settled round.
+        is_client: whether the site has registered for a task that trains, under any of its keys.
+        has_trained: whether any of its updates was aggregated.
+    """
+
+    task: Task
+    round: int
+    received: BlobId
+    result: BlobId
+    last: SettledClient | None
+    is_client: bool
+    has_trained: bool
+
+
+def site_task(state: StateReader, task: Task, account: AccountId) -> SiteTask:
+    """Read a site's part in a task."""
+    parts = {key: PARTICIPANTS.get(state, participant_key(task.id, key)) for key in lineage(state, account)}
+    reached = replace(task, round=settled_rounds(state, task) + 1)  # also where there is no next round
+    own, selection = parts.get(account), selection_of(task.terms)
+    outputs = () if task.terms is None else final_outputs(state, task)
+    trains = profile_of(task).has_model and (selection is None or selection.trains)
+    return SiteTask(
+        task,
+        last_successful_round(state, task),
+        received=newcomers_base(state, reached) if own is None else own.base,
+        result=outputs[-1] if outputs else NO_BLOB,
+        last=last_part(state, task, account),
+        is_client=trains and any(parts.values()),
+        has_trained=trains and any(part.included for part in parts.values() if part),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class SiteFiles:
+    """The same task on the site's disk. `version` is that of the dataset, and empty if the dataset is gone."""
+
+    part: SiteTask
+    dataset: str
+    version: str
+    personal: StoredModel | None
+    local: StoredModel | None
+
+    @property
+    def default(self) -> str:
+        """The kind of model that the site predicts with unless another is clearly better."""
+        profile = profile_of(self.part.task)
+        if profile.personalisation is Personalisation.NONE:
+            return GLOBAL if self.part.received == self.part.result else SHARED
+        return SHARED if profile.keeps_personal_model and self.personal is None else PERSONALISED
+
+    @property
+    def basis(self) -> tuple[str, ...]:
+        """Everything that the scores depend on."""
+        names = ("" if one is None else one.path.name for one in (self.personal, self.local))
+        return (self.version, self.part.received.hex(), self.part.result.hex(), *names)
+
+
+def site_files(store: DatasetStore, part: SiteTask) -> SiteFiles:
+    """Look for a task's dataset and models."""
+    key, version = part.task.id.hex(), ""
+    binding = store.ledger.binding(key) if part.is_client else None
+    if dataset := "" if binding is None else binding.dataset:
+        with suppress(DatasetError):
+            version = store.recipe_version(dataset)
+    personal, local = (latest_model(store.home, kind, key) for kind in (PERSONALISED, LOCAL_ONLY))
+    return SiteFiles(part, dataset, version, personal, local)
+
+
+Outcome = Literal["scored", "failed", "none"]
+"""`none` if the dataset no longer fits the task, or its recipe is no longer approved."""
+
+
+@dataclass(frozen=True, slots=True)
+class FinalScores:
+    """The content of the file."""
+
+    basis: tuple[str, ...]
+    outcome: Outcome
+    scores: SiteScores
+
+
+_FINAL_SCORES = TypeAdapter(FinalScores)
+
+
+def load_scores(home: Home, files: SiteFiles) -> FinalScores | None:
+    """The scores of exactly these files; None if they are missing, damaged or out of date."""
+    path = _scores_path(home, files)
+    with disk_errors(path, "reading the final scores"), suppress(FileNotFoundError, ValidationError):
+        found = _FINAL_SCORES.validate_json(path.read_bytes())
+        return found if found.basis == files.basis else None
+    return None
+
+
+def keep_scores(store: DatasetStore, files: SiteFiles, outcome: Outcome, scores: SiteScores, fitted: Path) -> bool:
+    """Store the scores, and any local-only model in the file `fitted`; False if the files have changed meanwhile."""
+    home, part = store.home, files.part
+    with store.ledger.locked():
+        if site_files(store, part) != files:
+            return False
+        if load_withdrawals(home).forbids(files.version):
+            outcome, scores = "none", SiteScores()
+        if outcome == "scored" and fitted.is_file():
+            copy_baseline(home, part.task.id.hex(), part.round, fitted)
+        content = _FINAL_SCORES.dump_json(FinalScores(site_files(store, part).basis, outcome, scores))
+        ensure_folder(home.own_models)
+        with disk_errors(home.own_models, "storing the final scores"):
+            write_durably(_scores_path(home, files), content, mode=KEY_MODE)
+    return True
+
+
+def _scores_path(home: Home, files: SiteFiles) -> Path:
+    return home.own_models / f"{files.part.task.id.hex()}.scores"

@@ -1,0 +1,136 @@
+"""An invited network and a notebook's files of 0.5.0 open whole, verify and continue (see `invited`)."""
+
+import json
+import subprocess
+import sys
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+
+from bflnode import load_model
+from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.store.tables import TASKS
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import load_configuration
+from bflnode.node.invitations.invitation import Invitation
+from bflnode.studies import connect
+from tests.node.command_line import read
+from tests.node.invitations.test_joining import approve, codes, command, join, until_decided
+from tests.node.networks import eventually
+from tests.node.nodes import running, until
+
+from .answers import answer_changes, describe_outputs
+from .archives import awake, recorded, unpack
+from .invited import COMMANDS, COMMANDS_WITH_RECIPE, RUNNING_ROUNDS, SITES, output
+from .test_frozen_consortium import assert_reexecuted
+from .test_frozen_studies import assert_same_values
+
+RECORDED_SITES = ("north", "east")
+
+
+def set_clock_back(folder, monkeypatch):
+    """Continue an hour after the archive's last block, when its invitation is still valid."""
+    now_ns = time.time_ns
+    late_ns = now_ns() - (recorded(folder, "north")["status"]["head_time_ms"] + 3_600_000) * 10**6
+    monkeypatch.setattr(time, "time_ns", lambda: now_ns() - late_ns)
+    monkeypatch.setattr(time, "time", lambda: time.time_ns() / 10**9)
+
+
+def restore(folder):
+    """Unpack the archive. Its homes are then copies, whose owners must confirm their withdrawal lists."""
+    unpack("6/invited", folder)
+    for site in SITES:
+        read("data", "withdraw", "--confirm-list", "--yes", "--home", folder / site)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def invited(tmp_path_factory):
+    return restore(tmp_path_factory.mktemp("invited"))
+
+
+@pytest.mark.parametrize("site", RECORDED_SITES)
+def test_every_output_keeps_its_keys_types_and_values(site, invited, monkeypatch):
+    set_clock_back(invited, monkeypatch)
+    before = {line: recorded(invited, site)[line] for line in COMMANDS}
+
+    now = {line: output(invited, site, line) for line in COMMANDS}
+
+    assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
+    del before["status"]["version"]
+    assert_same_values(before, now, tolerance=1e-4)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("line", COMMANDS_WITH_RECIPE)
+def test_a_personalised_own_model_predicts_as_before(line, invited):
+    assert_same_values(recorded(invited, "east")[line], output(invited, "east", line), tolerance=1e-4)
+
+
+@pytest.mark.parametrize("task", ["builtin", "own"])
+def test_an_exported_personalised_model_predicts_as_before(task, invited):
+    before = recorded(invited, "east")[f"model predict FOLDER/sites/inputs.npz --task {task}"]["predictions"]
+    model = load_model(invited / f"{task}.safetensors", recipe=invited / "sites" / "network" if task == "own" else None)
+
+    logits = model(torch.from_numpy(np.load(invited / "sites" / "inputs.npz")["inputs"]))
+
+    assert logits.softmax(1).amax(1).tolist() == pytest.approx([one["probability"] for one in before], abs=1e-4)
+
+
+@pytest.mark.slow
+async def test_the_decision_the_invitation_and_the_own_model_complete_across_an_upgrade(short_path, monkeypatch):
+    folder = awake(restore(short_path)).directory
+    set_clock_back(folder, monkeypatch)
+    homes = [Home(folder / site) for site in SITES]
+    issued = Invitation.from_text((folder / "west.invitation").read_text())
+    invitation = replace(issued, addresses=tuple(load_configuration(homes[1], {}).p2p.persistent_peers))
+    monkeypatch.setattr(Invitation, "proof", issued.proof)  # it covers the address, which `awake` has changed
+    [grant] = recorded(folder, "north")["decision list"]["pending"]
+    task = bytes.fromhex(recorded(folder, "north")["task show running"]["id"])
+
+    async with running(homes) as nodes:
+        north, _, east = nodes
+        assert await approve(east, grant["code"]) == "included"
+        files = [folder / f"{site}.upgrade" for site in SITES]
+        for node, file in zip(nodes, files, strict=True):
+            await command(node, "chain", "upgrade", "approve", "--last-block", 100_000, "-o", file)
+        await command(north, "chain", "upgrade", "apply", *files)
+        newcomer = await join(str(folder / "west"), invitation.to_text())
+        for node in nodes:
+            await eventually(lambda node=node: "west" in codes(node.home))
+            await approve(node, codes(node.home)["west"])
+        async with running([newcomer]) as (west,):
+            await until_decided(west, 4)
+        await until(north, lambda: TASKS.get(north.chain.tree, task).status is TaskStatus.DONE)
+
+    shown = {name: output(folder, "north", f"task show {name}")["participants"] for name in ("running", "refused")}
+    assert ([one["included"] for one in shown["running"]], shown["refused"]) == ([RUNNING_ROUNDS] * 3, [])
+    assert output(folder, "west", "chain upgrade status")["edition"] == LATEST_EDITION
+    assert_reexecuted(output(folder, "north", "chain verify --reexecute"), 3)
+
+
+def test_a_notebooks_stored_results_are_the_same(tmp_path):
+    before = json.loads((unpack("6/notebook", tmp_path) / "program.json").read_text())["tables"]
+    own = {name: [row for row in before[name] if row["site"] == "node0"] for name in ("accuracy", "history")}
+
+    results = connect(tmp_path / "net" / "node0").training("digits").wait()
+
+    assert_same_values(before | own, {name: getattr(results, name)().records for name in before})
+
+
+@pytest.mark.slow
+def test_a_notebook_program_that_relies_on_four_axes_runs_unchanged(short_path, tmp_path):
+    before = json.loads((unpack("6/notebook", tmp_path) / "program.json").read_text())
+    program = [sys.executable, Path(__file__).with_name("released_program_6.py"), short_path]
+
+    finished = subprocess.run(program, capture_output=True, text=True, check=False)
+
+    assert finished.returncode == 0, finished.stderr
+    now = json.loads(finished.stdout)
+    assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
+    assert now["accuracy"] == pytest.approx(before["accuracy"], abs=0.15), "0.5.0 does not seed own models"

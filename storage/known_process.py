@@ -6,15 +6,21 @@ goes through a descriptor (pidfd) that stays with the process whoever uses its i
 """
 
 import contextlib
+import errno
+import math
 import os
 import re
 import select
+import time
 from pathlib import Path
 from typing import Self
 
 from .system_calls import pidfd_open, pidfd_send_signal
 
 _PROC = Path("/proc")
+
+_POLL_S = 0.02
+"""Interval at which an older kernel is asked whether a process has ended."""
 
 _FLOCK = re.compile(r"(?<!-> )FLOCK +ADVISORY +WRITE +(\d+) ([0-9a-f]+):([0-9a-f]+):(\d+) ")
 """How the kernel lists a lock: process, device (major and minor, hexadecimal) and number of the file.
@@ -70,7 +76,7 @@ class KnownProcess:
 
     def is_in_our_namespace(self) -> bool:
         """Whether ids that it names are ours too, and not those of a container that is seen from outside."""
-        with KnownProcess(os.getpid()) as ourselves:
+        with type(self)(os.getpid()) as ourselves:
             return len(self._ids()) == len(ourselves._ids())
 
     def has_our_network(self) -> bool:
@@ -83,7 +89,7 @@ class KnownProcess:
     def _ids(self) -> list[str]:
         """Its ids, from the namespace of /proc to its own; -1 once it has ended."""
         text = (_PROC / "self/fdinfo" / str(self._descriptor)).read_text(encoding="ascii")
-        return text.partition("NSpid:")[2].splitlines()[0].split()
+        return _namespace_ids(text if "NSpid:" in text else _status(self.pid))  # fdinfo has them since Linux 5.5
 
     def close(self) -> None:
         """Let go of it; a second call does nothing."""
@@ -102,6 +108,54 @@ class KnownProcess:
         self.close()
 
 
+class _PolledProcess(KnownProcess):
+    """A process on a kernel without pidfd (before Linux 5.3), identified by its open folder in /proc.
+
+    The folder stays with its process, so an id could be reused only between a check and the following signal.
+    """
+
+    def __init__(self, pid: int) -> None:
+        self.pid = pid
+        self._descriptor = -1
+        self._descriptor = os.open(_PROC / str(pid), os.O_RDONLY | os.O_DIRECTORY)
+
+    def signal(self, number: int) -> None:
+        with contextlib.suppress(ProcessLookupError):
+            if not self._has_ended():
+                os.kill(self.pid, number)
+
+    def wait(self, timeout_s: float | None = None) -> bool:
+        end_s = math.inf if timeout_s is None else time.monotonic() + timeout_s
+        while not self._has_ended() and time.monotonic() < end_s:
+            time.sleep(_POLL_S)
+        return self._has_ended()
+
+    def _has_ended(self) -> bool:
+        status = _status(f"self/fd/{self._descriptor}")
+        return not status or ("\nState:\tZ" in status and "\nThreads:\t1\n" in status)
+
+
+def _status(process: int | str) -> str:
+    """The status file of a process in /proc; empty if the process is gone."""
+    try:
+        return (_PROC / str(process) / "status").read_text(encoding="ascii", errors="replace")
+    except (FileNotFoundError, ProcessLookupError):
+        return ""
+
+
+def _namespace_ids(text: str) -> list[str]:
+    return text.partition("NSpid:")[2].partition("\n")[0].split() or ["-1"]
+
+
+def _open_process(pid: int) -> KnownProcess:
+    try:
+        return KnownProcess(pid)
+    except OSError as error:
+        if error.errno not in (errno.ENOSYS, errno.EPERM):  # older container runtimes refuse unknown calls with EPERM
+            raise
+        return _PolledProcess(pid)
+
+
 def find_locker(path: Path, hint: int) -> KnownProcess | None:
     """The process that holds a `flock` on a file; None where none that is seen from here does.
 
@@ -115,7 +169,7 @@ def find_locker(path: Path, hint: int) -> KnownProcess | None:
     file = path.stat()
     for pid in dict.fromkeys((hint, *(pid for pid, number, _ in _locks(_PROC / "locks") if number == file.st_ino))):
         try:
-            process = KnownProcess(pid)
+            process = _open_process(pid)
         except (OSError, OverflowError):  # there is none, or no process can have this id
             continue
         if _holds(process, file):

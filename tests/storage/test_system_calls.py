@@ -6,6 +6,8 @@ import subprocess
 
 import pytest
 
+from bflnode.storage import system_calls
+from bflnode.storage.known_process import find_locker
 from bflnode.storage.system_calls import pidfd_open, pidfd_send_signal
 
 
@@ -27,3 +29,17 @@ def test_an_invalid_id_raises_the_same_error_as_in_cpython(pid):
         os.pidfd_open(pid)
     with pytest.raises(expected.type):
         pidfd_open(pid)
+
+
+def test_a_lock_holder_is_found_and_stopped_on_a_kernel_without_pidfd(tmp_path, monkeypatch):
+    monkeypatch.setattr(system_calls, "_PIDFD_OPEN", 9999)  # no such call: ENOSYS
+    command = ["flock", "--no-fork", tmp_path / "lock", "sh", "-c", "echo; exec cat"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+
+        holder = find_locker(tmp_path / "lock", process.pid)
+
+        assert (holder.pid, holder.wait(0), holder.is_in_our_namespace()) == (process.pid, False, True)
+        holder.signal(signal.SIGTERM)
+        assert holder.wait()
+    assert (process.returncode, holder.wait(0)) == (-signal.SIGTERM, True)

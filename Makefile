@@ -15,7 +15,7 @@ PYTHON ?= $(firstword $(foreach candidate,python3.11 python3.12 python3.13 pytho
 VENV ?= .venv
 BIN := $(VENV)/bin
 # Four at a time on two cores: half of the time goes into tests that mostly wait for nodes (tests/conftest.py).
-PYTEST = $(BIN)/python -m pytest -q -n 4 --dist loadfile --no-loadscope-reorder
+PYTEST = $(BIN)/python $(MEASURE) -m pytest -q -n 4 --dist loadfile --no-loadscope-reorder
 # Tests wait for a disk tens of thousands of times, and for memory never: their files are there where 8 GB are free, and
 # gone afterwards. Paths are short, since those of sockets must be.
 MEMORY = $(shell grep -qs ' /dev/shm .*noexec' /proc/mounts || df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 > 8000000 {print "/dev/shm"}')
@@ -28,7 +28,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start hundreds of processes, each of which would compile the sources anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-slow test-lowest test-lowest-torch lint docs site serve-site check bench simulate reliability fuzz interop deployment test-arm bundle pictures view install install-small install-validator install-dev compile system-check clean
+.PHONY: help demo test test-slow coverage test-lowest test-lowest-torch lint docs site serve-site check bench simulate reliability fuzz interop deployment test-arm bundle pictures view install install-small install-validator install-dev compile system-check clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## */\1\t/' | expand -t 20
@@ -45,6 +45,15 @@ test: install-dev  ## install, then run the fast tests, a real network and the f
 
 test-slow: install-dev  ## run all other tests; TESTS=files
 	$(call run_tests,slow)
+
+LAST_RELEASE = $(shell PYTHONPATH=. $(BIN)/python -c 'from tests.compat.released import RELEASES; print(RELEASES[-1])')
+coverage: MEASURE = -m coverage run
+coverage: install-dev  ## list the lines changed since the last release that no test ran; BASE=commit, TESTS=files
+	@rm -rf build/coverage
+	-$(call run_tests,)
+	$(BIN)/coverage combine --quiet
+	$(BIN)/coverage xml --quiet -o build/coverage/coverage.xml
+	$(BIN)/diff-cover build/coverage/coverage.xml --compare-branch '$(or $(BASE),$(LAST_RELEASE))' --include-untracked
 
 test-lowest: $(VENV)/.installed-dev  ## test the wheel with the lowest declared dependencies; QUICK=1 as in CI, or TESTS=files
 	PYTHONPATH=. $(BIN)/python -m tests.lowest_versions $(if $(QUICK),--quick) $(TESTS)

@@ -124,8 +124,26 @@ def fork_node(client: LauncherClient, home: "Home", entry: str, *arguments: str)
     return Forked(client.start(request), client)
 
 
+def _save_coverage_after_each_job() -> None:
+    """A node ends its workers with SIGKILL, which would lose their measurements for `make coverage`."""
+    from coverage import Coverage
+
+    from bflnode.node.workers.worker import _Worker
+
+    answer = _Worker._answer
+
+    def answer_and_save(worker, job):
+        message = answer(worker, job)
+        Coverage.current().save()
+        return message
+
+    _Worker._answer = answer_and_save
+
+
 if __name__ == "__main__":
     from bflnode.node.workers import launcher
 
+    if "COVERAGE_PROCESS_CONFIG" in os.environ:
+        _save_coverage_after_each_job()
     launcher.ENTRY_PREFIX = ("bflnode.", "tests.")  # type: ignore[assignment]  # what `startswith` takes
     sys.exit(launcher.main())

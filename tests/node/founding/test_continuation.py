@@ -25,6 +25,7 @@ from bflnode.consensus.store.membership import is_members_only
 from bflnode.consensus.store.tree import StateTree
 from bflnode.consensus.tendermint.messages import SignVote
 from bflnode.node.config.home import Home, read_genesis
+from bflnode.node.founding.continuation import Continuation, FoundingError, check_continuation
 from bflnode.node.founding.continued_genesis import continued_genesis
 from bflnode.node.privacy.context import ContextReader
 from bflnode.storage.chain_store import ChainStore, Tip
@@ -105,6 +106,15 @@ def test_member_refuses_a_continuation_from_outdated_homes(harness: Harness) -> 
     home_of(Path("ahead"), harness, 2)
 
     assert "would undo final blocks" in complaint(run("join", "genesis.json", "--yes", "--home", "ahead"), 1)
+
+
+@pytest.mark.parametrize(("home", "advice"), [("0", "add founders"), ("late", "behind, at block 1 of 2.*chain import")])
+def test_only_a_home_that_is_behind_is_told_to_catch_up_if_the_founders_lack_stake(harness, home, advice) -> None:
+    genesis = continued(harness)
+    alone = replace(genesis, validators=genesis.validators[:1], queue=(genesis.validators[0].account,))
+
+    with pytest.raises(FoundingError, match=advice):
+        check_continuation(Home(Path(home)), Continuation(alone, {}, {}))
 
 
 def test_stake_refunds_and_pending_pay_become_balances() -> None:

@@ -62,3 +62,13 @@ def test_stated_types_override_the_heuristics():
 def test_impossible_choices_are_refused(target, options, reason):
     with pytest.raises(DatasetError, match=reason):
         drafted(TABLE, target, options=DraftOptions(**options))
+
+
+@pytest.mark.parametrize("name", ["died " + "x" * 300, "died\x1b[2J"])
+def test_a_long_or_unprintable_class_name_is_refused(name):
+    table = table_of(days=DAYS, state=["survived", name] * 50)
+
+    with pytest.raises(DatasetError, match=r"state has the value .*died.*shorten class names") as refusal:
+        drafted(table, "state")
+
+    assert str(refusal.value).isprintable()

@@ -68,6 +68,11 @@ class RoundEntry:
     comparison: Comparison | None = None
 
     @property
+    def is_unreleased(self) -> bool:
+        """Whether a model was trained, but its update has not passed the privacy gate. It has no model ids yet."""
+        return self.training_s is not None and not self.base
+
+    @property
     def metrics(self) -> dict[str, Metrics]:
         """The named metrics of each stage in `EVALUATIONS` that was measured, for every kind of model."""
         found = {}

@@ -23,15 +23,13 @@ from bflnode.node.rpc.client import RpcClient
 from bflnode.node.rpc.refusals import RpcError
 from bflnode.node.verbs.options import Root
 from tests.node.command_line import read, run
+from tests.waiting import DEADLINE_S
 
 from .comparison import changes
 from .formats import Description
 from .released import FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, RELEASES
 
 NETWORK = ("--validators", 2, "--rounds", 2, "--epochs", 2)
-
-DEADLINE_S = 120.0
-"""For two learning rounds, which take seconds."""
 
 WHILE_LEARNING: tuple[tuple[str, dict[str, Any]], ...] = (
     ("status", {}),
@@ -237,11 +235,17 @@ def answer_changes(released: Description, present: Description) -> dict[str, str
 def _watch(client: RpcClient, answers: dict[str, Seen]) -> None:
     """Ask until the network has learned."""
     end = time.monotonic() + DEADLINE_S
-    while not all(task["status"] == "done" for task in client.call("tasks")):
+    while not _has_finished(client):
         assert time.monotonic() < end, "the network doesn't learn"
         for method, params in WHILE_LEARNING:
             with suppress(RpcError):  # between two learning rounds there is no current one
                 _note(answers[method], "", client.call(method, **params))
+
+
+def _has_finished(client: RpcClient) -> bool:
+    """Whether the task is done, and so is the baseline, which trains in the background."""
+    is_done = all(task["status"] == "done" for task in client.call("tasks"))
+    return is_done and all(entry["control_accuracy"] is not None for entry in client.call("journal"))
 
 
 def _ask(client: RpcClient, method: str, params: Mapping[str, Any], answers: dict[str, Seen]) -> None:

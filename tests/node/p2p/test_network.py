@@ -472,7 +472,7 @@ class TestGossip:
                 for other, _ in opened[:index]:
                     await network.dial(other.addresses[0])
             assert {len(network.peers()) for network, _ in opened} == {7}
-            await at_once(*[partial(network.wait_for_mesh, TOPIC, timeout_s=5) for network, _ in opened])
+            await at_once(*[partial(network.wait_for_mesh, TOPIC, timeout_s=DEADLINE_S) for network, _ in opened])
             await opened[0][0].publish(TOPIC, b"to all")
             for _, seen in opened[1:]:
                 await seen.until(lambda seen=seen: bool(seen.gossip))

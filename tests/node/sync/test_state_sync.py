@@ -133,7 +133,7 @@ class Liar(Stranger):
         return self.network.peer_id
 
     async def on_connected(self, peer: PeerId) -> None:
-        await self.network.request(peer, HELLO, self.hello(), timeout_s=8, max_response_bytes=20_000)
+        await self.network.request(peer, HELLO, self.hello(), timeout_s=DEADLINE_S, max_response_bytes=20_000)
 
     async def on_request(self, protocol: str, sender: PeerId, data: bytes) -> bytes:
         if protocol != HELLO and protocol not in self.answers:

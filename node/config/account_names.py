@@ -15,6 +15,7 @@ from pathlib import Path
 import tomli_w
 from pydantic import BaseModel, TypeAdapter, ValidationError
 
+from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.node.formatting import MIN_PREFIX, SHORT_ID, short
 from bflnode.storage.durable import write_durably
@@ -28,6 +29,25 @@ NAMES = TypeAdapter(dict[str, str])
 
 ACCOUNT = re.compile(rf"\b[0-9a-f]{{{SHORT_ID},}}\b")
 """Its digits in a text, or the first of them."""
+
+
+def name_fault(name: str) -> str | None:
+    """The reason why a text cannot be a new member's name, if any."""
+    if not name.isprintable() or ACCOUNT.search(name):
+        return "a name has no control characters, and does not look like an id"
+    if name.isascii() and 0 < len(name) <= MAX_MEMBER_NAME and name == name.strip() and "," not in name:
+        return None
+    return f"a name has 1 to {MAX_MEMBER_NAME} ASCII characters, without commas or surrounding spaces"
+
+
+def namesakes(name: str, names: Iterable[str]) -> list[str]:
+    """The names that equal `name`, ignoring case and repeated spaces.
+
+    An exact match stands alone, because earlier versions let two members differ only in those.
+    """
+    words = name.lower().split()
+    found = [other for other in names if other.lower().split() == words]
+    return [name] if name in found else found
 
 
 def add_names(home: Home, names: Mapping[str, str]) -> None:
@@ -132,6 +152,7 @@ def matching_accounts(reference: str, names: Mapping[str, str], accounts: Iterab
     with suppress(ValueError):
         return [account_text(parse_account(text.lower()))]
     found = {account for name, account in names.items() if text in (name, f"{name} ({account[:SHORT_ID]})")}
+    found = found or {names[name] for name in namesakes(text, names)}
     if len(text) >= MIN_PREFIX:
         found |= {account for account in (*accounts, *names.values()) if account.startswith(text.lower())}
     return sorted(found)

@@ -12,6 +12,8 @@ HOME/config/schema.toml        the network's data dictionary, if it has one
 HOME/config/datasets.toml      the policies of the datasets (see `privacy.policy`)
 HOME/config/data.key           secret for train/test splits and data commitments, mode 0600
 HOME/config/withdrawals.json   keyed hashes of the people who have withdrawn (see `privacy.withdrawal_list`), mode 0600
+HOME/config/offers.json        the offered columns of each table (see `privacy.datasets.offered_columns`)
+HOME/config/origin.json        whether the home was rebuilt (see `privacy.datasets.rebuilt_home`)
 HOME/config/served-task        the task whose model is served (see `state.served_task`)
 HOME/data/privacy/             the privacy ledger, and fingerprints of datasets that were used
 HOME/data/chain/               LevelDB
@@ -155,6 +157,16 @@ class Home:
     def policy_file(self) -> Path:
         """The policies of the datasets, TOML."""
         return self.root / "config" / "datasets.toml"
+
+    @property
+    def offers_file(self) -> Path:
+        """The offered columns of the registered tables, JSON."""
+        return self.root / "config" / "offers.json"
+
+    @property
+    def origin_file(self) -> Path:
+        """How the home was made, JSON."""
+        return self.root / "config" / "origin.json"
 
     @property
     def data_key_file(self) -> Path:

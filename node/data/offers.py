@@ -1,5 +1,6 @@
 """Narrows a data dictionary to the columns that the owner offers, before the table is read."""
 
+from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,13 +19,16 @@ class NoDictionaryError(DatasetError):
     """Columns were chosen for data that is not a table with a data dictionary."""
 
 
-def with_offered_columns(source: Source, replaced: Shard | None, *, is_chosen: bool) -> tuple[Source, list[str]]:
+def with_offered_columns(
+    source: Source, replaced: Shard | None, *, is_chosen: bool, recorded: Collection[str] = ()
+) -> tuple[Source, list[str]]:
     """A source with the offered columns of its data dictionary, if it has one, and warnings.
 
     Args:
         source: with the owner's choice. Without `columns`, a table that is registered again offers no further column.
         replaced: the dataset of the same name.
         is_chosen: whether an option names the schema. Otherwise a registered table keeps its dictionary.
+        recorded: the columns that the table offered before a restore; empty if it is new.
     """
     before = Schema.from_bytes(replaced.schema) if replaced is not None and replaced.is_table else None
     is_table = source.data is not None and source.data[0] == TABLE and not source.text
@@ -34,13 +38,13 @@ def with_offered_columns(source: Source, replaced: Shard | None, *, is_chosen: b
             raise NoDictionaryError("--columns and --exclude need a data dictionary: give one with --schema.")
         return source, []
     kept, warnings = offered(schema, source.columns, source.exclude), []
-    if before is not None and not source.columns:
-        known = {column.name for column in before.columns}
-        if new := [column.name for column in kept.columns if column.name not in known]:
-            if len(new) == len(kept.columns):
-                raise HomeError("the table has offered none of these columns so far: name them with --columns")
-            warnings.append(f"{listed(new)} stay unoffered: to offer more, name all with --columns")
-            kept = offered(kept, exclude=new)
+    known = recorded if before is None else {column.name for column in before.columns}
+    new = [column.name for column in kept.columns if column.name not in known]
+    if known and new and not source.columns:
+        if len(new) == len(kept.columns):
+            raise HomeError("the table has offered none of these columns so far: name them with --columns")
+        warnings.append(f"{listed(new)} stay unoffered: to offer more, name all with --columns, and give --schema")
+        kept = offered(kept, exclude=new)
     unoffered = {column.name for column in schema.columns}
     if replaced is not None and before is not None:  # its mapping was checked against the whole dictionary
         mapping = parse_answers(replaced.answers, Path("the stored column mapping"))

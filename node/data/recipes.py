@@ -176,12 +176,14 @@ class RecipeStore:
         sandbox: bool | None = None,
         readable: Sequence[Path] = (),
     ) -> Iterator[Installation]:
-        """A temporary installation of any folder, in the sandbox that `add` would give it. Raises `RecipeError`."""
+        """A temporary installation of any folder, with the interpreter and sandbox that `add` would give it.
+
+        The interpreter may be a wrapper that confines the code. Raises `RecipeError`.
+        """
         with trial(folder, python, node_config) as plain:
             earlier = self._earlier(recipe_name(folder), plain.digest)
             chosen = _with_sandbox(earlier, sandbox, readable)
-            inherited = earlier.python if earlier.sandbox or chosen.sandbox else ""
-            yield replace(plain, python=plain.python or inherited, sandbox=self.sandbox(chosen))
+            yield replace(plain, python=plain.python or earlier.python, sandbox=self.sandbox(chosen))
 
     def sandbox(self, approval: Approval) -> Sandbox | None:
         """The sandbox of an approval, if it has one; raises `RecipeError` if that cannot start."""

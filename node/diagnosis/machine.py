@@ -11,6 +11,7 @@ from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.proxy import choose_proxy
 from bflnode.node.config.settings import Configuration, shard_path
 from bflnode.node.formatting import split_credentials
+from bflnode.node.founding.safeguards import safeguard_warnings
 from bflnode.node.keys.private_files import is_open_to_all
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.notifications.delivery import DeliveryError, Sender
@@ -48,6 +49,7 @@ def machine_checks(patient: Patient) -> list[Check]:
         *torch_checks(patient),
         *device_checks(patient),
         *(warning(fault.kind, THIS_NODE, fault.text, fault.advice) for fault in data_faults(patient.home)),
+        *(warning("safeguards", THIS_NODE, cause, advice) for cause, advice in _missing_safeguards(patient.home)),
         *(ok("sandbox", THIS_NODE, text) for text in recipe_access(patient.home)),
         *(_signer_checks(patient.home) if patient.running is None else ()),
     ]
@@ -152,3 +154,11 @@ def private_data_check(home: Home, configuration: Configuration) -> Check:
         )
     text = f"every user of this machine can read {found}"
     return Check("private-files", THIS_NODE, CheckResult.WARNING, text, f"`chmod go= {found}`")
+
+
+def _missing_safeguards(home: Home) -> list[list[str]]:
+    """The cause and the next step of each."""
+    try:
+        return [text.split(": ", 1) for text in safeguard_warnings(home)] if home.genesis_file.exists() else []
+    except HomeError as error:
+        return [["the home's safeguards cannot be checked", str(error)]]

@@ -10,6 +10,7 @@ import contextlib
 import logging
 import math
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import assert_never
 
@@ -61,6 +62,7 @@ from bflnode.node.keys.async_signing import asked
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.privacy.accounting.history import import_history
 from bflnode.node.privacy.context import Context, ContextReader
+from bflnode.node.privacy.datasets.rebuilt_home import update_origin
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.participation import registration_refusal
@@ -178,6 +180,7 @@ class DutyRunner:
         self._contexts = ContextReader(chain.genesis, tools.key.account)
         try:
             import_history(self.gate.store, self.context(), tools.journal)
+            self.gate.store.record_offers()
         except HomeError as error:  # the node still validates
             _log.error("%s", error)
         tools = replace(tools, gate=self.gate, context=self.context)
@@ -247,6 +250,7 @@ class DutyRunner:
                     with trio.move_on_after(LOOK_AGAIN_S):
                         await changed.wait()
                     continue
+                self._update_origin()
                 for duty in owed:
                     if duty not in self._running:
                         self._running[duty] = _Progress(trio.current_time() + (0 if self._is_current() else REPLAY_S))
@@ -260,6 +264,11 @@ class DutyRunner:
         transaction = await self._sign(body)
         self._relay.submit(transaction)
         return transaction
+
+    def _update_origin(self) -> None:
+        chain = self._chain
+        with suppress(HomeError):  # the gate refuses and reports a damaged record, and the node still validates
+            update_origin(self.gate.store, self.context, chain.tree, self._key.account, chain.tip_time_ms)
 
     def _retire(self, owed: tuple[Duty, ...]) -> None:
         """End the duties that are no longer owed, except for training that is still of use."""

@@ -8,25 +8,23 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
-from pydantic import TypeAdapter, ValidationError
-
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import NO_ADMISSION_KEY, Genesis, GenesisAccount, Mode, default_parameters
 from bflnode.consensus.codec.types import TOKEN, Hash
 from bflnode.fl.support.progress import Progress, silent
+from bflnode.node.config.account_names import name_fault
 from bflnode.node.config.home import HomeError, make_home
 from bflnode.node.config.settings import PeerToPeer
 from bflnode.node.p2p.transport.hosts import NOBODY, is_wildcard
 from bflnode.node.p2p.transport.peer_identity import public_key
-from bflnode.node.state.privacy_ledger import Approval
 
 from .founding_file import dictionary_hash, founding_text
 from .genesis import Founded, beacon_of
 from .home_setup import HomeSetup
 from .initialisation import Initialised, NewHome, initialise
 from .member import Member, SignedMember, is_host
-from .network_file import MAX_NAME, FounderName
+from .network_file import MAX_NAME
 
 MEMBER_TOKENS = 400_000 * TOKEN
 """Each member's first balance. It pays for a year of daily tasks with the paper's 50 rounds of 20 tokens."""
@@ -37,13 +35,8 @@ VALIDATOR_STAKE = 100_000 * TOKEN
 
 def check_member_name(name: str) -> None:
     """Raise `HomeError` unless a member can have this name."""
-    try:
-        TypeAdapter(FounderName).validate_python(name)
-    except ValidationError as error:
-        raise HomeError(
-            f"--name {name!r} is not a member's name: use up to {MAX_NAME} ASCII letters, digits, spaces, '.', '_' "
-            "and '-', and start with a letter or digit"
-        ) from error
+    if fault := name_fault(name):
+        raise HomeError(f"--name {name!r} is not a member's name: {fault}")
 
 
 def check_founder(name: str, address: str | None, port: int | None) -> None:
@@ -81,7 +74,7 @@ def found_alone(wanted: NewHome, now_ms: int, progress: Progress = silent) -> In
     )
     signed, network_key = SignedMember.sign(member, key), secrets.token_bytes(32)
     founded = Founded(_genesis(signed), (signed,), initial_model=b"", schema=b"", dictionary=dictionary)
-    setup = HomeSetup(network_key=network_key, approval=Approval.MANUAL, requires_sandbox=True)
+    setup = HomeSetup(network_key=network_key)
     with tempfile.TemporaryDirectory(dir=home.run) as folder:
         file = Path(folder, "genesis.json")
         file.write_text(founding_text(founded, network_key), encoding="utf-8")
@@ -91,7 +84,7 @@ def found_alone(wanted: NewHome, now_ms: int, progress: Progress = silent) -> In
 def _genesis(founder: SignedMember) -> Genesis:
     account = founder.member.account
     return Genesis(
-        name=f"{founder.member.name}-consortium",
+        name=f"{founder.member.name[:MAX_NAME]}-consortium",
         time_ms=founder.member.time_ms,
         mode=Mode.CACC,
         parameters=replace(default_parameters(), admission_amount=MEMBER_TOKENS),

@@ -1,7 +1,7 @@
 """The last step in making any home: a founder's, a later member's or a testnet node's."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -10,12 +10,14 @@ from bflnode.fl.tables.schemas.schema_text import schema_text
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, read_genesis, replace_key_file
 from bflnode.node.config.settings import change_settings
+from bflnode.node.privacy.datasets.rebuilt_home import is_on_hold
 from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.node.privacy.owner.setup import approve_founding_tasks, set_approval
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.storage.durable import sync_tree, write_durably
 
 from .founding_file import FoundingFile, read_founding_file
+from .safeguards import safeguards_of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,9 +28,12 @@ class HomeSetup:
         names: account texts by name, in addition to the founders'.
         peers: the multiaddrs to dial; by default the founders'.
         network_key: the pre-shared key of a private network.
-        approval: the approval mode for later tasks; None keeps the home's.
-        requires_sandbox: whether recipes run in the sandbox by default.
+        approval: the approval mode for later tasks; None for the network's default, or else the home's.
+        requires_sandbox: whether recipes run in the sandbox by default, in any network.
         accepts_task_epsilon: whether the privacy limit changes so that it allows the founding task.
+        is_invited: whether the home joins by an invitation.
+        is_rebuilt: whether its key is known to replace a member's.
+        is_testnet: whether it joins a testnet, where no home counts as rebuilt.
     """
 
     names: Mapping[str, str] = field(default_factory=dict)
@@ -37,10 +42,13 @@ class HomeSetup:
     approval: Approval | None = None
     requires_sandbox: bool = False
     accepts_task_epsilon: bool = False
+    is_invited: bool = False
+    is_rebuilt: bool = False
+    is_testnet: bool = False
 
 
 def set_up_home(home: Home, genesis_file: Path, setup: HomeSetup) -> None:
-    """Give a home with keys and a settings file the network's data dictionary, names, peers and genesis.
+    """Give a home with keys and a settings file the network's safeguards, data dictionary, names, peers and genesis.
 
     The genesis comes last. Until then the node cannot start, and an interrupted set-up can be repeated.
 
@@ -50,6 +58,12 @@ def set_up_home(home: Home, genesis_file: Path, setup: HomeSetup) -> None:
     """
     founding = read_founding_file(genesis_file)
     genesis = read_genesis(genesis_file) if founding is None else founding.genesis
+    defaults = safeguards_of(founding, is_invited=setup.is_invited)
+    setup = replace(
+        setup,
+        approval=setup.approval or defaults.approval,
+        requires_sandbox=setup.requires_sandbox or defaults.requires_sandbox,
+    )
     if founding is not None and founding.dictionary is not None:
         write_durably(home.dictionary_file, schema_text(founding.dictionary).encode())
     if names := {**({} if founding is None else founding.names), **setup.names}:
@@ -59,7 +73,7 @@ def set_up_home(home: Home, genesis_file: Path, setup: HomeSetup) -> None:
     change_settings(home, _settings(home, genesis, founding, setup))
     if setup.approval is not None:
         set_approval(home, setup.approval)
-    if setup.approval is Approval.MANUAL:
+    if setup.approval is Approval.MANUAL and not is_on_hold(home):
         approve_founding_tasks(home, genesis)
     sync_tree(home.root)
     write_durably(home.genesis_file, genesis_file.read_bytes())

@@ -44,6 +44,7 @@ from bflnode.node.data.offers import for_founding_task
 from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on
 from bflnode.node.p2p.transport.network_key import read_network_key
+from bflnode.node.privacy.datasets.rebuilt_home import ON_HOLD, is_on_hold, record_origin
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.owner.importing import store_dataset
@@ -142,7 +143,7 @@ class Initialised:
         class_names: what the labels of the data mean, in their order; empty without data.
         own_names: what the person's data call each of them, such as a folder; an empty one for each that they lack.
         admits: the founder that lets newcomers in, where the genesis says who founded the network.
-        warnings: about the imported dataset.
+        warnings: about the imported dataset, and the hold of a rebuilt home.
     """
 
     home: Home
@@ -209,6 +210,9 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
             context = genesis_context(home, genesis)
             stored = store_dataset(DatasetStore(home), context, FIRST, dataset, is_private=is_private)
             shard, warnings = stored.shard, warnings + stored.warnings
+        if not _is_testnet(setup, genesis, founding):
+            is_rebuilt = setup.is_rebuilt or (key is not None and _had_home(wanted, founding, own.account))
+            record_origin(home, has_imported_key=key is not None, is_rebuilt=is_rebuilt)
         set_up_home(home, wanted.genesis, setup)
     except OSError as error:
         raise HomeError(f"cannot initialise the home {wanted.root}: {error.strerror}: {error.filename}") from error
@@ -223,8 +227,24 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
         class_names=() if shard is None or shard.is_table else shard.train.class_names,
         own_names=names,
         admits="" if founding is None else founding.admitting,
-        warnings=warnings,
+        warnings=(*warnings, ON_HOLD) if is_on_hold(home) else warnings,
     )
+
+
+def _is_testnet(setup: HomeSetup, genesis: Genesis, founding: FoundingFile | None) -> bool:
+    """A copy of a testnet's genesis is known by its name. Founders cannot claim that for their network."""
+    return setup.is_testnet or (founding is None and genesis.name.partition("-")[0] == "testnet")
+
+
+def _had_home(wanted: NewHome, founding: FoundingFile | None, account: AccountId) -> bool:
+    """Whether an imported key comes from a lost home, as far as the arguments tell. The node also watches the chain.
+
+    New members bring a key too: for a hand-made genesis, or with its admission.
+    """
+    if founding is None:
+        return False
+    is_being_admitted = founding.genesis.has_admission_key and bool(wanted.admission or wanted.admission_key)
+    return not is_being_admitted or any(entry.account == account for entry in founding.genesis.accounts)
 
 
 def _setup(wanted: NewHome, founders_key: bytes | None) -> HomeSetup:

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Self
 
+from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME
 from bflnode.consensus.codec.keys import AccountKey, account_text, is_signed, signed_message
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Rejection
@@ -25,8 +26,6 @@ from bflnode.fl.support.text_file import TextFileError, read_text
 from bflnode.node.config.home import HomeError
 from bflnode.node.p2p.transport.hosts import host_part
 from bflnode.node.p2p.transport.peer_identity import peer_id_of
-
-from .network_file import MAX_NAME
 
 SUFFIX = ".member"
 
@@ -58,7 +57,7 @@ class Member(Record):
 
     agreed: Hash
     """Hash of the network's file that it has."""
-    name: Annotated[str, AtMost(MAX_NAME)]
+    name: Annotated[str, AtMost(MAX_MEMBER_NAME)]
     account: AccountId
     peer_key: Hash
     """Public key of its node's libp2p identity."""

@@ -22,6 +22,7 @@ from pydantic import AfterValidator, Field, model_validator
 
 from bflnode.consensus.chain.edition import Rules, rules_of
 from bflnode.consensus.chain.genesis import MAX_MEMBERS
+from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import MAX_CLIENTS, Hash
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
@@ -35,6 +36,7 @@ from bflnode.fl.tables.schemas.columns import SchemaError
 from bflnode.fl.tables.schemas.schema import MAX_BYTES
 from bflnode.fl.tables.schemas.schema_text import read_schema, toml_value
 from bflnode.fl.tensors.weights import InvalidWeights
+from bflnode.node.config.account_names import name_fault, namesakes
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes, shown
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
@@ -147,13 +149,21 @@ classes = {classes}
 """
 
 
+def file_name_fault(name: str) -> str | None:
+    """The reason why a member's name cannot also name its file, if any."""
+    if "/" in name or name.startswith((".", "-")):
+        return f"{shown(name)} is not a valid file name: leave out '/', and do not start with '.' or '-'"
+    return None
+
+
 def _checked_name(name: str) -> str:
-    if not name[0].isalnum() or not all(character.isalnum() or character in " ._-" for character in name):
-        raise ValueError(f"{shown(name)} is not a valid file name: use letters, digits, spaces, '.', '_' and '-'")
+    is_released_form = re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9 ._-]*", name)  # stored network files must stay valid
+    if not is_released_form and (fault := file_name_fault(name) or name_fault(name)):
+        raise ValueError(fault)
     return name
 
 
-FounderName = Annotated[Text, Field(min_length=1, max_length=MAX_NAME), AfterValidator(_checked_name)]
+FounderName = Annotated[Text, Field(min_length=1, max_length=MAX_MEMBER_NAME), AfterValidator(_checked_name)]
 
 
 class NetworkFile(TaskSettings):
@@ -174,8 +184,7 @@ class NetworkFile(TaskSettings):
 
     @model_validator(mode="after")
     def _names(self) -> Self:
-        plain = [name.lower() for name in self.founders]
-        twice = next((name for name in self.founders if plain.count(name.lower()) > 1), None)
+        twice = next((name for at, name in enumerate(self.founders, 1) if namesakes(name, self.founders[at:])), None)
         if twice is not None:
             raise ValueError(f"founders names {twice} twice: give each organisation a name of its own")
         if self.admits and self.admits not in self.founders:

@@ -91,15 +91,22 @@ class JoinMessage(Record):
 
 @dataclass(frozen=True, slots=True)
 class Role(Record):
-    """The name, tokens, stake and vote of a member, or those offered to a newcomer."""
+    """The name, tokens, stake and vote of a member, or those offered to a newcomer.
+
+    Attributes:
+        replaces: the member whose key the newcomer replaces. The other fields then describe that member.
+    """
 
     name: Name
     balance: Amount
     stake: Amount
     has_vote: bool
+    replaces: AccountId | None = None
 
     def actions(self, account: AccountId) -> tuple[Action, ...]:
         """The actions that admit an account with this role."""
+        if self.replaces is not None:
+            return (Action(ActionKind.REPLACE_KEY, self.replaces, heir=account),)
         actions = [Action(ActionKind.ADD_MEMBER, account, 0, self.name)]
         if self.balance:
             actions.append(Action(ActionKind.GRANT, account, self.balance))

@@ -1,16 +1,19 @@
 """Issuing, listing and revoking a member's invitations. Functions raise `HomeError` with the next step."""
 
 import secrets
+import shlex
 from dataclasses import dataclass, replace
 
 from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.codec.hashing import tagged_hash
-from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import AccountId, Hash, Milliseconds
 from bflnode.node.api.decision_types import Decisions
 from bflnode.node.api.methods import Questions
 from bflnode.node.clock import now_ms
+from bflnode.node.config.account_names import namesakes
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.transport.network_key import load_network_key
@@ -50,6 +53,46 @@ def invitation_key(proof: Hash) -> str:
 
 def offered_role(reader: Questions, home: Home, name: str, *, is_validator: bool) -> Role:
     """The role of a newcomer, if this member can invite it to this network."""
+    chain = _inviting_chain(reader, home)
+    if taken := namesakes(name, member_names(home, chain)):
+        raise HomeError(
+            f"a member is named {taken[0]} already: choose another name, or if that member has lost its home, run "
+            f"`bflnode invite {shlex.quote(taken[0])} --replace`"
+        )
+    if is_validator and not rules_of(reader.edition()["edition"]).has_stake_offers:
+        raise HomeError("--validator needs edition 6: run `bflnode chain upgrade`, or leave the option out")
+    stake = equal_stake(chain) if is_validator else 0
+    balance = home.load_genesis().parameters.admission_amount  # `found --name` gives the founder the same
+    return Role(name, balance, stake, chain["has_member_votes"] or is_validator)
+
+
+def inherited_role(reader: Questions, home: Home, name: str) -> Role:
+    """The role of a member that has lost its home, if the others can decide to replace its key."""
+    chain = _inviting_chain(reader, home)
+    names = member_names(home, chain)
+    found = namesakes(name, names)
+    if len(found) != 1:
+        raise HomeError(f"--replace needs a member's name, not {name!r}: give one of {', '.join(sorted(names))}")
+    name, account = found[0], names[found[0]]
+    if account == account_text(home.load_account()):
+        raise HomeError(f"{name} is this home: to replace its key, run `bflnode keys new`")
+    member = next(one for one in chain["members"] if one["account"] == account)
+    votes = sum(one["votes"] for one in chain["members"])
+    if not is_quorum(votes - member["votes"], votes):
+        way_out = (
+            "continue the chain without it (`bflnode found --continue`)" if member["stake"] else "found a new network"
+        )
+        raise HomeError(
+            f"no decision can pass without the lost key of {name}, as the others hold at most two thirds of the votes: "
+            f"{name} must restore a backup, or give a copy of its key to `bflnode init --account-key`. "
+            f"Otherwise {way_out}"
+        )
+    balance = reader.account(account)["balance"]
+    return Role(name, balance, member["stake"], member["votes"] > 0, replaces=parse_account(account))
+
+
+def _inviting_chain(reader: Questions, home: Home) -> Decisions:
+    """The members and decisions, if this member can invite."""
     chain = consortium(reader)
     if not chain["is_supported"]:
         raise HomeError("invitations need decisions, which came with edition 4: run `bflnode chain upgrade`")
@@ -61,13 +104,7 @@ def offered_role(reader: Questions, home: Home, name: str, *, is_validator: bool
             "`bflnode decision draft --retire-admission --send`. A testnet needs no invitation: give its folder to "
             "`start --join`"
         )
-    if name in member_names(home, chain):
-        raise HomeError(f"a member is named {name} already: choose another name")
-    if is_validator and not rules_of(reader.edition()["edition"]).has_stake_offers:
-        raise HomeError("--validator needs edition 6: run `bflnode chain upgrade`, or leave the option out")
-    stake = equal_stake(chain) if is_validator else 0
-    balance = home.load_genesis().parameters.admission_amount  # `found --name` gives the founder the same
-    return Role(name, balance, stake, chain["has_member_votes"] or is_validator)
+    return chain
 
 
 def issue(home: Home, role: Role, addresses: list[str], expires_ms: int) -> Invitation:
@@ -90,7 +127,7 @@ def revoke(home: Home, name: str) -> list[str]:
     store, decisions, notes = issued_invitations(home), SentDecisions(home), []
     with store.locked():
         for key, issued in store.all().items():
-            if issued.role.name != name or issued.is_revoked:
+            if not namesakes(name, [issued.role.name]) or issued.is_revoked:
                 continue
             store.save(key, replace(issued, is_revoked=True))
             notes.append(f"the earlier invitation of {name} no longer works")

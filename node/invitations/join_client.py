@@ -7,7 +7,7 @@ from typing import TypeVar
 import trio
 
 from bflnode.consensus.chain.genesis import MAX_GENESIS_TEXT, MAX_PAST_BYTES
-from bflnode.consensus.chain.transaction import Decide
+from bflnode.consensus.chain.transaction import ActionKind, Decide
 from bflnode.consensus.codec.keys import AccountKey
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.node.config.home import Home, HomeError
@@ -73,7 +73,8 @@ class JoinClient:
             body = Decide.from_bytes(response, max_bytes=MAX_ANSWER_BYTES)
         except Rejection as rejection:
             raise HomeError(f"the inviting node sent a malformed draft ({rejection}): tell its operator") from rejection
-        if {action.account for action in body.actions} != {self._key.account}:
+        admitted = {one.heir if one.kind is ActionKind.REPLACE_KEY else one.account for one in body.actions}
+        if admitted != {self._key.account}:
             raise HomeError("the inviting node drafted a decision for another key: tell the members not to approve it")
         return DecisionFile(self._invitation.chain_id, body)
 
@@ -92,6 +93,8 @@ class JoinClient:
             except RemoteRefusal as refusal:
                 fault = refusal.reason.split("fault=", 1)[-1]
                 remedy = "tell its operator" if refusal.reason.startswith(Reason.LIMIT) else "ask for a new invitation"
+                if "already used" in fault:
+                    remedy += ". If you are a member and have lost your home, ask for `invite NAME --replace`"
                 raise HomeError(f"the inviting node refuses the invitation, because {fault}: {remedy}") from refusal
             except TransportError as error:
                 failure = failure or str(error)

@@ -6,7 +6,7 @@ from dataclasses import replace
 import trio
 
 from bflnode.consensus.chain.transaction import Decide
-from bflnode.consensus.codec.keys import account_text, verify
+from bflnode.consensus.codec.keys import account_text, parse_account, verify
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.treasury import treasury_account
@@ -15,6 +15,7 @@ from bflnode.consensus.governance.votes import decision_votes
 from bflnode.consensus.store.membership import governance, is_removed, voting_members
 from bflnode.consensus.store.tables import ACCOUNTS, stake_of
 from bflnode.node.clock import now_ms
+from bflnode.node.config.account_names import namesakes
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import moment
 from bflnode.node.p2p.messages import hello_payload
@@ -97,9 +98,10 @@ class Reception:
             self._issued.save(key, after)
 
     def _draft(self, role: Role, account: AccountId) -> DecisionFile:
-        chain, holder = self._chain, self._names().get(role.name)
-        if holder is not None and not is_removed(chain.tree, AccountId(bytes.fromhex(holder))):
-            raise _refusal(f"another site has joined as {role.name}")
+        chain, names = self._chain, self._names()
+        for name in namesakes(role.name, names) if role.replaces is None else ():
+            if not is_removed(chain.tree, parse_account(names[name])):
+                raise _refusal(f"another site has joined as {name}")
         body = Decide(governance(chain.tree).decisions + 1, chain.height + VALID_BLOCKS, role.actions(account))
         try:
             check_draft(next_workspace(chain), body)

@@ -25,6 +25,7 @@ from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import disk_errors
 
+from .code_access import require_code_access
 from .errors import ArgumentError, OperationError
 from .propensity import with_propensity_models
 from .results import fetch_result
@@ -63,6 +64,8 @@ def draft_task(
     """
     if site is not None and not settings.needs_code_approval:
         raise ArgumentError("--node-config, --python and --recipe-data are for a task file that names a recipe.")
+    if site is not None and site.data is not None:
+        require_code_access(home, site.data, is_published=True)
     with open_reader(home) as reader:
         chain = reader.edition()
         rules = rules_of(chain["edition"])

@@ -18,6 +18,8 @@ from bflnode.node.data.dataset_choice import choice_note
 from bflnode.node.data.datasets import IMAGES, TABLE
 from bflnode.node.data.ingest import Source, own_folder
 from bflnode.node.data.offers import NoDictionaryError, with_offered_columns
+from bflnode.node.privacy.datasets.offered_columns import load_offers
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner.importing import source_people, store_dataset, with_inherited_unit
 from bflnode.node.privacy.owner.inheritance import Relatives
@@ -126,7 +128,8 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
     source = _with_default_unit(new.source, (replaced and replaced.unit) or policy.unit)
     if new.stored is None and not new.task:
         is_chosen = source.table.schema is not None and not new.keeps_dictionary
-        source, unoffered = with_offered_columns(source, replaced, is_chosen=is_chosen)
+        recorded = _recorded_offer(store, name, source)
+        source, unoffered = with_offered_columns(source, replaced, is_chosen=is_chosen, recorded=recorded)
         warnings += unoffered
     task, is_private = task_inputs(home, new.task) if new.task else (None, False)
     folder = None if new.encoder else own_folder(source, [task] if task else [])
@@ -159,6 +162,16 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
         inherited=inherited,
         warnings=(*warnings, *stored.warnings),
     )
+
+
+def _recorded_offer(store: DatasetStore, name: str, source: Source) -> set[str]:
+    """The offer of this name. After a restore, a new name may stand for any missing table of the same dictionary."""
+    offers, schema = load_offers(store.home), source.table.schema
+    if name in offers or schema is None:
+        return set(offers.get(name, ()))
+    columns = {column.name for column in schema.columns}
+    missing = [set(offer) for other, offer in offers.items() if other not in store.names() and columns >= set(offer)]
+    return set().union(*missing)
 
 
 def _with_default_unit(source: Source, unit: str) -> Source:

@@ -13,7 +13,8 @@ from math import sqrt
 from pathlib import Path
 
 from bflnode.consensus.chain.terms import NO_BLOB, sends_statistics
-from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.dp.accounting import noisy_count
 from bflnode.fl.models.architectures import UnknownArchitecture
@@ -27,6 +28,7 @@ from .accounting.budget import TOLERANCE, balance, last_registration, models_cos
 from .accounting.recovery import recover
 from .checks import Release, check_policy
 from .context import Context, TaskView
+from .datasets.rebuilt_home import ON_HOLD, check_rebuilt_home, is_on_hold
 from .datasets.store import DatasetStore, budget_name, version_of
 from .datasets.table_content import with_view_digest
 from .datasets.withdrawal_checks import check_withdrawals
@@ -87,6 +89,7 @@ class Gate:
     def check(self, context: Context, task: TaskView, entry: Entry) -> None:
         """Refuse what `release` would refuse, without recording anything."""
         entry = replace(entry, task=task.key)
+        check_rebuilt_home(self.store, task, entry)
         check_withdrawals(self.store, entry)
         self._check_policy(context, task, entry)
         if task.is_masked:
@@ -115,6 +118,23 @@ class Gate:
                 f"{after.delta:.2g}, and training.epsilon is {context.limit:g}: ask for a task with a smaller epsilon"
                 f"{remedy}"
             )
+
+    def check_code_access(self, context: Context, name: str, requester: AccountId | None) -> None:
+        """Refuse to give a recipe a dataset outside a task, unless the policy allows outputs without noise.
+
+        `requester` is the account that would publish the recipe's output; None if the output stays here.
+        """
+        if self.requires_privacy(context, name):
+            raise PolicyError(
+                f"dataset {name} requires differential privacy, which a recipe cannot guarantee: use another dataset, "
+                f"or allow training without it by `bflnode data policy {name} --privacy optional`"
+            )
+        if is_on_hold(self.store.home):
+            raise PolicyError(ON_HOLD)
+        check_withdrawals(self.store, self.store.describe(Event.MODEL, name))
+        allowed = self.store.policy(name).requesters
+        if requester is not None and allowed and account_text(requester) not in allowed:
+            raise PolicyError(f"this home's tasks may not use dataset {name}: see `bflnode data policy {name}`")
 
     def requires_privacy(self, context: Context, name: str) -> bool:
         """Whether a dataset may be used only with differential privacy.

@@ -4,11 +4,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME, ActionKind
+from bflnode.consensus.chain.transaction import ActionKind
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.api.decision_types import Decisions
 from bflnode.node.api.methods import Questions
-from bflnode.node.config.account_names import ChainNames, Names, stored_chain_names, with_names
+from bflnode.node.config.account_names import ChainNames, Names, namesakes, stored_chain_names, with_names
+from bflnode.node.config.account_names import name_fault as name_fault
 from bflnode.node.config.home import Home, HomeError, read_account, read_account_key
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.formatting import short
@@ -71,9 +72,10 @@ def review(reader: Questions, home: Home, file: DecisionFile) -> dict[str, Any]:
         raise HomeError(f"the decision is not valid: {with_names(checked['fault'], labels)}{hint}")
     effects = [with_names(effect, labels) for effect in checked["effects"]]
     effects += [
-        f"WARNING: the member known here as {action.name!r} has another account, {short(names[action.name])}."
+        f"WARNING: the member known here as {name!r} has another account, {short(names[name])}."
         for action in file.decision.actions
-        if names.get(action.name, account_text(action.account)) != account_text(action.account)
+        for name in namesakes(action.name, names)
+        if names[name] != account_text(action.account)
     ]
     sent = SentDecisions(home).copy_of(file)
     if sent is not None and sent.codes[0] != file.code:
@@ -105,13 +107,6 @@ def seated_keys(home: Home, file: DecisionFile) -> list[Path]:
     seated = {one.account for one in actions if one.kind is ActionKind.ADD_MEMBER and one.amount}
     seated |= {action.heir for action in actions}
     return [key for key in (home.account_key_file, next_key_file(home)) if key.exists() and read_account(key) in seated]
-
-
-def name_fault(name: str) -> str | None:
-    """The reason why a text cannot be a member's name, if any."""
-    if name.isascii() and 0 < len(name) <= MAX_MEMBER_NAME and name == name.strip() and "," not in name:
-        return None
-    return f"a name has 1 to {MAX_MEMBER_NAME} ASCII characters, without commas or surrounding spaces"
 
 
 def equal_stake(chain: Decisions, account: str = "") -> int:
@@ -146,11 +141,13 @@ def record_action(home: Home, event: Event, file: DecisionFile) -> None:
 def next_steps(home: Home, file: DecisionFile) -> Iterator[str]:
     """The work that is left for operators once a decision is applied."""
     sent = SentDecisions(home).copy_of(file)
-    needs_key = bool(load_configuration(home).p2p.private_key_file) and not (sent and sent.is_join_request)
+    is_invited = sent is not None and sent.is_join_request
+    needs_key = bool(load_configuration(home).p2p.private_key_file) and not is_invited
     for action in file.decision.actions:
         account = account_text(action.account)
         if action.kind is ActionKind.ADD_MEMBER and action.name and needs_key:
             yield f"if {action.name} is new, send it the pre-shared key: `bflnode keys admit --out FILE {account}`"
         elif action.kind is ActionKind.REPLACE_KEY:
-            yield f"the owner of {short(account)} stops its node, runs `bflnode keys switch`, and starts it again"
+            if not is_invited:
+                yield f"the owner of {short(account)} stops its node, runs `bflnode keys switch`, and starts it again"
             yield f"update dataset policies and settings that name {short(account)} as a requester or peer"

@@ -15,6 +15,7 @@ from bflnode.consensus.governance.decisions import check_draft
 from bflnode.consensus.governance.votes import decision_votes
 from bflnode.consensus.store.membership import DECISIONS, current_key, governance
 from bflnode.consensus.store.workspace import BlockContext, Workspace
+from bflnode.node.config.account_names import namesakes
 from bflnode.node.config.home import Home
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.decision_file import DecisionFile
@@ -107,7 +108,7 @@ def brought_up_to_date(sent: SentDecision, work: Workspace) -> SentDecision:
             return replace(sent, file=file, ending=APPLIED)
     taken = {action.name for applied in later for action in applied.actions if action.name}
     for action in body.actions:
-        if action.kind is ActionKind.ADD_MEMBER and action.name in taken:
+        if action.kind is ActionKind.ADD_MEMBER and namesakes(action.name, taken):
             return replace(sent, ending=f"another decision has named a member {action.name}")
     if current_key(work.view, sent.sponsor) not in decision_votes(work.view):
         return replace(sent, ending="the member that sent it has lost its vote")

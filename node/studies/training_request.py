@@ -15,8 +15,9 @@ from bflnode.fl.loaders.options import split_off_tests
 from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.node.api.learning_types import Task, TaskLine
 from bflnode.node.config.home import Home
-from bflnode.node.data.datasets import recipe_input, summary
+from bflnode.node.data.datasets import summary
 from bflnode.node.founding.network_file import fitting_model
+from bflnode.node.operations.code_access import draft_data
 from bflnode.node.operations.review import has_settings_of
 from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -88,22 +89,24 @@ def training_settings(
         raise SettingsError(f"`{min(functions)}` belongs to your own model: give its class as the first argument")
     elif model is not None:
         table["architecture"] = model
-    dataset = _dataset(home, data)
+    name = _dataset_name(home, data)
     if "outcome" in table and not table.keys() & _INPUT_KEYS:
         table["schema"] = default_dictionary(home, data, 'give schema="FILE.toml", or a table in `data`')
     if not table.keys() & _INPUT_KEYS and "/" not in str(table.get("architecture")):
-        table = _with_inputs(table, dataset)
+        table = _with_inputs(table, DatasetStore.of(home).path(name) if name else None)
     label = table.get("recipe", str(table.get("architecture", "")).partition("/")[0])
-    site = RecipeSite(data=None if dataset is None else recipe_input(dataset))
+    site = RecipeSite()
+    if name and "recipe" in table:
+        is_chosen = bool(data) or callable(model)
+        site = RecipeSite(data=draft_data(home, name, str(table["recipe"]), home.root / DRAFTS, is_chosen=is_chosen))
     return {"name": _task_name(Path(str(label)).name), **table}, site
 
 
-def _dataset(home: Home, name: str) -> Path | None:
-    store = DatasetStore.of(home)
-    names = store.names()
+def _dataset_name(home: Home, name: str) -> str:
+    names = DatasetStore.of(home).names()
     if name and name not in names:
         raise SettingsError(f"`data` must name a dataset of {home.root}, which has: {', '.join(names) or 'none'}")
-    return store.path(name or names[0]) if name or len(names) == 1 else None
+    return names[0] if len(names) == 1 else name
 
 
 def _with_inputs(table: dict[str, Any], dataset: Path | None) -> dict[str, Any]:

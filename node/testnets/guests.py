@@ -14,12 +14,13 @@ from pathlib import Path
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.support.progress import Progress, silent
-from bflnode.node.config.account_names import Names
+from bflnode.node.config.account_names import Names, namesakes
 from bflnode.node.config.home import HomeError, read_genesis, read_seed
 from bflnode.node.data.datasets import FOLDER, TABLE
 from bflnode.node.founding.first_member import check_member_name
 from bflnode.node.founding.home_setup import HomeSetup
 from bflnode.node.founding.initialisation import Initialised, NewHome, initialise
+from bflnode.node.founding.network_file import file_name_fault
 from bflnode.node.task_profile import task_profile
 from bflnode.storage.errors import disk_errors
 
@@ -31,7 +32,9 @@ from .models import approve_recipe
 def setup_from_testnet(testnet: Testnet) -> HomeSetup:
     """The names and addresses of a testnet's nodes."""
     names = {home.root.name: account_text(home.load_account()) for home in testnet.homes}
-    return HomeSetup(names={**Names(testnet.homes[0].names_file).accounts(), **names}, peers=peer_addresses(testnet))
+    return HomeSetup(
+        names={**Names(testnet.homes[0].names_file).accounts(), **names}, peers=peer_addresses(testnet), is_testnet=True
+    )
 
 
 def setup_beside(genesis_file: Path) -> HomeSetup:
@@ -112,9 +115,11 @@ def _locked(testnet: Testnet) -> Iterator[None]:
 def _free_name(name: str, setup: HomeSetup) -> str:
     if not name:
         numbered = (f"guest{number}" for number in itertools.count(1))
-        return next(one for one in numbered if one not in setup.names)
+        return next(one for one in numbered if not namesakes(one, setup.names))
     check_member_name(name)
-    if name in setup.names:
+    if fault := file_name_fault(name):
+        raise HomeError(f"--name is not a member's name in a testnet, since {fault}")
+    if namesakes(name, setup.names):
         raise HomeError(f"the testnet already has a node named {name}: choose another --name")
     return name
 

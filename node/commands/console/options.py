@@ -183,6 +183,15 @@ def _first_node(context: click.Context, folder: Path) -> Path:
     return first
 
 
+def require_named_home(home: "Home") -> None:
+    """For a command that also works without a home: a named one must exist, or a typing error would lift its rules."""
+    source = click.get_current_context().get_parameter_source("home")
+    if source is ParameterSource.DEFAULT or home.genesis_file.is_file() or home.network_file.is_file():
+        return
+    remedy = "correct BFLNODE_HOME, or unset it" if source is ParameterSource.ENVIRONMENT else "correct --home"
+    raise CommandError(f"{home.root} is not the home of a node: {remedy}")
+
+
 def home_option(function: Function) -> Function:
     """`--home`, given to the verb as a `Home`."""
     return folder_option("home", "BFLNODE_HOME", DEFAULT_HOME, "The node's home folder.")(function)

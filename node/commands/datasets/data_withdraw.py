@@ -50,7 +50,11 @@ MAX_SHOWN = 5
 )
 @click.option("--undo", is_flag=True, help="Take the identifiers off the list. Their rows return with the next import.")
 @click.option("--resume", is_flag=True, help="Apply the existing list to all datasets; needs no identifier.")
-@click.option("--confirm-list", is_flag=True, help="After a restore: apply the list, and confirm that it is complete.")
+@click.option(
+    "--confirm-list",
+    is_flag=True,
+    help="In a restored or rebuilt home: apply the list, and confirm it, the approval mode, sandbox and policies.",
+)
 @click.option("--dry-run", is_flag=True, help="Show the consequences, and change nothing.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @local_options
@@ -82,6 +86,7 @@ def _withdraw(home: "Home", given: Sequence[str], unit: str, as_json: bool, flag
     from bflnode.node.privacy.datasets.withdrawal_checks import finish_withdrawal
     from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
     from bflnode.node.privacy.datasets.withdrawing import plan_json, withdraw
+    from bflnode.node.stewardship.confirmation import safeguard_lines
 
     store, context = open_store(home, is_writing=not flags["dry_run"])
     if not flags["dry_run"]:
@@ -93,12 +98,14 @@ def _withdraw(home: "Home", given: Sequence[str], unit: str, as_json: bool, flag
     answer = {**plan_json(plan), "dry_run": flags["dry_run"]}
     lines = withdrawal_consequences(answer)
     if flags["confirm_list"]:
-        lines.append(_list_text(plan))
+        lines += [*safeguard_lines(store, context), _list_text(plan)]
     for line in lines:
         click.echo(with_home(printable(line)), err=as_json)
     has_work = bool(plan.after != plan.before or plan.removals or flags["confirm_list"])
     if has_work and not flags["dry_run"]:
-        _confirm("Is the list complete?" if flags["confirm_list"] else "Delete these rows?", flags)
+        _confirm(
+            "Are these settings right? Is the list complete?" if flags["confirm_list"] else "Delete these rows?", flags
+        )
         withdraw(store, plan, is_node_running=_is_running(home), confirms=flags["confirm_list"])
     answer["is_confirmed"] = home.has_confirmed_withdrawals()
     emit(answer, as_json, lambda _: click.echo(with_home(_outcome(home, answer, has_work))))
@@ -182,5 +189,5 @@ def _outcome(home: "Home", answer: dict[str, Any], has_work: bool) -> str:
     text = f"The withdrawal list has {people_text(answer['listed'])}."
     text = f"Done. {text} Back up {home.withdrawal_file}." if has_work else f"Nothing to delete. {text}"
     if not answer["is_confirmed"]:
-        text += " It was restored from a copy: once it is complete, run `bflnode data withdraw --confirm-list`."
+        text += " This home was restored: once the list is complete, run `bflnode data withdraw --confirm-list`."
     return text

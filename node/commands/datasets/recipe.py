@@ -22,6 +22,7 @@ from bflnode.node.commands.console.options import (
     json_option,
     local_options,
     reading,
+    require_named_home,
 )
 from bflnode.node.commands.console.output import emit, facts, printable, size_text, table
 from bflnode.node.commands.console.recipe_settings import recipe_settings_option
@@ -145,8 +146,8 @@ def recipe_check(
 ) -> None:
     """Train a recipe for one round on local data, and show its metrics or its traceback.
 
-    This runs the folder's code, in the sandbox if `recipe add` would use it, and otherwise with your rights: review it
-    first. It needs no node and approves nothing.
+    This runs the folder's code, with the interpreter and sandbox that `recipe add` would use, and otherwise with your
+    rights: review it first. It needs no node and approves nothing. A dataset that requires privacy is refused.
     """
     from bflnode.fl.data.recipe_settings import values_text
     from bflnode.fl.recipes.check import check_recipe
@@ -154,6 +155,7 @@ def recipe_check(
     from bflnode.fl.support.devices import current_device_setting
     from bflnode.node.data.recipes import RecipeStore
 
+    require_named_home(home)
     if click.get_current_context().get_parameter_source("device") is click.core.ParameterSource.DEFAULT:
         settings["device"] = current_device_setting()
     trial = RecipeStore(home).trial(folder, python, node_config, sandbox=sandbox, readable=readable)
@@ -378,12 +380,17 @@ def _trial_data(home: "Home", source: str) -> Iterator[Path]:
     from bflnode.fl.loaders.options import LoadOptions
     from bflnode.node.config.home import expanded
     from bflnode.node.data.datasets import SUFFIX, read_data, recipe_input
+    from bflnode.node.operations.code_access import require_code_access
     from bflnode.node.privacy.datasets.store import DatasetStore
 
     path = expanded(source.removeprefix("folder:"))
-    if home.configuration_file.is_file() and source in (store := DatasetStore.of(home)).names():
-        yield recipe_input(store.path(source))
-    elif path.is_dir():
+    is_registered = home.configuration_file.is_file() and source in DatasetStore.of(home).names()
+    if is_registered:
+        path = recipe_input(DatasetStore.of(home).path(source))
+    place = path if path.exists() else expanded(source.partition(":")[2] or source)
+    if home.configuration_file.is_file() and place.exists():
+        require_code_access(home, place, is_published=False)
+    if is_registered or path.is_dir():
         yield path
     elif source.startswith("folder:") or (path.is_file() and path.suffix != SUFFIX):
         raise CommandError(f"{path} is not a folder: give a folder that holds the data, or a registered dataset")

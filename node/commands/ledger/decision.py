@@ -1,5 +1,6 @@
 """The commands `decision draft`, `add`, `approve`, `apply`, `discard` and `list`."""
 
+import shlex
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -174,7 +175,8 @@ def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given:
     from bflnode.consensus.chain.transaction import Action, ActionKind
     from bflnode.consensus.codec.keys import account_text
     from bflnode.consensus.codec.types import Hash
-    from bflnode.node.stewardship.decisions import equal_stake, name_fault
+    from bflnode.node.config.account_names import name_fault, namesakes
+    from bflnode.node.stewardship.decisions import equal_stake
 
     if given.get("no_vote") and not given["add_member"]:
         raise click.UsageError("--no-vote is for --add-member.")
@@ -182,8 +184,12 @@ def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given:
         account = find_member(reference, names, chain)
         if fault := name_fault(name):
             raise click.BadParameter(fault, param_hint="--add-member")
-        if names.setdefault(name, account_text(account)) != account_text(account):
-            raise CommandError(f"another member is named {name}: choose another name, or use --replace-key")
+        if taken := [other for other in namesakes(name, names) if names[other] != account_text(account)]:
+            raise CommandError(
+                f"another member is named {taken[0]}: choose another name. If it has lost its home, run "
+                f"`bflnode invite {shlex.quote(taken[0])} --replace`, or use --replace-key"
+            )
+        names[name] = account_text(account)
         amount = equal_stake(chain, names[name]) if stake == EQUAL else _tokens(stake, "--add-member")
         yield Action(ActionKind.ADD_MEMBER, account, amount, name)
         if amount and given.get("no_vote"):

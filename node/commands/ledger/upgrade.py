@@ -202,6 +202,7 @@ def upgrade_apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bo
     from bflnode.consensus.chain.transaction import sign_transaction
     from bflnode.node.state.upgrades import put_together, read_approval
 
+    home.require()
     chain_id, body = put_together(files, map(read_approval, files))
     with reading(home) as reader:
         require_running(reader, home)

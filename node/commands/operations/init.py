@@ -227,7 +227,11 @@ def _render(answer: dict[str, Any], home: "Home", is_new: bool) -> None:
         click.echo("The node knows no peer: give `start` a member's listening address (`bflnode status`) as --peer.")
     if not answer["is_member"] and not home.load_genesis().has_admission_key:
         click.echo(
-            "Only a decision adds members to this network. Unless this account is one already, have a member run\n"
+            "Only a decision adds members to this network. Unless this account is one already, ask a member for\n"
+            "  bflnode invite NAME            (for a new member), or\n"
+            "  bflnode invite NAME --replace  (if you are a member and have lost your home),\n"
+            f"and run `bflnode start --join INVITATION --home {shlex.quote(answer['home'])}`.\n"
+            "To add a new member by files instead, a member runs\n"
             f"  bflnode decision draft --add-member NAME {answer['account']} 0\n"
             f"and, once it is applied, `bflnode keys admit --out admission.json {answer['account']}`.\n"
             f"Then run `bflnode keys accept admission.json --home {shlex.quote(answer['home'])}`."
@@ -240,5 +244,6 @@ def _render(answer: dict[str, Any], home: "Home", is_new: bool) -> None:
             f"  bflnode keys admit {key}--out admission.json {answer['account']}\n"
             f"and then run `bflnode keys accept admission.json --home {shlex.quote(answer['home'])}`.\n"
             "If admission is closed, or to get a vote, first ask any member for `bflnode decision draft --add-member`."
+            "\nIf you are a member and have lost your home, ask for `bflnode decision draft --replace-key` first."
         )
     click.echo(f"Start the node with `bflnode start --home {shlex.quote(answer['home'])}`.")

@@ -38,6 +38,7 @@ DEFAULT_HOURS = 72
         "bflnode invite south --validator",
         "bflnode invite west -o west.invitation",
         "bflnode invite west --revoke",
+        "bflnode invite south --replace",
         "bflnode invite",
     )
 )
@@ -48,6 +49,12 @@ DEFAULT_HOURS = 72
     type=FiniteRange(0, 24 * 90, min_open=True),
     metavar="HOURS",
     help=f"Time within which the site must ask to join. Default: {DEFAULT_HOURS}.",
+)
+@click.option(
+    "--replace",
+    is_flag=True,
+    help="Invite the member NAME again after it has lost its home. Its new key inherits its name, tokens, stake, "
+    "vote and spent privacy budget; the old key loses all rights.",
 )
 @click.option("--revoke", is_flag=True, help="End the invitation of NAME, and discard its join request.")
 @click.option("-o", "--output", "out", type=OwnPath(dir_okay=False), help="Write the invitation to a file.")
@@ -66,6 +73,8 @@ def invite(name: str | None, revoke: bool, home: "Home", as_json: bool, **given:
         raise click.UsageError("give the NAME of the site.")
     if revoke and any(given.values()):
         raise click.UsageError("--revoke creates no invitation: leave out the other options.")
+    if given.get("replace") and given["validator"]:
+        raise click.UsageError("with --replace the member keeps its stake: leave out --validator.")
     home.require()
     if name is None:
         emit(_listed(home), as_json, _show_list)
@@ -77,21 +86,21 @@ def invite(name: str | None, revoke: bool, home: "Home", as_json: bool, **given:
 
 def _invited(home: "Home", name: str, given: dict[str, Any]) -> dict[str, Any]:
     from bflnode.node.clock import now_ms
-    from bflnode.node.config.account_names import ACCOUNT
+    from bflnode.node.config.account_names import name_fault
     from bflnode.node.config.home import KEY_MODE
-    from bflnode.node.invitations.issuing import issue, offered_role, revoke
-    from bflnode.node.stewardship.decisions import name_fault
+    from bflnode.node.invitations.issuing import inherited_role, issue, offered_role, revoke
     from bflnode.storage.durable import write_durably
 
-    if not name.isprintable() or ACCOUNT.search(name):
-        raise click.BadParameter("a name has no control characters, and does not look like an id", param_hint="NAME")
     if fault := name_fault(name):
         raise click.BadParameter(fault, param_hint="NAME")
     if (out := given["out"]) is not None:
         require_free(out, given["force"])
     with reading(home) as reader:
         require_running(reader, home)
-        role = offered_role(reader, home, name, is_validator=given["validator"])
+        if given.get("replace"):
+            role = inherited_role(reader, home, name)
+        else:
+            role = offered_role(reader, home, name, is_validator=given["validator"])
         addresses, chain = reader.net_info()["advertised"], reader.decisions()
     expires_ms = now_ms() + round(HOUR_MS * (given["valid_hours"] or DEFAULT_HOURS))
     replaced = revoke(home, name)
@@ -102,12 +111,13 @@ def _invited(home: "Home", name: str, given: dict[str, Any]) -> dict[str, Any]:
         except OSError as error:
             raise CommandError(f"cannot write {out}: {error.strerror}: choose another path") from error
     return {
-        "name": name,
+        "name": role.name,
         "invitation": None if out else invitation.to_text(),
         "file": out and str(out),
         "expires_ms": expires_ms,
         "balance": role.balance,
         "stake": role.stake,
+        "replaces": role.replaces and role.replaces.hex(),
         "warnings": [*replaced, *_warnings(home, chain, invitation, role)],
     }
 
@@ -129,7 +139,7 @@ def _warnings(home: "Home", chain: "Decisions", invitation: "Invitation", role: 
 def _few_validators(validators: int, role: "Role") -> list[str]:
     from bflnode.node.state.decision_file import FAULT_TOLERANT
 
-    if not role.stake or validators + 1 >= FAULT_TOLERANT:
+    if role.replaces or not role.stake or validators + 1 >= FAULT_TOLERANT:
         return []
     halts = f"with {validators + 1} validators, the chain halts whenever one of them is offline"
     return [f"{halts}; {FAULT_TOLERANT} tolerate one failure"]
@@ -145,15 +155,19 @@ def _show_invitation(answer: dict[str, Any]) -> None:
     click.echo(f"wrote {file}" if file else answer["invitation"])
     for warning in answer["warnings"]:
         _say(f"warning: {warning}.")
+    if answer["replaces"]:
+        _say(f"Its holder takes over the account {short(answer['replaces'])}. Both nodes need version 0.6 or later.")
     _say(f"Send this secret invitation only to {name}. It works once, until {moment(answer['expires_ms'])}.")
     notify(f"{name} runs: bflnode start --join {Path(file).name if file else 'INVITATION'} --data ITS-DATA")
     notify(with_home("Its join request then appears in `bflnode decision list`."))
 
 
 def _revoked(home: "Home", name: str) -> list[str]:
+    from bflnode.node.config.account_names import namesakes
     from bflnode.node.invitations.issuing import revoke
 
-    if any((one["name"], one["state"]) == (name, "admitted") for one in _listed(home)):
+    states = {one["state"] for one in _listed(home) if namesakes(name, [one["name"]])}
+    if states - {"revoked"} == {"admitted"}:
         raise CommandError(f"{name} is a member already: see --remove in `bflnode decision draft --help`")
     if not (notes := revoke(home, name)):
         raise CommandError(f"{printable(name)} has no invitation from this member: `bflnode invite` lists them")
@@ -241,11 +255,12 @@ def _read_invitation(target: str) -> "Invitation":
 
 def _accept_terms(home: "Home", request: JoinRequest, invitation: "Invitation") -> "Role":
     """Fetch and confirm the terms, and set up the home. The keys come first, because the token binds to them."""
+    from bflnode.node.config.account_names import namesakes
     from bflnode.node.config.home import KEY_MODE, make_home, read_genesis
     from bflnode.node.founding.founding_file import read_founding_file
     from bflnode.node.founding.home_setup import HomeSetup, set_up_home
     from bflnode.node.invitations.join_client import JoinClient, ask_inviter
-    from bflnode.node.state.privacy_ledger import Approval
+    from bflnode.node.privacy.datasets.rebuilt_home import record_origin
     from bflnode.storage.durable import write_durably
     from bflnode.storage.errors import disk_errors
 
@@ -258,20 +273,23 @@ def _accept_terms(home: "Home", request: JoinRequest, invitation: "Invitation") 
         write_durably(received, content)
     if read_genesis(received).chain_id != invitation.chain_id:
         raise CommandError("the inviting node sent the genesis of another chain: ask for a new invitation")
-    if request.name not in (None, name):
+    if request.name is not None and not namesakes(request.name, [name]):
         raise CommandError(f"the invitation is for the name {name}: leave out --name, or ask for a new invitation")
     _show_offer(received, terms, request)
     confirm_terms(request)
 
     founding = read_founding_file(received)
-    founders = () if founding is None else founding.peers_of(home.load_account())
+    founders = () if founding is None else founding.peers_of(terms.role.replaces or home.load_account())
     peers = tuple(dict.fromkeys((*invitation.addresses, *founders)))
-    setup = HomeSetup(peers=peers, network_key=invitation.network_key, approval=Approval.MANUAL, requires_sandbox=True)
+    is_rebuilt = terms.role.replaces is not None
+    setup = HomeSetup(peers=peers, network_key=invitation.network_key, is_invited=True, is_rebuilt=is_rebuilt)
     with disk_errors(home.root, "setting up the home"):
         write_durably(home.invitation_file, invitation.to_text().encode(), mode=KEY_MODE)
         if is_new:
             make_joined_home(home, request, received, setup, name=name)
         else:
+            if is_rebuilt:
+                record_origin(home, has_imported_key=False, is_rebuilt=True)
             set_up_home(home, received, setup)
         received.unlink()
     return terms.role
@@ -291,6 +309,8 @@ def _show_offer(genesis_file: Path, terms: "JoinTerms", request: JoinRequest) ->
         ("you get", f"{token_count(role.balance)} and {'a' if role.has_vote else 'no'} vote"),
         ("validator", f"once caught up, with a stake of {token_count(role.stake)}" if role.stake else "no"),
     ]
+    if role.replaces is not None:
+        offer.append(("replaces", f"the key {short(role.replaces.hex())}, whose spent privacy budget you keep"))
     show_terms(genesis_file, sorted(rows, key=lambda row: row.name), offer)
     for warning in _few_validators(sum(row.stake > 0 for row in rows), role):
         _say(f"warning: {warning}.")

@@ -3,6 +3,7 @@
 import shlex
 import socket
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
@@ -146,6 +147,15 @@ def note_existing_home(home: "Home", request: JoinRequest) -> None:
         notify(f"--data is not read again: to replace the dataset, run `{command}`.")
     if kept := [flag(name) for name in ("name", "address", "host") if getattr(request, name)]:
         notify(f"For {listed(kept)}, the node keeps its settings in {home.configuration_file}.")
+
+
+def warn_of_safeguards(home: "Home") -> None:
+    """Print a hold, and the safeguards that a home lacks."""
+    from bflnode.node.config.home import HomeError
+    from bflnode.node.founding.safeguards import safeguard_warnings
+
+    with suppress(HomeError):  # the node reports a damaged file, and may run with its flags
+        print_warnings(safeguard_warnings(home))
 
 
 def genesis_members(genesis: "Genesis", names: Mapping[str, str]) -> list[MemberRow]:

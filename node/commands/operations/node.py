@@ -42,7 +42,7 @@ from bflnode.node.commands.console.options import (
 from bflnode.node.commands.console.output import emit, facts, paragraph, printable, table
 from bflnode.node.formatting import duration, moment, percent, short
 
-from .new_home import JoinRequest, flag
+from .new_home import JoinRequest, flag, warn_of_safeguards
 from .start_join import data_options, join_network, join_options
 
 if TYPE_CHECKING:
@@ -156,6 +156,8 @@ def start(
     if running is not None:
         another = "" if join is None else "; to join with another node, add --home NEW-FOLDER"
         raise CommandError(f"a node already runs on {home.root}: process {running.pid}, RPC {running.rpc}{another}")
+    if home.genesis_file.exists():
+        warn_of_safeguards(home)
     if join is not None:
         logging.basicConfig(format="%(message)s")  # otherwise py-libp2p's first log call sets Python's raw format
         join_network(home, JoinRequest.from_options(join, {**joining, "port": port, "rpc_port": rpc_port}))

@@ -32,6 +32,7 @@ from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event, Ledger
 from bflnode.storage.durable import atomic_file, write_durably
 from bflnode.storage.errors import disk_errors
 
+from .offered_columns import save_offer
 from .views import ViewCache, task_derivation
 from .withdrawal_checks import Filtered, finish_withdrawal, staged_path, without_withdrawn
 
@@ -283,6 +284,7 @@ class DatasetStore:
     def _replace(self, name: str, dataset: Shard | FolderDataset) -> None:
         self._retire(name)
         note = "replaced" if self.path(name).exists() else ""
+        save_offer(self.home, name, dataset.schema if isinstance(dataset, Shard) and dataset.is_table else b"")
         _write(self.path(name), dataset)
         self.views.clear(name)  # again, in case a view of the earlier content was derived meanwhile
         self.ledger.append(replace(self.describe(Event.ADDED, name), note=note))
@@ -294,8 +296,15 @@ class DatasetStore:
             finish_withdrawal(self)
             self._retire(name)
             self.path(name).unlink()
+            save_offer(self.home, name, b"")
             self.views.clear(name)
             self.ledger.append(Entry(event=Event.REMOVED, dataset=name))
+
+    def record_offers(self) -> None:
+        """Record the offered columns of tables that were registered before version 0.6.0."""
+        for name in self.table_names():
+            with self.ledger.locked(), suppress(DatasetError):
+                save_offer(self.home, name, summary(self.path(name)).dictionary)
 
     def set_policy(self, name: str, policy: Policy) -> None:
         """Change the policy of a stored dataset."""

@@ -14,6 +14,7 @@ from bflnode.node.api import chain_types
 from bflnode.node.config.home import HomeError
 from bflnode.node.privacy.accounting.budget import balance, last_registration, shared_cost
 from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.datasets.rebuilt_home import needs_new_approval
 from bflnode.node.privacy.disclosure.cohorts import member_names, released_cohort, relies_on_peers
 from bflnode.node.privacy.disclosure.filters import filter_texts
 from bflnode.node.privacy.gate import Gate
@@ -92,7 +93,8 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
     for task in context.open_tasks:
         decision, has_manifest = gate.ledger.decision(task.key), manifest_id(task.terms) != NO_BLOB
         profile = task.profile
-        needs_decision = decision is None and (not context.is_automatic or _has_filters(gate, task))
+        is_manual = not context.is_automatic or needs_new_approval(gate.store, task)
+        needs_decision = decision is None and (is_manual or _has_filters(gate, task))
         needs_consent = profile.needs_code_approval or profile.needs_exact_consent or bool(selection_of(task.terms))
         has_prerequisite = has_manifest or needs_consent or not profile.has_model
         may_wait = needs_decision or (has_prerequisite and decision is not Event.REJECTED)

@@ -1,6 +1,7 @@
 """Invitations and sent decisions between whole nodes in this process."""
 
 import json
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -19,6 +20,7 @@ from bflnode.node.invitations.invitation import Invitation
 from bflnode.node.p2p import discovery
 from bflnode.node.p2p.messages import BLOCKS, CHUNKS, DECISIONS, FOLLOW, MANIFESTS, PENDING, SNAPSHOTS
 from bflnode.node.p2p.network import RemoteRefusal
+from bflnode.node.privacy.datasets.rebuilt_home import is_on_hold
 from bflnode.node.runtime.node import Node
 from bflnode.node.state.decision_file import DecisionFile
 from bflnode.node.stewardship import sent_decisions
@@ -28,6 +30,7 @@ from bflnode.node.stewardship.waiting import waiting
 from bflnode.node.testnets.folder import free_ports
 from tests.consensus.setups import make_keys
 from tests.node.command_line import complaint, run
+from tests.node.founding.test_safeguards import SAFEGUARDS, safeguards
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, running, small_network, until
 
@@ -196,6 +199,7 @@ async def test_other_networks_must_retire_admission_first(tmp_path: Path, monkey
         assert "draft --retire-admission --send" in complaint(await by_command(node, "invite", "south"), 1)
         await command(node, "decision", "draft", "--retire-admission", "--send")
         home = await join("south", await invite(node, "south"))
+        assert safeguards(home) == SAFEGUARDS["invited"]
         await approve(node, codes(node.home)["south"])
         async with running([home], **IDLE) as (south,):
             await until_decided(south, 2)
@@ -228,3 +232,43 @@ async def test_follower_that_missed_the_retirement_of_its_only_validator_finds_t
 
     async with running([north.home, absent], **IDLE) as (_, away):
         await until_decided(away, 1)
+
+
+@pytest.mark.slow
+async def test_a_validator_that_lost_its_home_returns_by_one_invitation(founder: Home) -> None:
+    async def admit(voters: list[Node], *arguments: str) -> Home:
+        number = governance(north.chain.tree).decisions + 1
+        home = await join(f"home{number}", await invite(north, *arguments))
+        [code] = codes(founder).values()
+        for voter in voters:
+            await eventually(lambda voter=voter: code in codes(voter.home).values())
+            await approve(voter, code)
+        await until_decided(north, number)
+        await eventually(lambda: not codes(founder))
+        return home
+
+    async with running([founder], **IDLE) as (north,), AsyncExitStack() as others:
+        voters = [north]
+        for name in ("east", "west"):
+            voters += await others.enter_async_context(running([await admit(voters, name, "--validator")], **IDLE))
+        for arguments, words in (
+            (["East"], "bflnode invite east --replace"),
+            (["east", "--replace"], "no decision can pass"),
+            (["north", "--replace"], "is this home"),
+            (["nobody", "--replace"], "east, north, west"),
+        ):
+            assert words in complaint(await by_command(north, "invite", *arguments), 1)
+        lost = await admit(voters, "St Mary's", "--validator")
+        async with running([lost], **IDLE):
+            await until(north, lambda: len(current_validators(north.chain.tree)) == 4)
+        before = await command(north, "account", "St Mary's")
+
+        home = await admit(voters, "st  mary's", "--replace")
+        after = await command(north, "account", "ST MARY'S")
+        assert (after["account"], after["balance"]) == (account_text(home.load_account()), before["balance"])
+        assert ACCOUNTS.get(north.chain.tree, lost.load_account()) is None
+        assert [safeguards(lost), safeguards(home)] == [SAFEGUARDS["invited"], SAFEGUARDS["invited again"]]
+        async with running([home], **IDLE) as (heir,):
+            await until_decided(heir, 4)
+            await until(heir, lambda: heir.key.account in current_validators(heir.chain.tree))
+            assert is_on_hold(home)

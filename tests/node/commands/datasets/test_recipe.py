@@ -20,11 +20,12 @@ FRIEND, STRANGER = (SecretKey.from_seed(bytes([number]) * 32).account for number
 
 @pytest.fixture(autouse=True)
 def _own_home(tmp_path, monkeypatch):
-    monkeypatch.setenv("BFLNODE_HOME", str(tmp_path / "home"))
+    monkeypatch.setenv("HOME", str(tmp_path / "user"))
 
 
 @pytest.fixture
-def store(tmp_path):
+def store(tmp_path, monkeypatch):
+    monkeypatch.setenv("BFLNODE_HOME", str(tmp_path / "home"))
     harness = network()
     publish(harness, TERMS)
     home = home_of(tmp_path / "home", harness)

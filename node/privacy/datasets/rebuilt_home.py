@@ -1,0 +1,143 @@
+"""Holds back a home that was rebuilt without a backup, and so lacks the lost home's withdrawals and rejections.
+
+Such a home releases nothing until its owner confirms, and earlier tasks need a new approval. The command that makes a
+home does not always know that it is rebuilt, so the node also watches the chain. Homes of testnets, and those from
+before version 0.6.0, have no record, and are never held here.
+"""
+
+import logging
+from collections.abc import Callable
+
+from pydantic import BaseModel, ConfigDict, ValidationError
+
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.membership import lineage
+from bflnode.consensus.store.tree import StateReader
+from bflnode.node.clock import now_ms
+from bflnode.node.config.home import KEY_MODE, Home, HomeError
+from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+from bflnode.storage.durable import sync_folder, write_durably
+from bflnode.storage.errors import disk_errors
+
+from .store import DatasetStore
+
+_log = logging.getLogger(__name__)
+
+ON_HOLD = (
+    "this home was rebuilt without the earlier withdrawals, rejections and policies, so it releases nothing: repeat "
+    "them, then run `bflnode data withdraw --confirm-list`"
+)
+
+
+class HomeOrigin(BaseModel):
+    """How a home was made.
+
+    Attributes:
+        account: its first account. After `keys switch` the home has another, and has lost nothing.
+        made_ms: when it was made.
+        has_imported_key: whether the account's key is older than the home.
+        is_rebuilt: whether the account, or one that it replaces, has had another home.
+        earlier_tasks: ids of the open tasks once a rebuilt home's chain has reached `made_ms`; None until then.
+    """
+
+    model_config = ConfigDict(frozen=True)
+
+    account: str
+    made_ms: int
+    has_imported_key: bool = False
+    is_rebuilt: bool = False
+    earlier_tasks: tuple[str, ...] | None = None
+
+
+def load_origin(home: Home) -> HomeOrigin | None:
+    """The home's record, if it has one. Raises `HomeError`."""
+    try:
+        return HomeOrigin.model_validate_json(home.origin_file.read_bytes())
+    except FileNotFoundError:
+        return None
+    except (OSError, ValidationError) as error:
+        raise HomeError(
+            f"{home.origin_file} cannot be read, so no dataset is used: restore it from a backup, or delete it if this "
+            "home was not rebuilt"
+        ) from error
+
+
+def record_origin(home: Home, *, has_imported_key: bool, is_rebuilt: bool) -> None:
+    """Write the record of a new home."""
+    origin = HomeOrigin(account=account_text(home.load_account()), made_ms=now_ms(), has_imported_key=has_imported_key)
+    if is_rebuilt:
+        _hold(home, origin)
+    else:
+        _save(home, origin)
+
+
+def update_origin(
+    store: DatasetStore, read_context: Callable[[], Context], state: StateReader, account: AccountId, time_ms: int
+) -> None:
+    """Record what the chain shows at block time `time_ms`. The node calls this before it starts a block's duties."""
+    origin = load_origin(store.home)
+    if origin is None or origin.earlier_tasks is not None:
+        return
+    if not origin.is_rebuilt:
+        is_heir = origin.account == account_text(account) and len(lineage(state, account)) > 1
+        if not (is_heir or (origin.has_imported_key and _has_foreign_registration(store, read_context()))):
+            return
+        origin = _hold(store.home, origin)
+        _log.warning("%s", ON_HOLD)
+    if time_ms >= origin.made_ms:
+        earlier = tuple(task.key for task in read_context().open_tasks)
+        _save(store.home, origin.model_copy(update={"earlier_tasks": earlier}))
+
+
+def is_on_hold(home: Home) -> bool:
+    """Whether a rebuilt home still waits for its owner's confirmation."""
+    origin = load_origin(home)
+    return origin is not None and origin.is_rebuilt and not home.has_confirmed_withdrawals()
+
+
+def needs_new_approval(store: DatasetStore, task: TaskView) -> bool:
+    """Whether the lost home may have rejected a task, which the owner has not approved in this one."""
+    origin = load_origin(store.home)
+    if origin is None or not origin.is_rebuilt:
+        return False
+    is_earlier = origin.earlier_tasks is None or task.key in origin.earlier_tasks
+    return is_earlier and not any(entry.approval is Approval.MANUAL for entry in store.ledger.entries(task.key))
+
+
+def check_rebuilt_home(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+    """Raise `PolicyError` if an output has to wait for the owner."""
+    if is_on_hold(store.home):
+        raise PolicyError(ON_HOLD)
+    is_owners = entry.approval is Approval.MANUAL or entry.event is Event.COUNT  # its registration was checked first
+    if not is_owners and needs_new_approval(store, task):
+        raise PolicyError(
+            f"it may have been rejected before this home was rebuilt: run `bflnode task approve {task.key[:12]}`"
+        )
+
+
+def _has_foreign_registration(store: DatasetStore, context: Context) -> bool:
+    """Whether the account has registered for a task from a home with another ledger and data key."""
+    for task in context.tasks:
+        if task.participant is None or any(one.commitment for one in store.ledger.entries(task.key)):
+            continue
+        if store.recognise(task.id, task.participant.data_commitment) is None:
+            return True
+    return False
+
+
+def _hold(home: Home, origin: HomeOrigin) -> HomeOrigin:
+    """The stamp goes first: after a crash, a rebuilt home must not look confirmed."""
+    with disk_errors(home.withdrawal_stamp_file, "marking the home as rebuilt"):
+        home.withdrawal_stamp_file.unlink(missing_ok=True)
+        sync_folder(home.withdrawal_stamp_file.parent)
+    rebuilt = origin.model_copy(update={"is_rebuilt": True})
+    _save(home, rebuilt)
+    return rebuilt
+
+
+def _save(home: Home, origin: HomeOrigin) -> None:
+    with disk_errors(home.origin_file, "recording how the home was made"):
+        write_durably(home.origin_file, origin.model_dump_json().encode(), mode=KEY_MODE)

@@ -1,0 +1,98 @@
+"""A site loses its home in a running network. Even with automatic approval, the new one keeps out of earlier tasks."""
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
+from bflnode.node.config.home import Home
+from bflnode.node.privacy.datasets.rebuilt_home import is_on_hold, load_origin, record_origin
+from bflnode.node.runtime.node import Node
+from tests.node.command_line import complaint, read
+from tests.node.founding.test_home_setup import _tables  # noqa: F401 - a fixture
+from tests.node.invitations.test_joining import IDLE, command, founder  # noqa: F401 - a fixture
+from tests.node.networks import eventually
+from tests.node.nodes import by_command, running, until
+
+
+async def new_home(name: str, first: Home, *options: object) -> Home:
+    network = ("--genesis", first.genesis_file, "--network-key", first.network_key_file, "--port", 0, "--rpc-port", 0)
+    await trio.to_thread.run_sync(
+        read, "init", "--home", name, *network, "--data", "full.csv", "--schema", "schema.toml", *options
+    )
+    return Home(Path(name).absolute())
+
+
+async def publish(node: Node, name: str) -> bytes:
+    Path("task.toml").write_text(
+        'schema = "schema.toml"\noutcome = "died"\nepsilon = 1\nrounds = 1\nreward = 1\nparticipants = 3\n'
+    )
+    await command(node, "task", "publish", "task.toml", "--name", name, "--yes")
+    return bytes.fromhex((await command(node, "task", "show", name))["id"])
+
+
+def has_schema(node: Node, task: bytes) -> bool:
+    return any(node.home.blobs.glob(f"*/{TASKS.get(node.chain.tree, task).terms.schema.hex()}"))
+
+
+def takes_part(node: Node, task: bytes) -> bool:
+    return PARTICIPANTS.get(node.chain.tree, participant_key(task, node.key.account)) is not None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("key", ["same", "same, known only from the chain", "replaced"])
+async def test_a_rebuilt_home_does_not_run_a_task_that_the_lost_one_rejected(founder: Home, key: str) -> None:  # noqa: F811
+    read("data", "schema", "full.csv", "-o", "schema.toml")
+    lost = await new_home("lost", founder)
+    account = account_text(lost.load_account())
+    async with running([founder], **IDLE) as (north,):
+        await command(
+            north,
+            "decision",
+            "draft",
+            "--add-member",
+            "south",
+            account,
+            0,
+            "--no-vote",
+            "--grant",
+            account,
+            1000,
+            "--send",
+        )
+        rejected, approved = await publish(north, "rejected"), await publish(north, "approved")
+        async with running([lost]) as (south,):
+            await eventually(lambda: "your approval" in south.participant.reason_against(approved))
+            await eventually(lambda: has_schema(south, approved))
+            await command(south, "task", "reject", "rejected")
+            await command(south, "task", "approve", "approved", "--yes")
+            await until(south, lambda: takes_part(south, approved))
+            budget = (await command(south, "status"))["privacy"]
+
+        old_key = () if key == "replaced" else ("--account-key", lost.account_key_file)
+        home = await new_home("rebuilt", founder, "--approval", "automatic", *old_key)
+        if key == "replaced":
+            await command(
+                north, "decision", "draft", "--replace-key", "south", account_text(home.load_account()), "--send"
+            )
+        elif key != "same":  # as `init` leaves a key that comes with its admission
+            record_origin(home, has_imported_key=True, is_rebuilt=False)
+            home.confirm_withdrawals()
+        await command(north, "decision", "draft", "--grant", "north", 1, "--send")
+
+        async with running([home]) as (south,):
+            await eventually(lambda: load_origin(home).earlier_tasks)
+            await eventually(lambda: "--confirm-list" in south.participant.reason_against(rejected))
+            assert "--confirm-list" in complaint(await by_command(south, "task", "approve", "rejected", "--yes"), 1)
+            assert (await command(south, "status"))["privacy"]["epsilon"] >= budget["epsilon"] > 0
+            await command(south, "data", "withdraw", "--confirm-list", "--yes")
+            later = await publish(north, "later")
+            await until(south, lambda: takes_part(south, later))
+            await eventually(lambda: "may have been rejected" in south.participant.reason_against(rejected))
+            assert [one["name"] for one in (await command(south, "status"))["pending_tasks"]] == ["rejected"]
+            assert (takes_part(south, rejected), is_on_hold(home)) == (False, False)
+
+            await command(south, "task", "approve", "rejected", "--yes")
+            await until(south, lambda: takes_part(south, rejected))

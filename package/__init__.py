@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
     from bflnode.fl.data.class_rates import GivenRates
     from bflnode.fl.serving.loaded_model import LoadedModel
+    from bflnode.node.config.home import Home
 
 __all__ = ["__version__", "load_model"]
 
@@ -28,17 +29,21 @@ def load_model(
     recipe: "str | Path | None" = None,
     home: "str | Path | None" = None,
     class_rates: "GivenRates | None" = None,
+    which: str = "",
+    task: str | int = "",
 ) -> "LoadedModel":
     """Load a trained model as a torch module in evaluation mode.
 
     Args:
         source: a file written by `bflnode model get`, its bytes, or a node's model URL such as
-            `http://127.0.0.1:26657/model?cluster=0`.
+            `http://127.0.0.1:26657/model?cluster=0`. A node's home gives the model that `bflnode model predict` uses.
         architecture: an architecture id such as `mlp/1x8x8/10`; required for a file without metadata.
         recipe: the folder of an own model's code. It must have the task's hash, and runs in this process.
         home: instead of `recipe`, a node's home that has approved that code without a sandbox.
         class_rates: how frequent each class is where the model is used, such as `{"no": 0.95, "yes": 0.05}`, a list
             in the order of the classes, or "equal". Without it, a model that assumes equal rates logs a warning.
+        which: with a home as `source`, its "global", "personalised", "local-only" or "best" model.
+        task: with a home as `source`, the task's name, number or id; by default the one in service.
 
     Returns:
         A module from images (samples, channels, height, width) to logits, with `input_shape` and `class_names`.
@@ -49,8 +54,39 @@ def load_model(
         ValueError: the file is not a model or is damaged; the message says what to do.
         bflnode.client.UnreachableError: the node does not respond.
     """
-    from bflnode.node.config.home import Home, expanded
+    from bflnode.node.config.home import expanded
     from bflnode.node.data.model_files import load_model  # loads torch, which nobody else should have to wait for
 
     code = None if recipe is None else expanded(recipe)
-    return load_model(source, architecture, code, None if home is None else Home(expanded(home)), class_rates)
+    if not isinstance(source, bytes) and "://" not in str(source) and expanded(source).is_dir():
+        home = home or source
+        source = _site_file(source, str(task), which or ("" if class_rates is None else "global"))
+    elif which or task != "":
+        raise ValueError("`which` and `task` choose among a home's models: give its folder, or leave them out")
+    return load_model(source, architecture, code, None if home is None else _home(home), class_rates)
+
+
+def _home(folder: "str | Path") -> "Home":
+    from bflnode.node.config.home import Home, HomeError, expanded
+
+    try:
+        return Home(expanded(folder)).require()
+    except HomeError as error:
+        raise ValueError(str(error)) from error
+
+
+def _site_file(folder: "str | Path", task: str, which: str) -> bytes:
+    import logging
+
+    from bflnode.node.api.errors import InspectionError, RpcError
+    from bflnode.node.operations.errors import OperationError
+    from bflnode.node.operations.own_predictor import site_model_file
+
+    try:
+        home = _home(folder)
+    except ValueError as error:
+        raise IsADirectoryError(f"{folder} is a folder, but no node's home: give a model file") from error
+    try:
+        return site_model_file(home, task, which, logging.getLogger(__name__).warning)
+    except (OperationError, InspectionError, RpcError) as error:
+        raise ValueError(str(error)) from error

@@ -42,6 +42,9 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger(__name__)
 
+WITHOUT_CLASS_RATES = (Personalisation.LABEL_PRIOR, Personalisation.BLEND)
+"""With these, the class rates enter a model only at a site."""
+
 RECIPE_USE = (
     "read the tensors with `safetensors.torch.load_file`, and give them to the recipe's model by `load_state_dict` or "
     "the recipe's `set_weights`; a Flower NumPyClient's are named by position"
@@ -112,7 +115,7 @@ def assumes_equal_rates(found: Mapping[str, Any]) -> bool:
 
     Raises as `task_model_of`.
     """
-    if found.get("personalisation") not in (Personalisation.LABEL_PRIOR, Personalisation.BLEND):
+    if found.get("personalisation") not in WITHOUT_CLASS_RATES:
         return False
     model = task_model_of(found)
     is_classifier = defines_inputs(model.id) or model.manifest.module is not None

@@ -8,29 +8,28 @@ from pathlib import Path
 from statistics import fmean
 from typing import TYPE_CHECKING
 
+from bflnode.fl.data.class_rates import GivenRates
 from bflnode.node.api.errors import QuestionError
-from bflnode.node.api.learning_types import ENDED, JournalEntry, Model, Task, TaskLine
+from bflnode.node.api.learning_types import ENDED, JournalEntry, Task, TaskLine
 from bflnode.node.api.named_metrics import format_metric
-from bflnode.node.api.selection_types import BEST
 from bflnode.node.config.account_names import known_names, with_names
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.data.model_files import complete_description, load_model, with_description
 from bflnode.node.formatting import printable
-from bflnode.node.operations.local_models import current_model, recipe_cautions, stored_path, task_records
-from bflnode.node.operations.own_predictor import open_predictor
-from bflnode.node.operations.results import fetch_result
+from bflnode.node.operations.local_models import current_model, recipe_cautions, task_records
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.reports.result_table import ResultTable
+from bflnode.node.reports.site_scores import is_scoring, site_warnings
 from bflnode.node.runtime.health import Cause
 from bflnode.node.task_profile import task_profile
 from bflnode.node.testnets.run import MEASURING_DEADLINE_S
 from bflnode.storage.durable import atomic_file
 
+from .delivery import Delivery, final_scores
 from .errors import StudyError, translated
 from .sites import Sites
 from .task import POLL_S, PublishedTask, Report
-from .training_tables import cluster_table, metric_table, pay_table, scores_of
+from .training_tables import cluster_table, final_table, final_text, metric_table, pay_table, scores_of
 
 if TYPE_CHECKING:
     from bflnode.fl.serving.loaded_model import LoadedModel
@@ -69,7 +68,12 @@ class TrainingTask(PublishedTask):
                     self._report(printable(f"Warning from {name}: {caution}"))
         for remark in task.get("remarks", ()):
             self._report(printable(with_names(remark, known_names(self._home))))
-        self._report(printable(f"{self.name}: {task['status']}{self._score_text(task['round'])}"))
+        with translated():
+            sites = final_scores(self._sites, self.id)
+        for warning in site_warnings(sites):
+            self._report(printable(warning))
+        scores = final_text(sites) or self._score_text(task["round"])
+        self._report(printable(f"{self.name}: {task['status']}{scores}"))
         return TrainingResults(self._sites, task, self._report, self.code)
 
     def _outcome(self, reader: Reader, task: Task) -> Task | str:
@@ -127,13 +131,13 @@ class TrainingTask(PublishedTask):
                 scores += [scores_of(one).get("personalised", {}) for one in entries]
         for metric in ("accuracy", "loss"):
             if values := [one[metric] for one in scores if one.get(metric) is not None]:
-                return f"; test {metric} {format_metric(metric, fmean(values))}"
+                return f"; test {metric} {format_metric(metric, fmean(values))} (personalised)"
         return ""
 
 
 def _has_measured(reader: Reader, identifier: str, trains_baseline: bool) -> bool:
     task = reader.task(reference=identifier)
-    if task["status"] not in ENDED:
+    if task["status"] not in ENDED or is_scoring(reader.model(task=identifier).get("site")):
         return False
     specification, terms = task_records(task)
     profile, last = task_profile(specification, terms), reader.rounds(identifier, 1)[-1]
@@ -154,23 +158,43 @@ class TrainingResults:
     """
 
     def __init__(self, sites: Sites, task: Task, report: Report, code: Path | None) -> None:
-        self._sites, self._task, self._report, self._code = sites, task, report, code
+        self._sites, self._task = sites, task
+        self._delivery = Delivery(sites, task, report, code)
         self.name = task["name"]
 
-    def model(self, site: str | None = None, *, best: bool = False) -> "LoadedModel":
+    def model(
+        self, site: str | None = None, *, best: bool = False, which: str = "", class_rates: GivenRates | None = None
+    ) -> "LoadedModel":
         """The global model as a torch module, or a site's personalised model. An own model's code runs in this process.
 
         Args:
             site: a name from the table `accuracy()`.
             best: take the global model of the round that `select` chose, instead of the last.
+            which: the site's "global", "personalised" or "local-only" model, or the "best" of them on its test data.
+            class_rates: for a global model, as in `bflnode.load_model`, or "site" or "pooled". By default, those of
+                the training data of `site`, or else of all sites of a testnet, or of this home. They are applied
+                outside `classifier` and `state_dict()`.
         """
-        content = self._file(site, best)
         with translated():
-            return load_model(content, "", self._code, self._sites.home)
+            return self._delivery.module(site, which, best, class_rates)
 
-    def save(self, file: str | Path, site: str | None = None, *, best: bool = False, force: bool = False) -> Path:
-        """Write that model for `bflnode.load_model`; raises `FileExistsError` if the file has other content."""
-        path, content = expanded(file), self._file(site, best)
+    def save(
+        self,
+        file: str | Path,
+        site: str | None = None,
+        *,
+        best: bool = False,
+        force: bool = False,
+        which: str = "",
+        class_rates: GivenRates | None = None,
+    ) -> Path:
+        """Write that model for `bflnode.load_model`. A global model's file contains class rates only if they are given.
+
+        Raises:
+            FileExistsError: the file has other content.
+        """
+        with translated():
+            path, content = expanded(file), self._delivery.file(site, which, best, class_rates)
         if path.exists() and not (path.is_file() and (force or path.read_bytes() == content)):
             raise FileExistsError(f"{path} already exists: choose another name, or give force=True")
         with atomic_file(path) as stream:
@@ -178,13 +202,17 @@ class TrainingResults:
         return path
 
     def accuracy(self, metric: str = "") -> ResultTable:
-        """Each site's last test accuracy, or another metric, beside its local-only baseline."""
+        """Each site's test accuracy, or another metric, of the final models, with the call that gives each."""
         entries = self._entries()
         trained = [(site, entry) for site, entry in entries if "personalised" in scores_of(entry)]
-        return metric_table(list(dict(trained or entries).items()), metric)
+        last = dict(trained or entries)
+        with translated():
+            if sites := final_scores(self._sites, self._task["id"]):
+                return final_table(sites, self._delivery.pooled_scores, last, metric)
+        return metric_table(list(last.items()), metric)
 
     def history(self, metric: str = "") -> ResultTable:
-        """The same table for every round that the sites have kept."""
+        """The progress of training: each site's test metric in every round that it has kept."""
         return metric_table(self._entries(), metric)
 
     def clusters(self) -> ResultTable:
@@ -207,31 +235,6 @@ class TrainingResults:
                     last_attempts = {one["number"]: one for one in reader.journal(task=self._task["id"])}
                     entries += [(name, entry) for entry in last_attempts.values() if scores_of(entry)]
         return entries
-
-    def _file(self, site: str | None, best: bool) -> bytes:
-        if best and (site is not None or not self._task.get("selection")):
-            raise StudyError("only the global model of a task with `select` has a best round: leave out `best`")
-        homes = self._sites.homes
-        if site is not None and site not in homes:
-            raise StudyError(f"the personalised model of {site!r} is not here: choose from {', '.join(homes)}")
-        with translated():
-            if site is None:
-                with open_reader(self._sites.home) as reader:
-                    return self._described(fetch_result(reader, self._task["id"], BEST if best else "", self._report))
-            with open_reader(homes[site]) as reader:
-                found = current_model(reader, task=self._task["id"])
-            content = self._described(found)
-            if not found["has_prior"]:
-                return content
-            with open_predictor(homes[site], found, None, None, self._report) as predictor:
-                if warning := predictor.absent_classes_warning("without a site"):
-                    self._report(f"Warning: {warning}.")
-                return predictor.personalised_file(content)
-
-    def _described(self, found: Model) -> bytes:
-        for caution in found.get("cautions", ()):
-            self._report(printable(caution))
-        return with_description(Path(stored_path(found)).read_bytes(), complete_description(found, ()))
 
     def __repr__(self) -> str:
         return f"<Results of {self.name}: model(), accuracy(), history(), clusters(), pay()>"

@@ -1,4 +1,4 @@
-"""The tables of a training task: metrics from the sites' journals, clusters and pay from the chain."""
+"""The tables of a training task: the sites' final scores and journals, and clusters and pay from the chain."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -6,16 +6,25 @@ from dataclasses import replace
 from typing import Any
 
 from bflnode.consensus.codec.types import TOKEN
+from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE
 from bflnode.node.api.learning_types import JournalEntry, Timeline
 from bflnode.node.api.named_metrics import format_metric
+from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
 from bflnode.node.config.account_names import account_label
 from bflnode.node.queries.reader import Reader
 from bflnode.node.reports.result_table import ResultTable, plain_table
+from bflnode.node.reports.site_scores import mean_metric, scored_metrics, scores_by_model, site_warnings
 
 from .errors import StudyError
 
 _STAGES = {"received": "received", "post": "personalised", "control": "local_only"}
 """The column for each stage of a journal entry."""
+
+_RATE_TEXTS: Mapping[str | None, str] = {
+    POOLED: ", with the class rates of all sites",
+    SITE: ", with the site's class rates",
+    EQUAL: ", with equal class rates",
+}
 
 
 def scores_of(entry: JournalEntry) -> dict[str, Mapping[str, Any]]:
@@ -31,12 +40,7 @@ def metric_table(entries: Sequence[tuple[str, JournalEntry]], metric: str) -> Re
     """A row for each site's entry. The default metric is the accuracy, or else the loss."""
     scores = [scores_of(entry) for _, entry in entries]
     values = (pair for models in scores for metrics in models.values() for pair in metrics.items())
-    known = sorted({name for name, value in values if isinstance(value, float)})
-    if not known:
-        raise StudyError("this node has no test metrics for the task: only the sites that train have them")
-    metric = metric or next(name for name in ("accuracy", "loss", *known) if name in known)
-    if metric not in known:
-        raise StudyError(f"the task has no metric {metric!r}: choose from {', '.join(known)}")
+    metric = _chosen_metric(metric, sorted({name for name, value in values if isinstance(value, float)}))
     columns = list(dict.fromkeys(column for models in scores for column in models))
     records, rows = [], []
     for (site, entry), models in zip(entries, scores, strict=True):
@@ -44,6 +48,73 @@ def metric_table(entries: Sequence[tuple[str, JournalEntry]], metric: str) -> Re
         records.append({"site": site, "round": entry["number"], **figures})
         rows.append([site, str(entry["number"]), *(format_metric(metric, value) for value in figures.values())])
     return replace(plain_table(f"Test {metric} on each site's own data", "metrics", records), rows=rows)
+
+
+def final_table(
+    sites: Mapping[str, SiteModels], pooled: Mapping[str, ModelScore], last: Mapping[str, JournalEntry], metric: str
+) -> ResultTable:
+    """A row for each site, a column for each model that `model()` can return, and notes with those calls.
+
+    Args:
+        sites: the final scores.
+        pooled: on a testnet, each site's score of the global model with the pooled class rates.
+        last: each site's last journal entry. Its figures stay in the records, where released programs read them.
+        metric: as for `metric_table`.
+    """
+    if metric and metric not in scored_metrics(sites):  # the journal has further ones
+        return metric_table(list(last.items()), metric)
+    metric = _chosen_metric(metric, scored_metrics(sites))
+    calls: dict[str, str] = {}
+    figures: dict[str, dict[str, float | None]] = {name: {} for name in (*last, *sites)}
+    for name, site in sites.items():
+        for score in filter(None, (pooled.get(name), *site["scores"])):
+            column, call = _column_and_call(score, is_testnet=bool(pooled))
+            calls[column] = f"{column}: {call}{_RATE_TEXTS.get(score['class_rates'], '')}"
+            figures[name][column] = score["metrics"].get(metric)
+    records, rows = [], []
+    for name, own in figures.items():
+        earlier = {key: one.get(metric) for key, one in scores_of(last[name]).items()} if name in last else {}
+        number = last[name]["number"] if name in last else sites[name]["scores"][0]["round"]
+        served = sites[name]["served"] if name in sites else None
+        records.append({"site": name, "round": number, **dict.fromkeys(calls), **earlier, **own, "served": served})
+        rows.append([name, str(number), *(format_metric(metric, own.get(column)) for column in calls), served or "-"])
+    headings, notes = ["site", "round", *calls, "served"], [*calls.values(), *site_warnings(sites)]
+    return ResultTable(f"Test {metric} on each site's own data", headings, rows, "metrics", records, notes)
+
+
+def final_text(sites: Mapping[str, SiteModels]) -> str:
+    """The end of a task's last progress line, with the mean of each model; empty without scores."""
+    if not (known := scored_metrics(sites)):
+        return ""
+    metric = _chosen_metric("", known)
+    means = {label: mean_metric(scores.values(), metric) for label, scores in scores_by_model(sites).items()}
+    return f"; test {metric}: " + ", ".join(f"{label} {format_metric(metric, mean)}" for label, mean in means.items())
+
+
+def _column_and_call(score: ModelScore, *, is_testnet: bool) -> tuple[str, str]:
+    """The column `global` is always that of `model()`."""
+    kind, rates = score["kind"], score["class_rates"]
+    equal = ', class_rates="equal"' * (rates == EQUAL)
+    if kind == BEST_ROUND:
+        return "best_round", f'model(SITE, which="{GLOBAL}", best=True{equal})'
+    if kind == LOCAL_ONLY:
+        return "local_only", f'model(SITE, which="{kind}")'
+    if kind != GLOBAL:
+        return kind, "model(SITE)"
+    if rates == EQUAL:
+        return "global_equal", 'model(class_rates="equal"), save(FILE) or model().classifier'
+    if rates == SITE and is_testnet:
+        return "global_site", f'model(SITE, which="{GLOBAL}")'
+    return kind, "model()"
+
+
+def _chosen_metric(metric: str, known: Sequence[str]) -> str:
+    if not known:
+        raise StudyError("this node has no test metrics for the task: only the sites that train have them")
+    metric = metric or next(name for name in ("accuracy", "loss", *known) if name in known)
+    if metric not in known:
+        raise StudyError(f"the task has no metric {metric!r}: choose from {', '.join(known)}")
+    return metric
 
 
 def cluster_table(reader: Reader, task: str, names: Mapping[str, str]) -> ResultTable:

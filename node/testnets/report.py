@@ -6,7 +6,7 @@ This module collects the figures of rounds and balances. `checks` verifies the c
 import json
 import shlex
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from statistics import fmean
@@ -23,6 +23,8 @@ from bflnode.fl.scoring.comparison import Comparison, mean_comparison
 from bflnode.fl.scoring.evaluation import Means, means_of
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.node.api.analysis_types import AnalysisInfo
+from bflnode.node.api.errors import InspectionError
+from bflnode.node.api.site_model_types import SiteModels
 from bflnode.node.api.task_kinds import report_keys
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.guarantee import founding_privacy_text
@@ -152,6 +154,7 @@ class Report:
         comparison: the mean over `sites`; None if there are none.
         analysis: the result, if the testnet's task is an analysis.
         screening: the faulty nodes, and any others that the screen objected to.
+        models: each honest site's final scores of the global, the personalised and the local-only model.
     """
 
     directory: str
@@ -164,6 +167,7 @@ class Report:
     comparison: Comparison | None = None
     analysis: AnalysisInfo | None = None
     screening: tuple[ScreeningLine, ...] = ()
+    models: Mapping[str, SiteModels] = field(default_factory=dict)
 
     @property
     def passed(self) -> bool:
@@ -245,6 +249,7 @@ class _Reporter:
             screening=screening_lines(self._testnet, self._chain.state, self._chain.settled, self._chain.names),
             sites=sites,
             comparison=mean_comparison(list(sites.values())),
+            models=self._final_models(),
         )
 
     @property
@@ -268,9 +273,19 @@ class _Reporter:
         task, node = all_tasks(self._chain.state)[0], self._chain.first
         if profile_of(task).has_model:
             return None
-        return analysis(
-            Inspector(Sources(node.store, self._chain.state, node.blobs, node.journal, node.account)), task.id.hex()
-        )
+        return analysis(self._inspector(node), task.id.hex())
+
+    def _inspector(self, node: StoppedNode, home: Home | None = None) -> Inspector:
+        return Inspector(Sources(node.store, self._chain.state, node.blobs, node.journal, node.account, home))
+
+    def _final_models(self) -> dict[str, SiteModels]:
+        task, found = all_tasks(self._chain.state)[0], {}
+        for node in self._honest:
+            with suppress(InspectionError):  # the task has no model
+                site = self._inspector(node, node.home).model(task=task.id.hex()).get("site")
+                if site is not None and site["status"] != "none":
+                    found[node.name] = site
+        return found
 
     def _final_comparisons(self) -> dict[str, Comparison]:
         first = all_tasks(self._chain.state)[0]

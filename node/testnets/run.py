@@ -19,6 +19,7 @@ from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.api.named_metrics import has_baseline_metrics, stage_metrics
 from bflnode.node.config.home import HomeError
+from bflnode.node.reports.site_scores import is_scoring
 from bflnode.node.task_profile import TaskProfile, profile_of
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
@@ -98,6 +99,9 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
         if _profile(testnet).has_baseline:
             view.step("evaluating the last local-only baselines")
             _wait_for_measurements(testnet)
+        if _profile(testnet).has_model:
+            view.step("scoring the final models")
+            processes.poll(lambda: all(map(_has_scored, processes.statuses(testnet))) or None, MEASURING_DEADLINE_S)
         timings.lap("measuring")
         view.step("stopping nodes")
         processes.stop_nodes(testnet)
@@ -195,6 +199,19 @@ def _has_ended(found: NodeStatus) -> bool:
             return all(task["status"] in ENDED for task in client.tasks())
     except (UnreachableError, RpcError):
         return False
+
+
+def _has_scored(found: NodeStatus) -> bool:
+    """Whether a node has its final scores of the testnet's task, or will have none."""
+    if found.rpc is None:
+        return True
+    try:
+        with RpcClient(found.rpc) as client:
+            return not is_scoring(client.model(task="0").get("site"))
+    except UnreachableError:
+        return False
+    except RpcError:
+        return True
 
 
 def _wait_for_measurements(testnet: Testnet) -> None:

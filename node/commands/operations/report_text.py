@@ -14,6 +14,9 @@ from bflnode.node.commands.console.measures import MEASURES, baseline, measures
 from bflnode.node.commands.console.output import facts, printable, table
 from bflnode.node.commands.console.selection_text import print_pooled_rounds
 from bflnode.node.formatting import percent, plain_tokens, short
+from bflnode.node.reports.site_scores import default_and_baseline
+
+from .final_models_text import print_final_models
 
 _ROUND_HEADINGS = ("round", "aggregator", "packer", "clients", "clusters")
 
@@ -78,10 +81,15 @@ def _print_learning(report: dict[str, Any]) -> None:
         _print_sum_rounds(rounds)
     else:
         (_print_classifier_rounds if task["defines_inputs"] else _print_recipe_rounds)(rounds)
+    models = report.get("models", {})
     if report.get("comparison"):
         print_sites(report["comparison"], report["sites"])
-    else:
+    elif not any(site["scores"] for site in models.values()):
         _print_worth([line["measured"] for line in rounds if line["measured"].get("post")][-1:], report["options"])
+    if models:
+        print_final_models(models, report["directory"])
+    if not report.get("comparison") and (accuracies := default_and_baseline(models, "accuracy")):
+        click.echo(_gain_text(*accuracies, report["options"]))
 
 
 def _print_sum_rounds(rounds: list[dict[str, Any]]) -> None:
@@ -104,7 +112,7 @@ def _print_sum_rounds(rounds: list[dict[str, Any]]) -> None:
 
 def _print_classifier_rounds(rounds: list[dict[str, Any]]) -> None:
     _print_rounds(rounds)
-    click.echo("Accuracies are means over nodes: received = before a client's local training, post = after it,")
+    click.echo("Training progress, as means over nodes: received = before a client's local training, post = after it,")
     click.echo(
         "local only = the local-only baseline, all on the client's test set; global = the client's aggregated model "
         "on the global test set."
@@ -162,7 +170,7 @@ def _print_rounds(rounds: list[dict[str, Any]]) -> None:
 
 
 def _print_worth(last: list[dict[str, Any]], options: dict[str, Any]) -> None:
-    """Whether joining was worth it, by all that was measured in the last learning round."""
+    """The last round's metrics, for a testnet without final scores: an unfinished or an older one."""
     for measured in last:
         post, alone = measured["post"], measured["control"]
         lines = [("federated", post), ("local-only baseline", alone)]
@@ -174,10 +182,10 @@ def _print_worth(last: list[dict[str, Any]], options: dict[str, Any]) -> None:
             ),
         )
         if alone and alone["owners"] == post["owners"]:
-            click.echo(_gain_text(post, alone, options))
+            click.echo(_gain_text(post["accuracy"], alone["accuracy"], options))
 
 
-def _gain_text(post: dict[str, Any], alone: dict[str, Any], options: dict[str, Any]) -> str:
+def _gain_text(together: float, alone: float, options: dict[str, Any]) -> str:
     from bflnode.node.testnets.homes import SPARE_SHARDS
 
     is_private = bool(options.get("agreed", {}).get("epsilon"))
@@ -185,10 +193,10 @@ def _gain_text(post: dict[str, Any], alone: dict[str, Any], options: dict[str, A
     if options.get("samples"):
         shards = options["validators"] + options.get("clients", 0) + SPARE_SHARDS
         nodes = f"with about {options['samples'] // shards} training samples each, {nodes}"
-    gain = 100 * (post["accuracy"] - alone["accuracy"])
+    gain = 100 * (together - alone)
     advice = " Small sites may need more training: try more --epochs." if gain < 0 and not is_private else ""
     return (
-        f"{nodes.capitalize()} reach {percent(post['accuracy'])} together and {percent(alone['accuracy'])} alone: "
+        f"{nodes.capitalize()} reach {percent(together)} together and {percent(alone)} alone: "
         f"a {'loss' if gain < 0 else 'gain'} of {abs(gain):.1f} points.{advice}"
     )
 

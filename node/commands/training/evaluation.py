@@ -1,6 +1,7 @@
 """The command `model eval`."""
 
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -26,6 +27,7 @@ from .chosen_model import (
     model_task_option,
     path_of,
 )
+from .class_rates import class_rates_option, rated_predictor, which_for_rates
 from .predictor import check_which, model_error, site_predictor, warn, warn_of_absent_classes, which_option
 
 if TYPE_CHECKING:
@@ -83,6 +85,7 @@ if TYPE_CHECKING:
     "Default: on if the task's clients do so, except with --on global, or with --data and --no-prior.",
 )
 @which_option("as in `model predict`")
+@class_rates_option
 @home_option
 @json_option
 @model_task_option
@@ -96,6 +99,7 @@ def model_eval(
     home: "Home",
     as_json: bool,
     which: str = "",
+    class_rates: str = "",
     **choice: Any,
 ) -> None:
     """Evaluate a model on the local or the global test set.
@@ -116,23 +120,25 @@ def model_eval(
     if (text or target) and not source:
         raise click.UsageError("--text and --outcome need --data.")
     check_which(which, prior, memory, choice)
+    which = which_for_rates(class_rates, which, bool(prior or memory), choice)
     found = find_model(home, **choice)
     is_built_in, module = found["defines_inputs"], own_module(found)
     has_other_data = data == "global" or bool(source)
-    if not is_built_in and module is None and (has_other_data or prior or memory):
+    if not is_built_in and module is None and (has_other_data or prior or memory or class_rates):
         raise CommandError(
             "a recipe evaluates the unchanged model on its approved dataset: leave out --on, --data, --prior and "
-            "--memory"
+            "--memory, as well as --class-rates"
         )
     if prior is False and memory is None and not has_other_data:  # the released meaning of the flag
         memory = memory_of(found, is_wanted=None) is not None
     prior = False if data == "global" and not which else prior
+    make_predictor = partial(site_predictor, home, found, prior, memory, which)
+    if class_rates:
+        make_predictor = partial(rated_predictor, home, found, which, class_rates)
     try:
         if module is not None:
             other = source or (str(home.test_set) if has_other_data else "")
-            measured = _measure_own(
-                home, found, site_predictor(home, found, prior, memory, which), other, (text, target)
-            )
+            measured = _measure_own(home, found, make_predictor(), other, (text, target))
         elif not is_built_in:
             measured = _measure_recipe(home, found, which)
         else:
@@ -140,7 +146,7 @@ def model_eval(
             is_file = bool(source) and samples is None
             if samples is None:
                 samples = _read_labelled(home, found, source, text, target) if source else _test_set(home, found, data)
-            predictor = site_predictor(home, found, prior, memory, which)
+            predictor = make_predictor()
             if is_file:
                 _warn_of_differences(predictor, source)
             measured = _measure(home, found, predictor, samples)
@@ -316,7 +322,8 @@ def _measure_recipe(home: "Home", found: "learning_types.Model", which: str) -> 
 
 def _model_facts(answer: dict[str, Any]) -> list[tuple[str, str]]:
     lines, applied = [("model", f"{answer['id']} ({answer['origin']})")], answer.get("applied")
-    return lines if applied is None or applied["id"] == answer["id"] else [*lines, ("applied", applied_text(applied))]
+    is_plain = applied is None or (applied["id"] == answer["id"] and applied["class_rates"] is None)
+    return lines if is_plain else [*lines, ("applied", applied_text(answer["applied"]))]
 
 
 def _render_metrics(answer: dict[str, Any]) -> None:

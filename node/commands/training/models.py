@@ -26,6 +26,7 @@ from bflnode.node.commands.console.spellings import round_selector
 from bflnode.node.formatting import short
 
 from .chosen_model import announce_model, choice_options, find_model, model_task_option, path_of, refuse_recipe
+from .class_rates import announce_rates, class_rates_option, export_command, rated_predictor, which_for_rates
 from .evaluation import model_eval
 from .importance import model_importance
 from .model_use import model_use
@@ -171,6 +172,7 @@ def _show_models(rows: "list[learning_types.ModelLine]", label: Labels) -> None:
     help="With --prior: use this node's personalised weights instead of the shared ones. Default: on.",
 )
 @which_option("the shared model that the site last received")
+@class_rates_option
 @reading_options
 @model_task_option
 def model_get(
@@ -184,6 +186,7 @@ def model_get(
     as_json: bool,
     compressed: bool = False,
     which: str = "",
+    class_rates: str = "",
     **choice: Any,
 ) -> None:
     """Export a model, checked against its content id.
@@ -194,8 +197,10 @@ def model_get(
 
     url = rpc_url()
     check_which(which, prior or None, memory, choice)
-    if (prior or which) and (compressed or url is not None):
-        raise click.UsageError(f"{'--prior' if prior else '--which'} cannot be used with --compressed or --rpc.")
+    which = which_for_rates(class_rates, which, prior, choice)
+    if (prior or which or class_rates) and (compressed or url is not None):
+        option = "--prior" if prior else "--class-rates" if class_rates else "--which"
+        raise click.UsageError(f"{option} cannot be used with --compressed or --rpc.")
     if memory is not None and not prior:
         raise click.UsageError("--memory and --no-memory need --prior.")
     if compressed and (described or form != "safetensors" or url is not None):
@@ -211,7 +216,7 @@ def model_get(
     require_free(output, force)
     if which:
         found, which = _resolve_export(home, found, which)
-    is_described = described or prior or bool(which) or form != "safetensors"
+    is_described = described or prior or bool(which or class_rates) or form != "safetensors"
     if url is None:
         content = _stored(found, _complete_description(home, found) if is_described else None)
     else:
@@ -221,6 +226,9 @@ def model_get(
         predictor = None
         if which and not found["defines_inputs"] and own_module(found) is None:
             found, content = _recipe_baseline(home, found)
+        elif class_rates:
+            predictor = rated_predictor(home, found, which, class_rates)
+            found["applied"] = predictor.applied
         elif which or prior or runs_code:
             predictor = site_predictor(home, found, None if which else prior, memory, which)
             found["applied"] = predictor.applied
@@ -229,6 +237,7 @@ def model_get(
         raise model_error(error) from error
     announce_model(found, as_json)
     answer = {**found, **(predictor.to_json() if predictor else {}), "output": str(output)}
+    answer |= announce_rates(found, predictor, export_command(found) if url or compressed else "")
     if "base_path" in found and not compressed:
         answer["path"] = str(output)  # the decoded file is temporary
     origin, label = found["origin"], found.get("model_label", found["architecture"])
@@ -236,6 +245,8 @@ def model_get(
         kind = found["applied"]["kind"]
         origin, label = site_model_text.model_name(kind), label if predictor is None else predictor.model.label
         label += f"; {'no privacy noise' if kind == LOCAL_ONLY else 'personalised'}: do not share it"
+    elif predictor is not None and predictor.rates is not None:
+        label += f"; it contains {predictor.rates.text(found['class_names'])}"
     emit(answer, as_json, lambda _: click.echo(f"wrote {output}: {printable(origin)} ({printable(label)})"))
 
 
@@ -243,7 +254,7 @@ def model_get(
 def _resolve_export(home: "Home", found: "learning_types.Model", which: str) -> "tuple[learning_types.Model, str]":
     """The chain's model to export, and `which` if the file is to hold a model of the site's own instead."""
     from bflnode.node.operations.local_models import chosen_kind, global_model
-    from bflnode.node.operations.site_export import exported_kind
+    from bflnode.node.operations.own_predictor import exported_kind
 
     kind = exported_kind(found, which)
     if kind != GLOBAL and (kind or found["has_prior"]):
@@ -255,7 +266,7 @@ def _resolve_export(home: "Home", found: "learning_types.Model", which: str) -> 
 @command_errors()
 def _recipe_baseline(home: "Home", found: "learning_types.Model") -> "tuple[learning_types.Model, bytes]":
     """The described file of the local-only model of a recipe with its own loop."""
-    from bflnode.node.operations.site_export import recipe_file
+    from bflnode.node.operations.own_predictor import recipe_file
 
     return recipe_file(home, found, LOCAL_ONLY, warn)
 

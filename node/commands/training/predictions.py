@@ -23,6 +23,7 @@ from bflnode.node.commands.datasets.tables import show_findings, table_of_task
 from bflnode.node.formatting import percent
 
 from .chosen_model import announce_model, choice_options, description, find_model, model_task_option, refuse_recipe
+from .class_rates import announce_rates, class_rates_option, rated_predictor, which_for_rates
 from .predictor import check_which, model_error, site_predictor, switch, warn_of_absent_classes, which_option
 
 if TYPE_CHECKING:
@@ -96,6 +97,7 @@ SHOWN_PREDICTIONS = 50
 )
 @click.option("--no-memory", is_flag=True, help="Use the shared weights instead of the personalised ones.")
 @which_option("the model in service, which `bflnode model list` shows")
+@class_rates_option
 @choice_options
 @home_option
 @json_option
@@ -117,6 +119,7 @@ def model_predict(
     positive: str = "",
     intensity: tuple[float, float] | None = None,
     which: str = "",
+    class_rates: str = "",
     **choice: Any,
 ) -> None:
     """Predict classes or numeric values with a model.
@@ -138,13 +141,17 @@ def model_predict(
         require_free(output, force)
     wanted = switch("prior", prior, no_prior), switch("memory", memory, no_memory)
     check_which(which, *wanted, choice)
+    which = which_for_rates(class_rates, which, any(wanted), choice)
     found = find_model(home, **choice)
     refuse_recipe(found, "`model predict`")
     try:
         names = description(home, found).class_names
         _check_output(output, has_classes=bool(names), needs_classes=threshold is not None or bool(positive or keep))
         rule = Threshold.of(threshold, positive, names)
-        predictor = site_predictor(home, found, *wanted, which)
+        if class_rates:
+            predictor = rated_predictor(home, found, which, class_rates)
+        else:
+            predictor = site_predictor(home, found, *wanted, which)
         schema = _schema(home, found, predictor.dataset)
         samples = _samples(path, predictor, schema, text=text, keep=keep, is_sentence=sentence, intensity=intensity)
         found["applied"] = predictor.applied
@@ -166,7 +173,7 @@ def model_predict(
         click.echo(f"? {printable(remark)}", err=True)
     warn_of_absent_classes(predictor)
     announce_model(found, as_json)
-    answer = {**found, **predictor.to_json(), "text_warnings": samples.warnings}
+    answer = {**found, **predictor.to_json(), **announce_rates(found, predictor), "text_warnings": samples.warnings}
     if rule is not None:
         answer |= {"threshold": rule.probability, "positive": names[rule.label]}
         if not as_json:

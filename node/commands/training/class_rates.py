@@ -1,0 +1,88 @@
+"""The option `--class-rates`, and the notice for a model that is handed over with equal class rates."""
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.api.errors import InspectionError
+from bflnode.node.api.site_model_types import GLOBAL
+from bflnode.node.commands.console.options import CommandError, command_errors
+from bflnode.node.formatting import short
+
+from .chosen_model import description
+from .predictor import site_predictor, warn
+
+if TYPE_CHECKING:
+    from bflnode.node.api.learning_types import Model
+    from bflnode.node.config.home import Home
+    from bflnode.node.operations.predictor import Predictor
+
+class_rates_option = click.option(
+    "--class-rates",
+    default="",
+    metavar="RATES",
+    help="Use the global model, or the chosen model of the chain, with probabilities for these class frequencies: "
+    "such as no=0.95,yes=0.05, `site` for those of the local dataset, or `equal`.",
+)
+
+
+def which_for_rates(rates: str, which: str, is_personal: bool, choice: Mapping[str, Any]) -> str:
+    """The value of `--which` that `--class-rates` implies. A site's own models have its rates built in."""
+    if not rates:
+        return which
+    if is_personal or which not in ("", GLOBAL):
+        raise click.UsageError("--class-rates applies to a shared model: leave out --which, --prior and --memory.")
+    is_chosen = any(value not in (None, "") for name, value in choice.items() if name != "task")
+    return "" if is_chosen else GLOBAL
+
+
+@command_errors()
+def rated_predictor(home: "Home", found: "Model", which: str, rates: str) -> "Predictor":
+    """The shared model with the value of `--class-rates`; raises `ValueError` if that does not fit its classes."""
+    from bflnode.fl.data.class_rates import SITE, ClassRates
+    from bflnode.node.operations.own_predictor import training_counts
+
+    described = description(home, found)
+    if described.class_rates is None:
+        raise CommandError("this task's model does not assume equal class rates: leave out --class-rates")
+    if rates != SITE:
+        wanted = ClassRates.given(rates, described.class_names)
+    elif counts := training_counts(home, found):
+        wanted = ClassRates.of_counts(counts)
+    else:
+        raise CommandError("this home has no dataset for the task: give --class-rates CLASS=RATE,... instead")
+    unadapted = None if which else False
+    return site_predictor(home, found, unadapted, unadapted, which).with_rates(wanted)
+
+
+def announce_rates(found: "Model", predictor: "Predictor | None" = None, command: str = "") -> dict[str, Any]:
+    """Say if a model assumes equal rates that nobody asked for, and return the key `class_rates` for `--json`.
+
+    `command` takes `--class-rates`, if the running command does not.
+    """
+    from bflnode.fl.data.class_rates import ClassRates, equal_rates_notice
+
+    if predictor is not None and (predictor.rates is not None or predictor.is_personal):
+        return {"class_rates": predictor.rates and predictor.rates.to_json()}
+    if not (classes := _equally_frequent_classes(found)):
+        return {"class_rates": None}
+    option = "--class-rates CLASS=RATE,..."
+    remedy = f"`{command} {option}`" if command else option
+    warn(equal_rates_notice(f"{remedy} sets other rates, and `--class-rates site` those of your dataset"))
+    return {"class_rates": ClassRates.equal(classes).to_json()}
+
+
+def export_command(found: "Model") -> str:
+    """The `model get` for this very model."""
+    return f"bflnode model get --task {short(found['task'])} --id {short(found['id'])} -o FILE"
+
+
+def _equally_frequent_classes(found: "Model") -> int:
+    """The number of classes if the model assumes equal rates, otherwise 0."""
+    from bflnode.node.data.model_files import WITHOUT_CLASS_RATES, assumes_equal_rates, task_model_of
+
+    try:
+        return task_model_of(found).classes if assumes_equal_rates(found) else 0
+    except (InspectionError, OSError):  # the manifest has not arrived, or the node is on another machine
+        return len(found.get("class_names", ())) if found["personalisation"] in WITHOUT_CLASS_RATES else 0

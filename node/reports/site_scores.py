@@ -1,0 +1,61 @@
+"""Arranges the final scores of several sites' models side by side, for a testnet's report and for notebooks."""
+
+from collections.abc import Iterable, Mapping
+from statistics import fmean
+
+from bflnode.fl.data.class_rates import EQUAL
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
+
+
+def is_scoring(site: SiteModels | None) -> bool:
+    """Whether a node has yet to store its final scores. A node before version 0.6 has none."""
+    return site is not None and site["status"] in ("training", "pending")
+
+
+def model_label(score: ModelScore) -> str:
+    """Tells a site's scores apart: such as `personalised`, or `global (equal rates)`."""
+    names_rates = score["class_rates"] == EQUAL or (score["kind"] == GLOBAL and score["class_rates"])
+    return f"{score['kind']} ({score['class_rates']} rates)" if names_rates else score["kind"]
+
+
+def scores_by_model(sites: Mapping[str, SiteModels]) -> dict[str, dict[str, ModelScore]]:
+    """For each `model_label`, the scores by site."""
+    models: dict[str, dict[str, ModelScore]] = {}
+    for name, site in sites.items():
+        for score in site["scores"]:
+            models.setdefault(model_label(score), {})[name] = score
+    return models
+
+
+def scored_metrics(sites: Mapping[str, SiteModels]) -> list[str]:
+    """All metric names, with the accuracy first and the loss last."""
+    names = dict.fromkeys(name for site in sites.values() for score in site["scores"] for name in score["metrics"])
+    return sorted(names, key=lambda name: (name != "accuracy", name == "loss"))
+
+
+def mean_metric(scores: Iterable[ModelScore], name: str) -> float | None:
+    """The unweighted mean over the scores that have this metric."""
+    values = [score["metrics"][name] for score in scores if name in score["metrics"]]
+    return fmean(values) if values else None
+
+
+def default_and_baseline(sites: Mapping[str, SiteModels], metric: str) -> tuple[float, float] | None:
+    """The means of the default federated model and of the baseline, over the sites that have scored both.
+
+    The served models would flatter federation, because the same test samples have chosen them.
+    """
+    pairs = []
+    for site in sites.values():
+        values = {one["kind"]: one["metrics"][metric] for one in reversed(site["scores"]) if metric in one["metrics"]}
+        if site["default"] in values and LOCAL_ONLY in values:
+            pairs.append((values[site["default"]], values[LOCAL_ONLY]))
+    return (fmean(pair[0] for pair in pairs), fmean(pair[1] for pair in pairs)) if pairs else None
+
+
+def site_warnings(sites: Mapping[str, SiteModels]) -> list[str]:
+    """Each distinct warning once, with the sites that give it."""
+    named: dict[str, list[str]] = {}
+    for name, site in sites.items():
+        for warning in site["warnings"]:
+            named.setdefault(warning, []).append(name)
+    return [f"Warning from {', '.join(names)}: {warning}" for warning, names in named.items()]

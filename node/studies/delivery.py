@@ -1,0 +1,178 @@
+"""Hands a training task's models to a program, with the class rates that it has."""
+
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE, ClassRates, GivenRates, equal_rates_notice
+from bflnode.node.api.errors import QuestionError
+from bflnode.node.api.learning_types import Model, Task
+from bflnode.node.api.selection_types import BEST
+from bflnode.node.api.site_model_types import CHOICES, GLOBAL, ModelScore, SiteModels
+from bflnode.node.config.home import Home
+from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
+from bflnode.node.formatting import printable
+from bflnode.node.operations.local_models import chosen_kind, current_model, stored_path
+from bflnode.node.operations.own_predictor import exported_kind, open_predictor, site_model_file, training_counts
+from bflnode.node.operations.results import fetch_result
+from bflnode.node.operations.waiting import ignore
+from bflnode.node.queries.reader import open_reader
+
+from .errors import SettingsError, StudyError
+from .sites import Sites
+from .task import Report
+
+if TYPE_CHECKING:
+    from bflnode.fl.serving.loaded_model import LoadedModel
+
+
+def final_scores(sites: Sites, task: str) -> dict[str, SiteModels]:
+    """The final scores of each readable site that has any."""
+    found = {}
+    for name, home in sites.homes.items():
+        with suppress(QuestionError), open_reader(home) as reader:
+            if (site := reader.model(task=task).get("site")) and site["scores"]:
+                found[name] = site
+    return found
+
+
+class Delivery:
+    """The models behind `TrainingResults`, whose methods describe the arguments. Callers translate the errors."""
+
+    def __init__(self, sites: Sites, task: Task, report: Report, code: Path | None) -> None:
+        self._sites, self._task, self._report, self._code = sites, task, report, code
+        self._counts: dict[Path, tuple[int, ...]] = {}
+
+    def module(self, site: str | None, which: str, best: bool, rates: GivenRates | None) -> "LoadedModel":
+        """A global model gets class rates by default, which stay outside its weights."""
+        home = self._home(site, which, best)
+        if not self._is_global(home, site, which, rates):
+            return load_model(self._site_file(home, which), "", self._code, self._sites.home)
+        found = self._result(home, best)
+        description = complete_description(found, ())
+        if rates is not None:
+            wanted = self._given_rates(found, site, rates)
+        elif description.class_rates is None:
+            wanted = None
+        elif wanted := self._data_rates(found, site):
+            self._report(printable(f"The model's probabilities assume {wanted.text(description.class_names)}."))
+        else:
+            self._report(equal_rates_notice("give class_rates={CLASS: RATE, ...}"))
+            wanted = description.class_rates
+        return load_model(self._described(found), "", self._code, self._sites.home, wanted)
+
+    def file(self, site: str | None, which: str, best: bool, rates: GivenRates | None) -> bytes:
+        """A global model gets class rates only on request, in its head's bias."""
+        home = self._home(site, which, best)
+        if not self._is_global(home, site, which, rates):
+            exported_kind(self._received(home), which)
+            return self._site_file(home, which)
+        found = self._result(home, best)
+        content = self._described(found)
+        if rates is None:
+            if complete_description(found, ()).class_rates is not None:
+                self._report(equal_rates_notice("give `class_rates` to save() or to load_model()"))
+            return content
+        if (wanted := self._given_rates(found, site, rates)).source == EQUAL:
+            return content
+        with open_predictor(home, found, False, False, self._warn) as predictor:
+            return predictor.with_rates(wanted).personalised_file(content)
+
+    @cached_property
+    def pooled_scores(self) -> dict[str, ModelScore]:
+        """The scores of the global model with the pooled class rates, which no node knows. Only a testnet has them."""
+        scores: dict[str, ModelScore] = {}
+        for name, site in final_scores(self._sites, self._task["id"]).items() if len(self._sites.homes) > 1 else ():
+            plain = [one for one in site["scores"] if (one["kind"], one["class_rates"]) == (GLOBAL, EQUAL)]
+            if not plain:
+                continue
+            home = self._sites.homes[name]
+            found = self._result(home, best=False)
+            rates = self._data_rates(found, None)
+            with open_predictor(home, found, False, False, ignore) as predictor:
+                metrics, _ = predictor.with_rates(rates).test_metrics()
+            scores[name] = {**plain[0], "class_rates": POOLED, "metrics": dict(metrics)}
+        return scores
+
+    def _home(self, site: str | None, which: str, best: bool) -> Home:
+        homes = self._sites.homes
+        if which not in ("", *CHOICES):
+            raise SettingsError(f"there is no model {which!r}: choose from {', '.join(CHOICES)}")
+        is_global = which == GLOBAL or (site is None and not which)
+        if best and not (is_global and self._task.get("selection")):
+            raise StudyError("only the global model of a task with `select` has a best round: leave out `best`")
+        if site is not None and site not in homes:
+            raise StudyError(f"the personalised model of {site!r} is not here: choose from {', '.join(homes)}")
+        if site is None and not is_global and len(homes) > 1:
+            raise StudyError(f"each site has its own {which} model: give one of {', '.join(homes)}")
+        return self._sites.home if site is None else homes[site]
+
+    def _is_global(self, home: Home, site: str | None, which: str, rates: GivenRates | None) -> bool:
+        if which == GLOBAL or (site is None and not which):
+            return True
+        if rates is not None:
+            raise SettingsError(f'a site\'s own models have its class rates: give which="{GLOBAL}" with `class_rates`')
+        if which and chosen_kind(found := self._received(home), which, ignore) == GLOBAL:
+            chosen_kind(found, which, self._warn)
+            return True
+        return False
+
+    def _given_rates(self, found: Model, site: str | None, rates: GivenRates) -> ClassRates:
+        description = complete_description(found, ())
+        if description.class_rates is None:
+            raise SettingsError("this task's model does not assume equal class rates: leave out `class_rates`")
+        if isinstance(rates, str) and rates in (SITE, POOLED):
+            known = self._data_rates(found, site if rates == SITE else None)
+            if known is None or known.source != rates:
+                other = "{CLASS: RATE, ...}" if known is None else f'"{known.source}"'
+                raise SettingsError(f"there are no {rates} class rates for this call: give class_rates={other}")
+            return known
+        try:
+            return ClassRates.given(rates, description.class_names)
+        except ValueError as error:
+            raise SettingsError(str(error)) from None
+
+    def _data_rates(self, found: Model, site: str | None) -> ClassRates | None:
+        """The rates of one site's training data, or of all that this program can read; None without data."""
+        homes = [home for name, home in self._sites.homes.items() if site in (None, name)]
+        for home in homes:
+            if home.root not in self._counts:
+                with suppress(QuestionError):  # a site that was stopped does not know the task
+                    self._counts[home.root] = training_counts(home, found)
+        counts = [own for home in homes if (own := self._counts.get(home.root))]
+        totals = [sum(column) for column in zip(*counts, strict=True)]
+        return ClassRates.of_counts(totals, POOLED if len(homes) > 1 else SITE) if totals else None
+
+    def _site_file(self, home: Home, which: str) -> bytes:
+        """Without `which`, the site's default model, even if another is in service."""
+        if which:
+            return site_model_file(home, self._task["id"], which, self._warn)
+        found = self._received(home)
+        content = self._described(found)
+        if not found["has_prior"] or not (found["defines_inputs"] or own_module(found)):
+            return content
+        if site := found.get("site"):
+            if site["best"] != site["default"]:
+                self._warn(f'the {site["best"]} model is clearly better at this site: give which="{site["best"]}"')
+            found = {**found, "site": {**site, "served": site["default"], "warnings": []}}
+        with open_predictor(home, found, None, None, self._report) as predictor:
+            if warning := predictor.absent_classes_warning("without a site"):
+                self._warn(warning)
+            return predictor.personalised_file(content)
+
+    def _received(self, home: Home) -> Model:
+        with open_reader(home) as reader:
+            return current_model(reader, task=self._task["id"])
+
+    def _result(self, home: Home, best: bool) -> Model:
+        with open_reader(home) as reader:
+            return fetch_result(reader, self._task["id"], BEST if best else "", self._report)
+
+    def _described(self, found: Model) -> bytes:
+        for caution in found.get("cautions", ()):
+            self._report(printable(caution))
+        return with_description(Path(stored_path(found)).read_bytes(), complete_description(found, ()))
+
+    def _warn(self, text: str) -> None:
+        self._report(printable(f"Warning: {text.removesuffix('.')}."))

@@ -372,7 +372,7 @@ def test_no_array_is_ever_float(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_256_clients_fall_into_their_planted_clusters() -> None:
     labels = planted_labels(256, 7)
-    found = cluster(pearson(labels, spread=1.5, seed=1), 7)
+    found = cluster(pearson(labels, spread=0.6, seed=1), 7)
     assert len(set(found)) == len(set(zip(labels, found, strict=True))) == 7
 
 

@@ -76,6 +76,7 @@ class Analysis:
         errors: the kind of standard errors, one of `ERRORS`; clusters are persons.
         per_site: whether each site's own estimates are published.
         imputations: the number of imputed datasets; 0 for complete cases.
+        complete_rows: columns in which a row must have a value, whether or not the analysis uses them otherwise.
     """
 
     name: str
@@ -99,6 +100,7 @@ class Analysis:
     errors: str = "model"
     per_site: bool = False
     imputations: int = 0
+    complete_rows: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         check_text(self.name, "name")
@@ -117,6 +119,10 @@ class Analysis:
             check_values(self.event, MAX_LISTED)
         for name in self.strata:
             check_text(name, "strata")
+        for name in self.complete_rows:
+            check_text(name, "complete_rows")
+        if len(set(self.complete_rows)) < len(self.complete_rows):
+            raise PlanError("complete_rows: name each column once")
         if len(self.strata) > min(MAX_STRATA_COLUMNS, len(set(self.strata))):
             raise PlanError(f"strata: name at most {MAX_STRATA_COLUMNS} columns, each once")
         if len(self.subset) > MAX_CONDITIONS:
@@ -154,7 +160,7 @@ class Analysis:
     def columns(self) -> tuple[str, ...]:
         """Every column that the analysis reads."""
         roles = (self.outcome, self.time, self.entry, *self.strata, self.offset.column if self.offset else "")
-        others = (self.weights, self.by, *(condition.column for condition in self.subset))
+        others = (self.weights, self.by, *(condition.column for condition in self.subset), *self.complete_rows)
         return tuple(dict.fromkeys(filter(None, (*self.term_columns, *roles, *others))))
 
 
@@ -234,7 +240,7 @@ _READERS: Mapping[str, Callable[[Any], Any]] = {
     "terms": lambda terms: tuple(tuple(map(_read_factor, product)) for product in terms),
     "subset": lambda subset: tuple(Condition(**{**one, "values": tuple(one["values"])}) for one in subset),
     "offset": _read_factor,
-    **dict.fromkeys(("event", "strata", "report_times", "hazard_cuts"), tuple),
+    **dict.fromkeys(("event", "strata", "report_times", "hazard_cuts", "complete_rows"), tuple),
 }
 
 

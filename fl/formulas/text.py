@@ -47,6 +47,7 @@ def subset_text(analysis: Analysis) -> str:
 def _options(analysis: Analysis) -> Iterator[str]:
     phrases = {
         "rows with {}": subset_text(analysis),
+        "only rows that are complete in {}": ", ".join(map(quoted, analysis.complete_rows)),
         "for each level of {}": analysis.by and quoted(analysis.by),
         "censored at {}": "" if analysis.censor_at is None else number_text(analysis.censor_at),
         "stratified by {}": ", ".join(map(quoted, analysis.strata)),

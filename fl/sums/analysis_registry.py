@@ -97,7 +97,7 @@ IMPUTATION_OPTIONS = frozenset({"imputations", "subset", "by", "censor_at", "sit
 """The options that the imputation model accounts for. Leaving another out of that model would bias the estimates."""
 
 _REGRESSION_OPTIONS = frozenset(
-    {"subset", "by", "per_site", "offset", "weights", "propensity", "imputations"}
+    {"subset", "by", "per_site", "offset", "weights", "propensity", "imputations", "complete_rows"}
     | {"site_effects=none", "errors=robust", "errors=clustered"}
 )
 _GLM_OPTIONS = _REGRESSION_OPTIONS | {"site_effects=random"}
@@ -114,7 +114,7 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             min_rounds=3,
             follow_up="optional",
             reports_levels=True,
-            options=frozenset({"subset", "by", "censor_at"}),
+            options=frozenset({"subset", "by", "censor_at", "complete_rows"}),
             private_implementation="description:PrivateDescription",
             private_rounds=1,
         ),

@@ -70,5 +70,5 @@ def _settings_of(model: Findings) -> dict[str, Any]:
     options: Mapping[str, Any] = model["options"] or {}
     if options["weights"] or options["propensity"]:
         raise OperationError(printable(f"weights: the propensity model {model['name']} has weights: name another"))
-    keys = ("formula", "subset", "offset", "site_effects", "errors")
-    return {"analysis": model["analysis"], "by": model["by"], **{key: options[key] for key in keys}}
+    keys = ("formula", "subset", "offset", "site_effects", "errors", "complete_rows")
+    return {"analysis": model["analysis"], "by": model["by"], **{key: options.get(key) for key in keys}}

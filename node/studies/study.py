@@ -253,7 +253,7 @@ def _analysis_keys() -> list[str]:
 
 def _task_keys() -> list[str]:
     keys = dict.fromkeys(key.partition(".")[0] for key in setting_schemas())
-    return [key for key in keys if key not in (*ANALYSIS_KEYS, *_RESERVED)]
+    return [key for key in keys if key == "complete_rows" or key not in (*ANALYSIS_KEYS, *_RESERVED)]
 
 
 def _task_settings(settings: Mapping[str, Any]) -> dict[str, Any]:

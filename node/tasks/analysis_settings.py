@@ -24,6 +24,15 @@ def as_tuple(value: object) -> tuple[object, ...]:
     return tuple(value) if isinstance(value, list | tuple) else (value,)
 
 
+def read_complete_rows(value: object) -> object:
+    """True, false, or the names of columns; raises `ValueError`."""
+    if isinstance(value, bool | None):
+        return value
+    if not all(isinstance(name, str) for name in as_tuple(value)):
+        raise ValueError("write true for all columns of the plan, or list columns")
+    return as_tuple(value)
+
+
 def read_weights(value: object) -> object:
     """A column's name, or a table that names a propensity model; raises `ValueError`."""
     is_model = isinstance(value, Mapping) and list(value) == ["propensity"] and isinstance(value["propensity"], str)

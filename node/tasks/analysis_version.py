@@ -39,7 +39,8 @@ def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
         return draft
     terms, sums = draft.body.terms, draft.body.terms.sums
     assert sums is not None, "statistics are sums"
-    if missing := missing_rule(draft.settings, rules, ["has_private_analyses", "has_plans", "has_analysis_versions"]):
+    flags = ["has_private_analyses", "has_plans", "has_analysis_versions", "has_complete_rows"]
+    if missing := missing_rule(draft.settings, rules, flags):
         raise OrderError(missing.obstacle)
     if not rules.has_analysis_versions:
         return draft

@@ -290,7 +290,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
     ),
     Scope.METHOD: (
         Conflict(
-            given("columns", "site_effects", "report_times", *PLAN_KEYS),
+            given("columns", "site_effects", "report_times", *(key for key in PLAN_KEYS if key != "complete_rows")),
             used("analyses"),
             "each analysis has its own",
             "{setting} cannot be used beside {other}, because {reason}: move it into their tables",
@@ -733,6 +733,9 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "skips_leavers": used("wait_for_all"),
     "has_compression": (replace(_COMPRESSION, label="<compression>"),),
     "has_plans": (Condition(PLAN_SETTINGS, lambda s: s.has_plan),),
+    "has_complete_rows": (
+        Condition("complete_rows", lambda s: s.complete_rows or any(one.get("complete_rows") for one in s.analyses)),
+    ),
     "has_poisson": (equals("analysis", "poisson"),),
     "has_private_analyses": (Condition("an analysis with an epsilon", lambda s: s.epsilon and not s.has_model),),
     "has_analysis_versions": used("report_times"),

@@ -51,7 +51,14 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.toml_file import Section, TomlFileError, first_fault, parse_toml, read_bytes, shown
 from bflnode.node.workers.aggregation_jobs import choice_name
 
-from .analysis_settings import as_tuple, implied_settings, is_random, read_site_effects, read_weights
+from .analysis_settings import (
+    as_tuple,
+    implied_settings,
+    is_random,
+    read_complete_rows,
+    read_site_effects,
+    read_weights,
+)
 from .schema_file import with_schema_content
 
 MILLI = 1000
@@ -370,8 +377,10 @@ class TaskSettings(Section):
     errors: Annotated[Literal["model", "robust", "clustered"] | None, _ANY_CASE] = None
     per_site: bool | None = None
     imputations: Annotated[int, Field(ge=0, le=MAX_IMPUTATIONS)] | None = None
+    complete_rows: Annotated[bool | tuple[str, ...] | None, BeforeValidator(read_complete_rows)] = None
+    """Use only rows with a value in these columns; true for all columns of the plan."""
     analyses: Annotated[tuple[dict[str, Any], ...], Field(strict=False, max_length=MAX_ANALYSES)] = ()
-    """Several analyses, each a table with `name` and the keys from `analysis` to `imputations`."""
+    """Several analyses, each a table with `name` and the keys from `analysis` to `complete_rows`."""
     evaluate: str = ""
     """The model file to evaluate, which becomes `initial`. `task publish` also takes a finished task."""
 

@@ -104,6 +104,7 @@ class ModelOptions(TypedDict):
     entry: str | None
     strata: list[str]
     hazard_cuts: list[float]
+    complete_rows: NotRequired[list[str]]
 
 
 class ReferenceLevel(TypedDict):

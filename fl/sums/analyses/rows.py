@@ -179,8 +179,8 @@ class Selection:
         if analysis.entry:  # a row without time at risk tells nothing
             is_used &= self._stored(shard, analysis.entry) < time
         is_complete = self._task.analysis.uses_complete_cases and not analysis.imputations
-        optional = () if is_complete else analysis.term_columns
-        for name in (name for name in analysis.columns if name not in optional or name == analysis.by):
+        optional = set() if is_complete else set(analysis.term_columns) - {analysis.by, *analysis.complete_rows}
+        for name in (name for name in analysis.columns if name not in optional):
             is_used &= np.isfinite(self._stored(shard, name))
         if analysis.propensity:  # a row without a propensity score has no weight
             is_used &= Selection(propensity_task(self._task)).rows(shard).is_used

@@ -41,9 +41,16 @@ def build_plan(analyses: Sequence[Mapping[str, Any]], schema: Schema) -> Plan:
         if analysis.propensity and analysis.propensity not in names:
             analysis = replace(analysis, propensity="", propensity_task=analysis.propensity)
         built.append(analysis)
-    plan = Plan(tuple(built))
+    plan = Plan(_with_common_rows(built, given))
     check_plan(plan, variables)
     return Plan.from_bytes(plan.to_bytes())
+
+
+def _with_common_rows(built: Sequence[Analysis], given: Sequence[Mapping[str, Any]]) -> tuple[Analysis, ...]:
+    """Make the analyses with `complete_rows = true` require a value in every column that one of them reads."""
+    sharing = [one for one, settings in zip(built, given, strict=True) if settings.get("complete_rows") is True]
+    columns = tuple(dict.fromkeys(name for one in sharing for name in one.columns))
+    return tuple(replace(one, complete_rows=columns) if one in sharing else one for one in built)
 
 
 def _with_propensity_models(analyses: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -54,6 +61,8 @@ def _with_propensity_models(analyses: list[dict[str, Any]]) -> list[dict[str, An
         weights = settings.get("weights")
         if isinstance(weights, Mapping) and isinstance(table := weights.get("propensity"), Mapping):
             model = {key: value for key, value in table.items() if value is not None}
+            if settings.get("complete_rows"):
+                model["complete_rows"] = settings["complete_rows"]
             models += [] if model in models else [model]
             settings["weights"] = {**weights, "propensity": f"propensity-{models.index(model) + 1}"}
     return [{**model, "name": f"propensity-{number}"} for number, model in enumerate(models, 1)] + named
@@ -101,6 +110,8 @@ def _read(key: str, value: object, variables: Variables) -> dict[str, Any]:
     match key:
         case "analysis" | "formula":
             return {}
+        case "complete_rows" if isinstance(value, bool):
+            return {}  # its columns are known once all analyses are built
         case "columns":
             names = dict.fromkeys(variables.find(_text(name)).name for name in _listed(value))
             return {"terms": tuple((Factor("column", name),) for name in names)}
@@ -115,7 +126,7 @@ def _read(key: str, value: object, variables: Variables) -> dict[str, Any]:
 def _field(key: str, value: object, variables: Variables) -> object:
     if key in (*_COLUMN_ROLES, "weights"):
         return variables.find(_text(value)).name
-    if key == "strata":
+    if key in ("strata", "complete_rows"):
         return tuple(variables.find(_text(name)).name for name in _listed(value))
     if key in ("subset", "offset"):
         return (parse_subset if key == "subset" else parse_factor)(_text(value), variables)
@@ -152,7 +163,7 @@ def _events(given: object, outcome: str, variables: Variables) -> tuple[Value, .
 def _other_columns(analysis: Analysis, kind: AnalysisKind, schema: Schema) -> tuple[Product, ...]:
     """The schema's input columns without a role, and without those that the subset makes constant."""
     constant = {one.column for one in analysis.subset if one.operator in ("==", "in") and len(one.values) == 1}
-    taken = set(replace(analysis, subset=()).columns) | (constant if kind.is_regression else set())
+    taken = set(replace(analysis, subset=(), complete_rows=()).columns) | (constant if kind.is_regression else set())
     return tuple((Factor("column", column.name),) for column in schema.columns if column.name not in taken)
 
 

@@ -71,6 +71,8 @@ def _check_options(analysis: Analysis, kind: AnalysisKind) -> None:
         others = [name for name, other in ANALYSIS_KINDS.items() if option in other.options]
         advice = f", or use the analysis {' or '.join(others)}" if others else ""
         raise PlanError(f"the analysis {analysis.kind} does not support {_spelled(option)}: remove the setting{advice}")
+    if analysis.imputations and analysis.complete_rows:
+        raise PlanError("`imputations` needs the incomplete rows: set `complete_rows = false` for this analysis")
     if analysis.imputations and (unsupported := sorted(analysis.options - IMPUTATION_OPTIONS)):
         raise PlanError(f"`imputations` cannot be combined with {_spelled(unsupported[0])}: remove one of them")
 
@@ -132,6 +134,9 @@ def _check_roles(analysis: Analysis, variables: Variables) -> None:
                 raise PlanError(f"{quoted(name)} is numeric: name a categorical column")
     if analysis.offset and (analysis.offset.kind not in OFFSET_KINDS or analysis.offset.level):
         raise PlanError("offset: give a numeric column or its logarithm, such as log(years)")
+    with prefixed("complete_rows"):
+        for name in analysis.complete_rows:
+            variables[name]  # raises for an unknown column
     with prefixed("subset"):
         for condition in analysis.subset:
             variables.check_condition(condition)

@@ -16,6 +16,7 @@ PLAN_KEYS = (
     "errors",
     "per_site",
     "imputations",
+    "complete_rows",
 )
 """The keys that only a plan can carry."""
 

@@ -37,6 +37,7 @@ SETTINGS = {
     "weights": {"weights": "weight"},
     "propensity": {"weights": {"propensity": "treated"}},
     "imputations": {"imputations": 3},
+    "complete_rows": {"complete_rows": ["x", "weight"]},
     "censor_at": {"censor_at": 8},
     "entry": {"entry": "entry"},
     "hazard_cuts": {"hazard_cuts": [8], "site_effects": "none"},
@@ -49,7 +50,7 @@ def play_options() -> None:
     table = dict(read("generated"))
     table |= {"site": table["id"] % 3, "half": np.where(table["id"] % 2, "odd", "even")}
     incomplete = table | {"x": np.where(np.arange(len(table["x"])) % 7, table["x"], np.nan)}
-    tables = {"imputations": incomplete, "site_effects=random": read("generated")}
+    tables = {"imputations": incomplete, "complete_rows": incomplete, "site_effects=random": read("generated")}
     for name, kind in ANALYSIS_KINDS.items():
         for option in sorted(kind.options):
             settings = SETTINGS.get(option) or dict([option.split("=")])

@@ -109,7 +109,8 @@ def _add_details(variable: Variable, state: State, series: str) -> None:
 def _notes(found: Findings, shown: GroupTable, table: TableOne) -> Iterator[Note]:
     by, sites, groups = shown["by"], table.task.min_sites, [group for group in shown["groups"] if group["rows"]]
     cells = [*found["variables"], *(one for group in groups for one in group["variables"])]
-    if found["rows_dropped"]:
+    planned = table.task.planned
+    if found["rows_dropped"] and not (planned and planned.complete_rows):  # which has a note of its own
         yield note(
             "dropped-rows",
             f"The table leaves out rows without a value of {by}, and rows without the outcome if there is one.",

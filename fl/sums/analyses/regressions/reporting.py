@@ -36,7 +36,7 @@ FEW_CLUSTERS = 50
 def model_options(family: Family) -> ModelOptions:
     """How the model treats sites, standard errors and weights."""
     planned, sites = family.planned, "fixed" if family.has_own_baseline else "random" if family.is_random else "none"
-    return ModelOptions(
+    options = ModelOptions(
         formula=formula_text(planned) if planned else _unplanned_formula(family),
         subset=(planned and subset_text(planned)) or None,
         site_effects=sites,
@@ -48,6 +48,9 @@ def model_options(family: Family) -> ModelOptions:
         strata=list(planned.strata) if planned else [],
         hazard_cuts=list(family.cuts),
     )
+    if planned and planned.complete_rows:
+        options["complete_rows"] = list(planned.complete_rows)
+    return options
 
 
 def _unplanned_formula(family: Family) -> str:

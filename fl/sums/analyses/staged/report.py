@@ -54,6 +54,11 @@ def _member_findings(member: Member, own: State, state: TaskState) -> Findings:
             planned = replace(planned, errors="robust")
         found["subset"] = subset_text(planned) or None
         add_note(found, "specification", f"Analysed as: {analysis_text(planned)}.")
+        if planned.complete_rows:
+            columns = ", ".join(planned.complete_rows)
+            add_note(
+                found, "dropped-rows", f"Rows that lack any of these values are left out (complete_rows): {columns}."
+            )
     if "excluded" in own.arrays:
         excluded = int(own.number("excluded"))
         found["rows_excluded"] = None if excluded == SUPPRESSED else excluded

@@ -18,7 +18,7 @@ from .context import NO_TASK, Context, TaskView
 from .datasets.store import DatasetStore
 from .disclosure.cohort_rules import check_cohort_policy, check_empty_columns, check_site_totals
 from .disclosure.consent import check_consent, check_metrics_consent, check_training_filters
-from .disclosure.exact import check_history, other_analyses
+from .disclosure.exact import check_history, has_row_sets, other_analyses
 from .disclosure.thresholds import check_raised_thresholds
 from .guarantee import is_of_table
 from .output_classes import OutputClass, output_class
@@ -156,7 +156,15 @@ def _cohort(release: Release) -> None:
         check_site_totals(store, context, task, entry, list(other_analyses(store, context, task, entry.budget)))
 
 
-_WITHOUT_NOISE = (_thresholds, _consent_and_filters, _metrics_consent, _cohort, _unchanged_data)
+def _empty_cells(release: Release) -> None:
+    """The last check, so its refusal means that blanket consent covers everything else."""
+    if has_row_sets(release.task):
+        from .disclosure.differencing import check_empty_cells  # which imports the statistics
+
+        check_empty_cells(release.store, release.context, release.task, release.entry)
+
+
+_WITHOUT_NOISE = (_thresholds, _consent_and_filters, _metrics_consent, _cohort, _unchanged_data, _empty_cells)
 
 CHECKS: Mapping[OutputClass, tuple[Callable[[Release], None], ...]] = MappingProxyType(
     {

@@ -16,6 +16,7 @@ from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.cohort_rules import absent_sites, abstain_command
 from bflnode.node.privacy.disclosure.cohorts import names_text, released_cohort
+from bflnode.node.privacy.disclosure.differencing import EmptyCellsError
 from bflnode.node.privacy.disclosure.exact import other_analyses
 from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS, OTHER_SITES, RISKS, SMALL_FILTER
 from bflnode.node.privacy.gate import Gate
@@ -116,6 +117,7 @@ def open_task(reader: Questions, context: Context, reference: str) -> TaskView:
 def prepare_approval(gate: Gate, context: Context, task: TaskView, choices: Choices) -> PreparedApproval:
     """Choose the dataset, and compute the cost and the query of an approval. Records nothing."""
     require_room(context, task)
+    choices = _with_empty_cells(gate, context, task, choices)
     name = _chosen_dataset(gate, context, task, choices)
     try:
         risks = task_risks(gate, context, task, name)
@@ -188,6 +190,25 @@ def abstention_advice(gate: Gate, context: Context, task: TaskView) -> str:
         "The sites of your earlier analyses will refuse to run it without yours, because subtracting the results can "
         f"give this site's totals. To let them, run `{abstain_command(task)}`."
     )
+
+
+def _with_empty_cells(gate: Gate, context: Context, task: TaskView, choices: Choices) -> Choices:
+    """Under blanket consent, an approval that shows the warning about empty cells needs no `--exact`."""
+    if choices.consent or not task.profile.counts_in_pins:
+        return choices
+    covered: dict[str, Consent] = {}
+    for name in candidates(gate, context, task):
+        try:
+            gate.check(context, task, approval_entry(gate, context, task, name))
+            covered[name] = Consent.NONE
+        except EmptyCellsError:
+            covered[name] = Consent.EXACT
+        except PolicyError:
+            continue
+    binding = gate.ledger.binding(task.key)
+    only = next(iter(covered)) if len(covered) == 1 else ""
+    name = choices.dataset or (binding.dataset if binding else only)
+    return replace(choices, dataset=name, consent=Consent.EXACT) if covered.get(name) else choices
 
 
 def _chosen_dataset(gate: Gate, context: Context, task: TaskView, choices: Choices) -> str:

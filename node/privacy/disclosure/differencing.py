@@ -14,12 +14,19 @@ The check of the subsets, before the counts, records one more step: the tasks wh
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import cached_property
+from itertools import chain
 
+import numpy as np
 from pydantic import TypeAdapter
 
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.fl.sums.analyses.differencing.history import Earlier, history_of, newly_isolated
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.sums.analyses.differencing.columns import Positions
+from bflnode.fl.sums.analyses.differencing.empty_cells import rows_set_apart
+from bflnode.fl.sums.analyses.differencing.history import Earlier, Isolated, history_of, newly_isolated
 from bflnode.fl.sums.analyses.differencing.overlaps import SUBSET_CHECK_VERSION, SiteRows, SubsetOverlaps, omitted_tasks
 from bflnode.fl.sums.analyses.differencing.pins import Pin
 from bflnode.fl.sums.analyses.differencing.use import Use
@@ -31,17 +38,20 @@ from bflnode.fl.sums.analyses.state import State, Status
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.site_counts.isolation import isolating_analyses
 from bflnode.fl.tables.views.derivation import listed
+from bflnode.node.privacy.accounting.budget import last_registration
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import PIN, Entry, Event
 
 from .cohorts import released_cohort
+from .consent import approve_command
 from .exact import has_row_sets, is_evaluation, other_analyses
 from .filters import filter_objections
 from .pin_files import save_pin
 from .requests import analysis_task
-from .risks import CHANGED_DATA, OVERLAPPING_GROUPS, is_accepted
-from .row_pins import comparison, earlier_pin, earlier_use, pin_id, use_of
+from .risks import CHANGED_DATA, OVERLAPPING_GROUPS, decisions, is_accepted
+from .row_pins import comparison, earlier_pin, earlier_use, pin_id, remembered_for, use_of
 
 MATRIX_ROUND = int(Stage.TASK_CHECK) + 1
 """The round of the matrix, unless a round before it has failed."""
@@ -143,9 +153,7 @@ def warnings(
     if not has_row_sets(task):
         return []
     check = _Check(store, context, task, entry)
-    others = {other.key: sets for other in check.others if (sets := check.possible_sets(other))}
-    use, earlier = check.use, list(check.earlier(others))
-    people, found = newly_isolated(use.pin, use.columns, use.persons, earlier, check.min_cell), []
+    use, people, found = check.use, check.isolated(), []
     assert task.sums is not None, "an analysis sums vectors"
     when = "only" if task.sums.version < SUBSET_CHECK_VERSION else "in some cases only"
     consequence = f"{_NO_OBJECTION if has_override else _OBJECTION.format(when=when)}. To send nothing, reject the task"
@@ -161,15 +169,37 @@ def warnings(
             f"this site's people. {consequence}"
         )
     if people.by_empty_cells:
-        with_gaps = {one.task for one in earlier if one.pin.has_empty_cells}
-        places = [f"the analysis {one.specification.name!r}" for one in check.others if one.id in with_gaps][::-1]
         found.append(
             f"empty cells set {people.by_empty_cells} of this site's people apart, in groups of fewer than "
-            f"{check.min_cell} (in {listed([*use.columns_with_empty_cells] or places) or 'the outcome'}). Unless other "
-            "sites have such people too, members can compute their values by subtraction. The node does not refuse "
-            "this: to prevent it, reject the task"
+            f"{check.min_cell} (in {check.empty_cell_places()}). Unless other sites have such people too, members can "
+            f"compute their values by subtraction. Your approval allows this. To prevent it, "
+            f"{check.empty_cell_remedy()}"
         )
     return found
+
+
+class EmptyCellsError(PolicyError):
+    """A refusal that ends when the owner approves this very task."""
+
+
+def check_empty_cells(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
+    """Raise `EmptyCellsError` if empty cells set a few people apart, and the owner has given only blanket consent.
+
+    A registered task is not checked again: it is for a later task to be compared with it.
+    """
+    if not has_row_sets(task) or entry.event not in (Event.APPROVED, Event.REGISTRATION):
+        return
+    if task.takes_part and last_registration(store.ledger.entries(task.key)) is not None:
+        return
+    if any(one.is_exact and one.has_data_of(entry) for one in decisions(store, task, entry)):
+        return
+    check = _Check(store, context, task, entry)
+    if check.isolated().by_empty_cells:
+        raise EmptyCellsError(
+            f"empty cells set groups of fewer than {check.min_cell} of this site's people apart, whose values members "
+            f"could compute by subtraction. To prevent that, {check.empty_cell_remedy()}. Otherwise it needs your "
+            f"consent to this task: run `{approve_command(task)}`"
+        )
 
 
 def _has_statistics(task: TaskView) -> bool:
@@ -181,11 +211,74 @@ class _Check:
 
     def __init__(self, store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
         self._store, self._context, self._task, self._entry = store, context, task, entry
-        self.use: Use = use_of(store, task, entry.dataset)
         self.min_cell = store.policy(entry.dataset).min_cell
         others = filter(_has_statistics, other_analyses(store, context, task, entry.budget))
         self.others = [one for one in others if not is_evaluation(one)]
         self._pins: dict[str, Pin | None] = {}
+
+    @cached_property
+    def use(self) -> Use:
+        """The task's use of its dataset."""
+        return use_of(self._store, self._task, self._entry.dataset)
+
+    def isolated(self) -> Isolated:
+        """The people whom the task sets apart at this site. Each status asks again while the task waits."""
+        sets = {other.key: self.possible_sets(other) for other in self.others}
+        accepted = tuple(self._accepts(CHANGED_DATA, other) for other in self.others)
+        approved = tuple((other.key, name) for other, name in self._approved)
+        key = (tuple(sets.items()), accepted, approved, self.min_cell)
+        return remembered_for(self._store, self._task, self._entry.dataset, key, lambda: self._find_isolated(sets))
+
+    def empty_cell_places(self) -> str:
+        """The task's columns with empty cells, or else the other analyses that have some."""
+        with_gaps = [one for one in self.others if (pin := self._pin(one)) and pin.has_empty_cells]
+        places = [f"the analysis {one.specification.name!r}" for one in reversed(with_gaps)]
+        return listed(self.use.columns_with_empty_cells or places) or "the outcome, or another approved analysis"
+
+    def empty_cell_remedy(self) -> str:
+        """The alternative to an approval. No setting changes the rows that another task has used."""
+        if self.others or self._approved:
+            return (
+                "reject the task. `complete_rows` gives a plan's analyses the same rows, but helps only if this site's "
+                "other analyses of these columns used those rows too"
+            )
+        return (
+            "reject the task, and ask the requester for `complete_rows = true`, which gives all analyses the same rows"
+        )
+
+    @cached_property
+    def _approved(self) -> list[tuple[TaskView, str]]:
+        """The analyses that are approved but not yet registered, each with its dataset."""
+        known = {self._task.key, *(one.key for one in self.others)}
+        waiting = (one for one in self._context.open_tasks if has_row_sets(one) and _has_statistics(one))
+        bindings = ((one, self._store.ledger.binding(one.key)) for one in waiting if one.key not in known)
+        return [(one, binding.dataset) for one, binding in bindings if binding and binding.budget == self._entry.budget]
+
+    def _find_isolated(self, sets: Mapping[str, Collection[int]]) -> Isolated:
+        use, earlier = self.use, list(self.earlier(sets))
+        compared = [(use, use.columns.order)]
+        for other, name in self._approved:
+            with suppress(DatasetError, PolicyError):  # its own registration reports that
+                theirs = use_of(self._store, other, name)
+                positions = comparison(self._store, other, theirs.pin, use).positions
+                earlier.append(Earlier(other.id, theirs.pin, tuple(range(len(theirs.sets))), positions))
+                compared.append((theirs, positions))
+        apart, absent = np.zeros(len(use.columns), np.bool_), 0
+        for theirs, positions in chain(compared, self._uses_of_other_rows()):
+            rows, people = rows_set_apart(use, theirs, positions, self.min_cell)
+            apart, absent = apart | rows, max(absent, people)
+        found = newly_isolated(use.pin, use.columns, use.persons, earlier, self.min_cell, apart=apart)
+        return replace(found, by_empty_cells=max(found.by_empty_cells, absent))
+
+    def _uses_of_other_rows(self) -> Iterator[tuple[Use, Positions]]:
+        """The other tasks to which empty cells may give other rows. A failed one has released counts too."""
+        own = self.use.pin
+        for other in self.others:
+            if (pin := self._pin(other)) is None or self._accepts(CHANGED_DATA, other):
+                continue
+            may_differ = pin.has_empty_cells or own.has_empty_cells or pin.target != own.target
+            if may_differ and (theirs := earlier_use(self._store, other)) is not None:
+                yield theirs, comparison(self._store, other, theirs.pin, self.use).positions
 
     def send_subsets(self, subsets: SubsetOverlaps, states: Sequence[State]) -> Vector:
         """The site's sums before the counts. Tasks that run at the same time meet in the full matrix."""

@@ -121,6 +121,13 @@ def common_row_changes(store: DatasetStore, task: TaskView, name: str, other: Ta
     return _remembered(_results, key, compute)
 
 
+def remembered_for(
+    store: DatasetStore, task: TaskView, name: str, key: Hashable, compute: Callable[[], _Value]
+) -> _Value:
+    """A result that depends only on a task's use of a dataset, the home's datasets and a key."""
+    return _remembered(_results, (*_use_key(store, task, name), _datasets_state(store), key), compute)
+
+
 def _other_split(pin: Pin, found: Comparison, use: Use) -> tuple[str, ...]:
     """Two models of the same rows still differ by the rows that only one of them held out for testing."""
     moved = use.moved_rows(pin, found.positions)

@@ -118,7 +118,7 @@ def test_the_query_warns_of_a_person_whom_earlier_sets_single_out_and_the_next_s
 
 
 @pytest.mark.slow
-def test_empty_cells_are_named_once_and_not_for_later_tasks(tmp_path):
+def test_empty_cells_are_named_again_only_for_tasks_with_a_common_column(tmp_path):
     rows = colon_rows()
     rows[2]["age"] = ""
     trial = Consortium(tmp_path, rows, DICTIONARY, unit="id")
@@ -129,7 +129,9 @@ def test_empty_cells_are_named_once_and_not_for_later_tasks(tmp_path):
     [warning] = [text for text in warnings(site, task) if "empty cells" in text]
     assert "(in age)" in warning
     trial.play(task)
-    assert not any("empty cells" in text for text in warnings(site, trial.publish(model | {"formula": "sex"})))
+    assert any("empty cells" in text for text in warnings(site, trial.publish(model | {"formula": "sex"})))
+    unrelated = trial.publish({"analysis": "describe", "columns": ["sex"]})
+    assert not any("empty cells" in text for text in warnings(site, unrelated))
 
 
 def test_a_founder_sees_the_query_before_joining_and_the_columns_that_its_table_lacks(tmp_path):

@@ -105,6 +105,11 @@ class Columns:
         """The rows by ascending key."""
         return np.argsort(self.keys, kind="stable")
 
+    def has_value(self, key: str) -> NDArray[np.bool_]:
+        """Which rows have a value in a column."""
+        position = self._columns[key].position
+        return ~np.isnan(np.concatenate([part[:, position] for part in self._parts]))
+
     def keys_of(self, names: Iterable[str]) -> tuple[str, ...]:
         """The keys of columns by their names in the schema."""
         return tuple(sorted({self._by_name[name] for name in names if name in self._by_name}))

@@ -5,14 +5,15 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
+from bflnode.fl.sums.analyses.limits import MIN_CELL
 from bflnode.fl.sums.ring import Vector
 
 from .columns import Columns, Keys, Positions, positions_in
-from .leverage import HISTORY_WIDTH, Bits, History, Membership, isolates, per_person, projection
+from .leverage import HISTORY_WIDTH, Bits, History, Mask, Membership, isolates, per_person, projection
 from .pins import Pin
 
 MIN_RISE = 0.1
-"""The rise of a person's leverage from which a warning blames empty cells."""
+"""The rise of a person's leverage from which a warning blames empty cells, at the default minimum cell size."""
 
 ALONE = 1 - 1e-6
 """The leverage of a person whom a combination of sets has alone, less rounding error."""
@@ -65,9 +66,18 @@ class Isolated:
 
 
 def newly_isolated(
-    own: Pin, present: Columns, persons: Keys | None, earlier: Iterable[Earlier], min_cell: int
+    own: Pin,
+    present: Columns,
+    persons: Keys | None,
+    earlier: Iterable[Earlier],
+    min_cell: int,
+    *,
+    apart: Mask | None = None,
 ) -> Isolated:
-    """What the leverage rule would find if this site were alone. Other sites' people may hide these."""
+    """What the leverage rule would find if this site were alone. Other sites' people may hide these.
+
+    `apart` marks present rows that empty cells are already known to set apart.
+    """
     earlier = list(earlier)
 
     def leverages(bits: Bits, history: History) -> tuple[Vector, Vector, Vector]:
@@ -83,7 +93,8 @@ def newly_isolated(
         )
         return both, before, alone
 
-    chosen, chosen_before, alone = leverages(own.chosen, history_of(own, present, earlier, min_cell))
+    history = history_of(own, present, earlier, min_cell)
+    chosen, chosen_before, alone = leverages(own.chosen, history)
     with_gaps, gone = _combined(len(present), earlier, "actual")
     if accepted := [_changed_keys(one, present, min_cell) for one in earlier if one.is_change_accepted]:
         with_gaps = replace(
@@ -91,8 +102,23 @@ def newly_isolated(
         )
     actual, actual_before, _ = leverages(own.actual, with_gaps)
     by_overlap = (chosen >= ALONE) & (np.maximum(chosen_before, alone) < ALONE)
-    by_empty_cells = isolates(actual, min_cell) & (actual >= np.maximum(chosen, actual_before) + MIN_RISE)
+    # A row that every analysis drops only makes its groups smaller, and is in no difference.
+    if len(unused := _unused_rows(own, present, with_gaps)):
+        chosen = leverages(own.chosen, replace(history, omitted=np.union1d(history.omitted, unused)))[0]
+    rise = MIN_RISE * (MIN_CELL - 1) / (min_cell - 1)
+    by_empty_cells = isolates(actual, min_cell) & (actual >= np.maximum(chosen, actual_before) + rise)
+    if apart is not None:
+        by_empty_cells[np.flatnonzero(per_person(apart.astype(np.float64), persons))] = True
     return Isolated(int(np.count_nonzero(by_overlap)), int(np.count_nonzero(by_empty_cells)))
+
+
+def _unused_rows(own: Pin, present: Columns, history: History) -> Positions:
+    """The present rows that no set of the task or its history has."""
+    is_used = np.zeros(len(present), np.uint8)
+    is_used[present.order] = np.unpackbits(np.bitwise_or.reduce(own.actual), count=len(present))
+    if len(history.bits):
+        is_used |= np.unpackbits(np.bitwise_or.reduce(history.bits), count=len(present))
+    return np.flatnonzero(is_used == 0)
 
 
 def _changed_keys(earlier: Earlier, present: Columns, min_cell: int) -> Keys:

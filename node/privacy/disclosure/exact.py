@@ -36,6 +36,7 @@ from .analysed_rows import analysed_rows
 from .cohorts import has_registered_content, released_cohort
 from .requests import request_of
 from .risks import CHANGED_DATA, REPEATED_QUERY, is_accepted, risk_error
+from .supplied_weights import starts_from_supplied_weights
 
 COUNTING_ROUNDS = 1
 """Rounds in which an analysis of version 1 only counts; later versions take one more."""
@@ -64,7 +65,7 @@ def check_history(store: DatasetStore, context: Context, task: TaskView, entry: 
     conflicts = [*_differences(store, task, [one for one in others if _needs_same_data(task, one)], entry)]
     if not task.takes_part:  # afterwards, it is for the later task to be compared with this one
         conflicts += [(one, _changes(store, task, one, entry)) for one in others if not _needs_same_data(task, one)]
-        conflicts += [(one, (_SECOND_EVALUATION,)) for one in others if _repeats_metric(task, one)]
+        conflicts += [(one, (_SECOND_EVALUATION,)) for one in others if _repeats_metric(store, task, one, entry)]
     for other, clauses in conflicts:
         repeats = [clause for clause in clauses if clause in (_SECOND_EVALUATION, OTHER_TIMES)]
         changes = [clause for clause in clauses if clause not in repeats]
@@ -151,16 +152,27 @@ def _needs_same_data(task: TaskView, other: TaskView) -> bool:
     return is_first_version or is_evaluation(task) == is_evaluation(other)
 
 
-def _repeats_metric(task: TaskView, other: TaskView) -> bool:
-    """Whether both tasks only score supplied weights, at least one with `select`. `_differences` has two analyses."""
-    if not (_only_scores(task) and _only_scores(other)):
+def _repeats_metric(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> bool:
+    """Whether both tasks score supplied weights, at least one with `select`. `_differences` has two analyses."""
+    if not (_scores_supplied_weights(other) and _scores_supplied_weights(task)):
+        return False
+    if _trains(task) and _trains(other) and task.specification.initial_model == other.specification.initial_model:
+        return False  # such as one recipe with other hyperparameters
+    has_other_data = _dataset_name(store, other) not in ("", entry.dataset)
+    is_unrelated = has_other_data and task.specification.architecture != other.specification.architecture
+    if is_unrelated and (_trains(task) or _trains(other)):
         return False
     return other.profile.has_model or (task.profile.has_model and _has_scored(other))
 
 
-def _only_scores(task: TaskView) -> bool:
-    if (selection := selection_of(task.terms)) is not None:
-        return not selection.trains
+def _trains(task: TaskView) -> bool:
+    return (selection := selection_of(task.terms)) is not None and selection.trains
+
+
+def _scores_supplied_weights(task: TaskView) -> bool:
+    """Training counts even where it skips the initial model, since a tiny learning rate leaves that unchanged."""
+    if selection_of(task.terms) is not None:
+        return not _trains(task) or starts_from_supplied_weights(task)
     return task.is_analysis and is_evaluation(task)
 
 

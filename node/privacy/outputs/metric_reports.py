@@ -9,7 +9,9 @@ two sums would differ by the reports of the sites that only one of them has.
 
 import secrets
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from math import sqrt
+from pathlib import Path
 
 from pydantic import TypeAdapter
 
@@ -19,8 +21,11 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import MAX_INTEGER, AccountId, ChainId
 from bflnode.consensus.rounds.duties import MaskUpdate
+from bflnode.fl.data.samples import load_shard
+from bflnode.fl.data.splitting import held_out, unit_count
 from bflnode.fl.dp.accounting import noise_from
 from bflnode.fl.scoring.site_metric import metric_bound
+from bflnode.node.data.datasets import MAX_REMEMBERED, summary
 from bflnode.node.privacy.accounting.budget import last_registration, round_cost
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.gate import Gate, Plan
@@ -61,6 +66,15 @@ def noisy_report(units: int, value: float, bound: float, cost: float, secret: by
     share = min(max(value / bound, 0.0), 1.0)
     total, rest = units * share + first, units * (1 - share) + second
     return Report(round(total + rest), round(total * bound * MILLIONTHS))
+
+
+@lru_cache(maxsize=MAX_REMEMBERED)
+def _test_persons(path: Path, _version: str) -> int | None:
+    """The people in a dataset's test split; None for a folder or without identifiers."""
+    if summary(path).folder is not None:
+        return None
+    test = held_out(load_shard(path, exact=False))
+    return None if test.units is None else unit_count(test)
 
 
 class Reporter:
@@ -113,6 +127,11 @@ class Reporter:
             if task.profile.needs_code_approval:
                 remedy += "; if an app counts batches, give `bflnode recipe add --node-config test-samples=N`"
             raise NoReportError(f"it has {samples} test samples, and a report needs {needed}: {remedy}")
+        elif (persons := _test_persons(planned.plan.path, entry.version)) is not None and persons < needed:
+            raise NoReportError(
+                f"its {samples} test samples are of {persons} people, and a report needs {needed}: see the task's "
+                "min_test_samples and the dataset's --min-cell"
+            )
         elif not abs(value) * MILLIONTHS < MAX_INTEGER:
             raise NoReportError(f"its {selection.metric} is {value:g}, which is too large for the chain")
         else:

@@ -9,9 +9,12 @@ import pytest
 from bflnode.consensus.chain.selection_terms import MILLIONTHS, Report
 from bflnode.consensus.chain.sum_terms import LATEST_VERSION, Method, SumTerms
 from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.rounds.duties import CohortMember, MaskUpdate
-from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.data.samples import LabelledData, save_shard
+from bflnode.fl.models.architectures import architecture
 from bflnode.fl.scoring.site_metric import bounded_metric, metric_bound
+from bflnode.node.privacy.disclosure.supplied_weights import DEFAULT_SEED
 from bflnode.node.privacy.outputs.masks import masked_report, public_key, view_of
 from bflnode.node.privacy.outputs.metric_reports import NoReportError, Reporter, noisy_report
 from bflnode.node.privacy.owner.enrolment import Consent
@@ -19,7 +22,7 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.stewardship.approvals import Choices, prepare_approval
 from bflnode.node.tasks.assembly import resolve
 from bflnode.node.tasks.builder import OrderError
-from bflnode.node.tasks.task_file import parse_settings
+from bflnode.node.tasks.task_file import TaskSettings, parse_settings
 from bflnode.node.tasks.venues import PUBLISHED
 from tests.node.privacy.sites import Site
 
@@ -153,6 +156,43 @@ def test_a_lower_minimum_needs_its_own_consent_and_yields_to_a_raised_min_cell(t
         submit(site, reporter, 2, samples=9)
 
 
+def starting_from(site, seed):
+    """A task with a perceptron, since a linear model starts from zeros whatever the seed."""
+    number = site.publish()
+    linear = site.task(number).specification
+    specification = replace(linear, architecture=linear.architecture.replace("linear", "mlp"))
+    weights = architecture(specification.architecture).initial_weights(seed)
+    site.change(number, specification=replace(specification, initial_model=manifest_of([weights]).id))
+    return number
+
+
+def test_training_from_other_supplied_weights_is_a_repeated_query(tmp_path):
+    site, _ = consenting(tmp_path, 'epsilon = 0\nsolver = "gradient"')
+
+    def join(seed, *named):
+        number = starting_from(site, seed)
+        prepare_approval(
+            site.gate, site.context, site.task(number), Choices("shard", named=("site-metrics", *named))
+        ).record()
+        site.register(number)
+
+    for seed in (7, 7, TaskSettings.model_fields["seed"].default):
+        join(seed)
+    with pytest.raises(PolicyError, match="--share-metrics --allow repeated-query`"):
+        join(8)
+    join(8, "repeated-query")
+
+
+def test_the_cut_off_counts_persons(tmp_path):
+    site, reporter = consenting(tmp_path, 'epsilon = 0\nsolver = "gradient"')
+    shard = site.gate.store.load("shard")
+    train, test = (replace(one, units=np.arange(len(one), dtype=np.uint64) % 12) for one in (shard.train, shard.test))
+    save_shard(site.gate.store.path("shard"), replace(shard, train=train, test=test, unit="id"))
+
+    with pytest.raises(NoReportError, match="24 test samples are of 12 people"):
+        submit(site, reporter, 1, samples=24)
+
+
 @pytest.mark.parametrize("kinds", ["select select", "select analysis", "analysis select"])
 def test_a_second_evaluation_needs_repeated_query_and_training_does_not(tmp_path, kinds):
     site, reporter = consenting(tmp_path, 'epsilon = 0\nsolver = "gradient"')
@@ -173,7 +213,7 @@ def test_a_second_evaluation_needs_repeated_query_and_training_does_not(tmp_path
     with pytest.raises(PolicyError, match="--allow repeated-query`"):
         join(second)
     join(second, "repeated-query")
-    join(site.publish())
+    join(starting_from(site, DEFAULT_SEED))
     for task in (one for one in site.context.tasks if one.terms.selection):
         reporter.submit(site.context, task, reporter.plan(site.context, task, slot := Slot(task.id, 1, 0)), 50, 0.5)
         assert reporter.stored(slot)

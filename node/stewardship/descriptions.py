@@ -93,7 +93,10 @@ def _forbids_exact(policy: dict[str, Any]) -> bool:
 
 def _exact_text(policy: dict[str, Any]) -> str:
     if policy.get("exact"):
-        rule = "allowed, without differential privacy; filters and formulas only with your consent"
+        rule = (
+            "allowed, without differential privacy, so members may compute this site's size, means and counts; "
+            "filters, formulas and people set apart by empty cells only with your consent"
+        )
     elif _forbids_exact(policy):
         rule = "not allowed; --ask-exact lets you consent to single tasks"
     else:
@@ -121,6 +124,11 @@ def withdrawal_consequences(answer: dict[str, Any]) -> list[str]:
         lines.append(f"Dataset {one['name']} loses {rows_text(one['rows'])}, found by {evidence}.")
     if answer["datasets"]:
         lines.append("Their cached views, unsent updates, local-only baselines and own masked models are deleted.")
+    lines += [
+        f"The personalised and local-only models of task {one['name']!r} ({short(one['task'])}) are deleted, so "
+        "its predictions at this site can change."
+        for one in answer.get("deleted_models", ())
+    ]
     if answer["clears_embedding_cache"]:
         lines.append("The embedding cache is deleted, so the next import encodes all records again.")
     lines += [f"Task {one['name']!r} ({short(one['task'])}) {one['text']}." for one in answer["tasks"]]

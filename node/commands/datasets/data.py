@@ -300,10 +300,14 @@ def data_remove(name: str, home: "Home", as_json: bool) -> None:
     Tasks that are bound to the dataset stop training. Its policy and spent privacy budget are kept.
     """
     from bflnode.node.operations.datasets import dataset_file
+    from bflnode.node.privacy.datasets.fitted_models import kept_model_warnings
 
     named(data_sets(home), name)
     path = dataset_file(home, name)
-    open_store(home)[0].remove(name)
+    store = open_store(home)[0]
+    store.remove(name)
+    for warning in kept_model_warnings(store, name):
+        click.echo(f"Warning: {warning}", err=True)
     emit({"name": name, "path": str(path)}, as_json, lambda shown: click.echo(f"removed {shown['path']}"))
 
 

@@ -18,6 +18,7 @@ from bflnode.node.privacy.context import NO_TASK, Context
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import RELEASES
 
+from .fitted_models import fitted_models
 from .store import DatasetStore, version_of
 from .withdrawal_checks import identified_keys, key_check, withdrawals
 from .withdrawal_list import VERSION_DIGITS, Identifier, Person, WithdrawalList
@@ -85,6 +86,7 @@ class WithdrawalPlan:
         known: the positions of the given identifiers that are on the list already.
         unknown: the positions of those that are in no dataset.
         clears_cache: whether the embedding cache is deleted.
+        deleted_models: the id and name of each task whose personalised or local-only models are deleted.
     """
 
     before: WithdrawalList
@@ -97,6 +99,7 @@ class WithdrawalPlan:
     tasks: tuple[TaskEffect, ...]
     clears_cache: bool
     warnings: tuple[str, ...]
+    deleted_models: tuple[tuple[str, str], ...] = ()
 
     @property
     def people(self) -> int:
@@ -197,7 +200,17 @@ def plan_withdrawal(
             *_warnings(store, list(columns.values()) if is_mixed else [], bool(new) and not has_embeddings),
             *_unknown_tasks(store, context, removals),
         ),
+        deleted_models=tuple(_deleted_models(store, context, removals, unreached)),
     )
+
+
+def _deleted_models(
+    store: DatasetStore, context: Context, removals: Sequence[Removal], unreached: Sequence[Unreached]
+) -> Iterator[tuple[str, str]]:
+    names = {*(one.name for one in removals), *(one.dataset for one in unreached if one.is_blocked)}
+    for key in fitted_models(store, names):
+        task = context.task(key)
+        yield key, "unknown" if task is None else task.specification.name
 
 
 def dataset_versions(store: DatasetStore) -> dict[str, str]:

@@ -15,6 +15,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.dp.row_matching import NOBODY, without_rows
 from bflnode.node.api.learning_types import Json
 from bflnode.node.clock import now_ms
+from bflnode.node.privacy.held import site_model_patterns
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.actors import current_actor
 
@@ -87,6 +88,7 @@ def plan_json(plan: WithdrawalPlan) -> Json:
         "unreached": [asdict(one) for one in plan.unreached],
         "out_of_reach": list(OUT_OF_REACH),
         "tasks": [asdict(one) for one in plan.tasks],
+        "deleted_models": [{"task": key, "name": name} for key, name in plan.deleted_models],
         "clears_embedding_cache": plan.clears_cache,
         "warnings": list(plan.warnings),
     }
@@ -114,8 +116,7 @@ def _derived_files(store: DatasetStore, names: set[str], is_node_running: bool) 
     tasks = {entry.task for entry in store.ledger.entries() if entry.task and entry.dataset in (*names, "")}
     for task in sorted(tasks) if names else ():
         patterns = [
-            home.own_models / f"{task}.*",
-            home.rounds / f"control-{task[:16]}.*",
+            *site_model_patterns(home, task),
             # The rounding error of a compressed update would carry these people into the next one.
             home.held / (f"{task}-*[0-9]-residual" if is_node_running else f"{task}-*"),
             *(() if is_node_running else (home.scratch / f"*-{task[:32]}-*",)),

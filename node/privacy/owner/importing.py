@@ -12,6 +12,7 @@ from bflnode.fl.tables.views.keys import NO_IDENTIFIER_WARNING
 from bflnode.node.data.datasets import TABLE, summary
 from bflnode.node.data.ingest import Source
 from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.datasets.fitted_models import kept_model_warnings
 from bflnode.node.privacy.datasets.people import source_table
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.datasets.table_content import with_view_digest
@@ -76,6 +77,7 @@ def store_dataset(
         people = replace(people, shard=store.comparable(dataset))
         require_identifiers(store, people)
     result = Relatives(gate, context).inherit(name, people, policy or store.policy(name), chosen, ask)
+    replaced = store.version(name) if store.path(name).is_file() else ""
     shard, withdrawn_rows, warnings = None, 0, result.warnings
     if isinstance(dataset, FolderDataset):
         store.add_folder(name, dataset, result.policy)
@@ -88,6 +90,8 @@ def store_dataset(
     warnings += Relatives(gate, context).weaker_datasets(name, people)  # a new object, which sees the new dataset
     warnings += exact_sums_warnings(gate, context, name, before)
     warnings += (f"{one.text}: {one.advice}" for one in changed_unit(gate, name))
+    if replaced and (shard is None or replaced != store.version(name)):
+        warnings += kept_model_warnings(store, name)
     warnings += key_warnings(shard)
     return StoredDataset(shard, withdrawn_rows, result.inherited, tuple(warnings))
 

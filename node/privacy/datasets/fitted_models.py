@@ -1,0 +1,32 @@
+"""Finds the personalised and local-only models that were fitted to a dataset, to tell the owner about them."""
+
+import shlex
+from collections.abc import Collection
+
+from bflnode.node.privacy.held import site_model_patterns
+
+from .store import DatasetStore
+
+
+def fitted_models(store: DatasetStore, names: Collection[str]) -> dict[str, list[str]]:
+    """Glob patterns that match files, relative to the home and by task id. A task without a recorded dataset counts."""
+    root = store.home.root
+    tasks = {entry.task for entry in store.ledger.entries() if entry.task and entry.dataset in (*names, "")}
+    found = {}
+    for task in sorted(tasks) if names else ():
+        patterns = (str(pattern.relative_to(root)) for pattern in site_model_patterns(store.home, task))
+        if matching := [pattern for pattern in patterns if any(root.glob(pattern))]:
+            found[task] = matching
+    return found
+
+
+def kept_model_warnings(store: DatasetStore, name: str) -> list[str]:
+    """After a dataset was replaced or removed. The node cannot tell an erasure from an update, so the models stay."""
+    root = shlex.quote(str(store.home.root.absolute()))
+    files = [f"{root}/{pattern}" for patterns in fitted_models(store, [name]).values() for pattern in patterns]
+    if not files:
+        return []
+    return [
+        f"the personalised and local-only models that were fitted to the earlier records of dataset {name} stay on "
+        f"this machine. If people must be erased, stop the node and run `rm -f {' '.join(files)}`"
+    ]

@@ -1,0 +1,36 @@
+"""Each way of removing people says what becomes of the site's own models."""
+
+import subprocess
+
+import pytest
+
+from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
+from bflnode.node.privacy.datasets.withdrawing import plan_json
+from bflnode.node.privacy.owner.importing import store_dataset
+from bflnode.node.stewardship.descriptions import withdrawal_consequences
+from tests.node.privacy.consortium import Consortium, colon_rows
+from tests.node.privacy.test_differencing import DICTIONARY, EVERYONE
+
+
+@pytest.mark.slow
+def test_a_withdrawal_lists_them_and_a_replacement_gives_the_command_that_deletes_them(tmp_path):
+    trial = Consortium(tmp_path / "a folder", colon_rows(), DICTIONARY, unit="id")
+    site, key = trial.sites[0], trial.start(EVERYONE).view.key
+    store = site.gate.store
+    models = [site.home.own_models / f"{key}.personal", site.home.rounds / f"control-{key[:16]}.safetensors"]
+
+    def consequences():
+        plan = plan_withdrawal(store, site.context(), [site.rows[0]["id"]], "")
+        return " ".join(withdrawal_consequences(plan_json(plan)))
+
+    assert "personalised" not in consequences()
+    for path in models:
+        path.parent.mkdir(exist_ok=True)
+        path.touch()
+    assert "personalised and local-only models of task 'task 0'" in consequences()
+
+    stored = store_dataset(store, site.context(), "trial", trial.sites[1].gate.store.load("trial"))
+    [warning] = [text for text in stored.warnings if "personalised" in text]
+    assert all(path.exists() for path in models)
+    subprocess.run(["sh", "-c", warning.split("`")[1]], check=True)
+    assert not any(path.exists() for path in models)

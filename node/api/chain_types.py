@@ -555,7 +555,7 @@ class AccountLine(TypedDict):
 
 
 class Participation(TypedDict):
-    """What an account does in a task; `histogram` has its samples by class."""
+    """What an account does in a task; `histogram` has its samples, spread evenly over its classes."""
 
     task: str
     name: str

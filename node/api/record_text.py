@@ -38,7 +38,7 @@ _RENAMED = {
     "is_masked": "secure_aggregation",
     "shares_noise": "shared_noise",
     "has_site_effects": "site_effects",
-    "histogram": "samples per class",
+    "histogram": "samples, levelled over classes",
     "outputs": "output models",
     "triangle": "similarities",
     "bitmap": "available models",

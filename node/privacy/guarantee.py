@@ -290,6 +290,12 @@ MECHANISM = f"Bounded sums, Newton's method or DP-SGD {_RELATION}"
 """Mechanism, neighbouring relation and unit, stated with every epsilon."""
 
 
+SITE_FIGURES = "members may compute each site's size, means and counts"
+"""Secure aggregation does not prevent this: with three sites, one linear model with site intercepts suffices."""
+
+MODEL_RISK = "members may tell who is in the data, and reconstruct images or other records"
+"""The risk of training without noise."""
+
 EXACT = (
     "NO DIFFERENTIAL PRIVACY: the analysis publishes exact sums over all sites. Disclosure checks refuse small groups, "
     "but rare combinations of values can still identify a person"
@@ -332,6 +338,8 @@ def metrics_text(terms: Terms | None) -> str:
 def _masking_text(terms: Terms | None, clients: int) -> str:
     if terms is None or terms.sums is None or not terms.sums.is_masked:
         return ""
+    if has_exact_sums(terms):
+        return f"Secure aggregation sums over at least {terms.sums.min_cohort} sites, but {SITE_FIGURES}"
     colluders = terms.sums.colluders
     text = f"Secure aggregation: members see only the sum over at least {terms.sums.min_cohort} sites"
     if not terms.sums.shares_noise:
@@ -449,7 +457,9 @@ def cost_text(offer: PendingTask) -> str:
 
 def _epsilon_text(offer: PendingTask) -> str:
     if offer["epsilon"] is None:
-        return "publishes EXACT SUMS without differential privacy" if offer.get("is_exact") else "trains WITHOUT NOISE"
+        if offer.get("is_exact"):
+            return f"publishes EXACT SUMS without differential privacy ({SITE_FIGURES})"
+        return f"trains WITHOUT NOISE ({MODEL_RISK})"
     limit = f" of {offer['limit']:g}" if offer["limit"] else ""
     return (
         f"epsilon {offer['epsilon']:g} at delta {offer['delta']:.2g} (then {offer['epsilon_after']:.3g}{limit} spent)"

@@ -16,6 +16,7 @@ from bflnode.consensus.chain.terms import (
 from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
 from bflnode.node.config.settings import Tasks
 from bflnode.node.formatting import duration
+from bflnode.node.privacy.guarantee import MODEL_RISK, SITE_FIGURES, epsilon_asked, has_exact_sums
 from bflnode.node.task_profile import method_label
 
 from .builder import noise_warning
@@ -34,10 +35,14 @@ def method_text(terms: Terms | None) -> str:
 def visibility_text(terms: Terms | None) -> str:
     """The information about a site's data that other members receive."""
     sums, noise = sums_of(terms), "with noise" if terms and terms.epsilon_milli else "without noise"
+    if not epsilon_asked(terms):
+        noise += f" ({SITE_FIGURES if has_exact_sums(terms) else MODEL_RISK})"
     if sums is None:
         return f"all members see each model that a site trains, {noise}; the data stays at the site"
     if not sums.is_masked:
         return f"all members see each site's sums over its rows, {noise}; the data stays at the site"
+    if has_exact_sums(terms):
+        return f"members see the sums over all sites, {noise}; the data stays at the site"
     return f"members see only the sum over all sites, {noise}; the data stays at the site"
 
 

@@ -128,7 +128,10 @@ def _method_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str,
     unpinned = "the clients of each round" if answer["terms"].get("epsilon_milli") else "pinned by the first round"
     return [
         *found,
-        ("secure aggregation", f"yes: members see only the sum; collusion threshold {answer['colluders']}{noise}"),
+        (
+            "secure aggregation",
+            f"yes: each site's part of a sum is masked; collusion threshold {answer['colluders']}{noise}",
+        ),
         ("cohort", label.listed(answer["cohort"]) or unpinned),
     ]
 

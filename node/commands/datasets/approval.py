@@ -80,7 +80,8 @@ def task_pending(home: "Home", as_json: bool) -> None:
 @click.option(
     "--exact",
     is_flag=True,
-    help="Consent to exact sums, as in an analysis, giving up differential privacy for the dataset.",
+    help="Consent to exact sums, as in an analysis, giving up differential privacy for the dataset. "
+    "Members may compute this site's size, means and counts.",
 )
 @click.option(
     "--allow-differencing",

@@ -55,7 +55,8 @@ def policy_options(function: Function) -> Function:
     exact = click.option(
         "--exact/--no-exact",
         default=None,
-        help="Allow plain exact analyses, which are not differentially private, without separate consent to each.",
+        help="Allow plain exact analyses, which are not differentially private, without separate consent to each. "
+        "Members may compute this site's size, means and counts.",
     )
     ask_exact = click.option(
         "--ask-exact",

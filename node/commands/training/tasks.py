@@ -155,7 +155,12 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
     help="Any task-file setting, such as rounds=5 or settings.lr=0.1; repeatable. Overrides the file.",
 )
 @click.option("--approve", is_flag=True, help="Also approve the task for this node's data, as `task approve` does.")
-@click.option("--exact", is_flag=True, help="With --approve: consent to exact sums, without differential privacy.")
+@click.option(
+    "--exact",
+    is_flag=True,
+    help="With --approve: consent to exact sums, without differential privacy. Members may compute this site's size, "
+    "means and counts.",
+)
 @click.option("--allow", multiple=True, metavar="RISK", help="With --approve: accept a named risk. Repeatable.")
 @click.option(
     "--data",

@@ -12,6 +12,7 @@ from bflnode.consensus.chain.terms import selection_of
 from bflnode.fl.formulas.plan import Analysis
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.guarantee import SITE_FIGURES
 from bflnode.node.privacy.policy import Policy, PolicyError
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
@@ -59,15 +60,16 @@ NAMED_CONSENTS: Mapping[str, NamedConsent] = MappingProxyType(
             lambda task, _: task.profile.reveals_rows,
         ),
         "site-metrics": NamedConsent(
-            "this site's own test count and metric of every round's model are published permanently",
+            "this site's own test count and metric of the initial and every round's model are published permanently",
             lambda task, _: selection_of(task.terms) is not None and task.profile.colluders is None,
         ),
         "pooled-metrics": NamedConsent(
-            "this site's test count and metric of every round's model go into sums that are published permanently",
+            "this site's test count and metric of the initial and every round's model go into sums that are "
+            "published permanently",
             lambda task, _: selection_of(task.terms) is not None and task.profile.colluders is not None,
         ),
         FEW_TEST_SAMPLES: NamedConsent(
-            "this site reports its metric even on fewer than 20 test samples, where it can show one person's result",
+            "this site reports its metric even on fewer than 20 test persons, where it can show one person's result",
             lambda task, _: (selection := selection_of(task.terms)) is not None and selection.min_test_samples > 0,
         ),
     }
@@ -90,7 +92,9 @@ def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
     command = with_consents(approve_command(task), needed)
     if latest_approval(store, task, entry) is None:
         if not policy.exact:
-            raise PolicyError(f"exact sums are not differentially private, and need your consent: run `{command}`")
+            raise PolicyError(
+                f"exact sums are not differentially private ({SITE_FIGURES}), and need your consent: run `{command}`"
+            )
         # `join --exact` is given for the founding task.
         if not task.is_founding and (beyond := beyond_blanket_consent(store, task, name)):
             raise PolicyError(f"it has {beyond[0]}, which needs your consent to this task: run `{command}`")
@@ -162,5 +166,6 @@ def _new_parts(analysis: Analysis) -> Iterator[str]:
     for product in analysis.terms:
         if len(product) > 1 or product[0].kind != "column":
             yield f"the term {':'.join(factor.text for factor in product)}"
-    for option in sorted(analysis.options - BLANKET_OPTIONS - {"subset"}):
+    # A subset is listed as a filter. `complete_rows` keeps the rows that a plain regression on its columns keeps.
+    for option in sorted(analysis.options - BLANKET_OPTIONS - {"subset", "complete_rows"}):
         yield f"the option {option}"

@@ -152,8 +152,7 @@ def register(
     """Bind a task to a dataset, reserve its cost, and release the registration.
 
     A private task gets the noisy count, spread evenly over the classes. An analysis gets a constant, and other masked
-    tasks get the count without its classes. The rest get the class histogram; of a table or a recipe's data, only the
-    count and which classes occur.
+    tasks get the count without its classes. The rest get the count and which classes occur.
     """
     gate.check(context, task, replace(approval_entry(gate, context, task, name), approval=approval))
     classes, profile = task.specification.classes, task.profile
@@ -168,8 +167,7 @@ def register(
         histogram = uniform_histogram(gate.task_data(Event.COUNT, task, name).entry.rows, classes)
     else:
         found = summary(gate.task_data(Event.COUNT, task, name).path)
-        histogram = found.histogram + (0,) * (classes - len(found.histogram))
-        histogram = histogram if found.schema == NO_BLOB else _levelled(histogram)
+        histogram = _levelled(found.histogram + (0,) * (classes - len(found.histogram)))
     entry = _registration_entry(gate, task, name, sum(histogram), approval)
     entry = replace(entry, actor=current_actor()) if is_by_owner else entry
     commitment = gate.store.commitment(task.id, entry)

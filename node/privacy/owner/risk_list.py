@@ -23,6 +23,7 @@ from bflnode.node.privacy.disclosure.risks import (
 )
 from bflnode.node.privacy.disclosure.site_intercepts import has_intercept_pair
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.guarantee import SITE_FIGURES
 from bflnode.node.state.privacy_ledger import Entry
 
 from .enrolment import Consent, approval_entry
@@ -66,7 +67,7 @@ def task_risks(gate: Gate, context: Context, task: TaskView, name: str) -> list[
             risks[refusal.risk] = Risk(refusal.risk, RISKS[refusal.risk], details=(refusal.finding,))
     for one, details in _optional_risks(gate, context, task, entry):
         risks.setdefault(one, Risk(one, RISKS[one], is_required=False, details=tuple(details)))
-    exact = Risk(EXACT, f"exact sums over dataset {name} are released without differential privacy")
+    exact = Risk(EXACT, f"exact sums over dataset {name} are released without differential privacy, and {SITE_FIGURES}")
     return [exact] * task.profile.needs_exact_consent + list(risks.values())
 
 

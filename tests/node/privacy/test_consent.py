@@ -7,6 +7,8 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.data.splitting import all_records
 from bflnode.fl.formulas.terms import Condition, Factor
 from bflnode.node.config.home import Home
@@ -15,8 +17,9 @@ from bflnode.node.privacy.disclosure import consent as rules
 from bflnode.node.privacy.disclosure.filters import filter_objections
 from bflnode.node.privacy.disclosure.objections import site_rules
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.guarantee import cost_text
 from bflnode.node.privacy.owner.enrolment import Consent, approve, candidates, reject
-from bflnode.node.privacy.owner.overview import pending_tasks
+from bflnode.node.privacy.owner.overview import offer, pending_tasks
 from bflnode.node.privacy.owner.report import signed_report
 from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.privacy.policy import PolicyError
@@ -245,6 +248,18 @@ def test_requiring_privacy_ends_earlier_blanket_consent(tmp_path):
     assert "Only results with privacy noise." in run("data", "policy", "--home", site.home.root).stdout
     site.command(*warning.split("`")[1].split()[1:])
     assert site.command(*requiring)["warnings"] == []
+
+
+def test_images_register_levelled_counts_and_their_approval_names_the_risk(tmp_path):
+    site = Site(tmp_path, settings="rounds = 1\nepsilon = 0")
+    pixels = np.random.default_rng(0).random((40, 1, 2, 2), np.float32)
+    images = LabelledData(pixels, np.repeat([0, 2], [30, 10]), ("a", "b", "c"))
+    site.gate.store.add("scans", Shard(images, images.take(np.arange(4))))
+    number = site.publish(schema=NO_BLOB)
+    site.change(number, specification=replace(site.task(0).specification, architecture="linear/1x2x2/3", classes=3))
+
+    assert "reconstruct images" in cost_text(offer(site.gate, site.context, site.task(number), "scans"))
+    assert site.register(number, "scans").histogram == (20, 0, 20)
 
 
 def test_founding_without_noise_leaves_later_tables_protected(tmp_path):

@@ -175,7 +175,7 @@ def test_an_analysis_needs_consent_which_the_testnet_flag_gives(folder):
     assert load_policies(home)["shard"].exact
     join = ("join", folder / "net" / "genesis.json", "--home", home.root, "--yes")
     assert "consent with --exact" in complaint(run(*join), 1)
-    assert "members see only the sum over all sites, without noise" in run(*join, "--exact").stdout
+    assert "each site's size, means and counts" in " ".join(run(*join, "--exact").stdout.split())
     (folder / "sites" / "network.toml").write_text('analysis = "describe"')
     refused = run("testnet", "init", "-o", folder / "other", "--sites", folder / "sites", "--target", "ill")
     assert "consent with --analysis describe" in complaint(refused, 1)

@@ -21,9 +21,10 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.scoring.comparison import Score
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
+from bflnode.node.api.site_model_types import PERSONALISED
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
-from bflnode.node.privacy.outputs.personal_models import personal_memory
+from bflnode.node.privacy.outputs.personal_models import latest_model, personal_memory
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.task_profile import Personalisation, task_profile
@@ -170,6 +171,8 @@ class Scorer:
         test_set = self._test_set if profile.scores_after_round else None
         has_test_set = test_set is not None and not summary(test_set).misfit(specification, task.terms)
         if profile.keeps_personal_model:
+            if personal := latest_model(store.home, PERSONALISED, task.id.hex()):
+                personal.check()
             memory = personal_memory(store.home, task.id)
         else:
             memory = stored_memory(self._tools.blobs, remembered, task.terms)

@@ -116,7 +116,7 @@ def chosen_kind(found: Model, which: str, notify: Notify) -> str:
 def global_model(home: Home, found: Model, notify: Notify) -> Model:
     """The result of a model's task, on this disk."""
     if "site" in found and found["site"]["result"] == found["id"]:
-        return found
+        return {**found, "origin": f"global model of round {found['round']}"}
     with open_reader(home) as reader:
         return fetch_result(reader, found["task"], "", notify)
 

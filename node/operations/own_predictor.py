@@ -1,4 +1,4 @@
-"""Runs a task's approved recipe for its owner, and applies an own model with this site's personalisation."""
+"""Opens a site's model for prediction or export. An own model runs in the process of its approved recipe."""
 
 import shutil
 import tempfile
@@ -11,7 +11,7 @@ from typing import Self
 from bflnode.consensus.codec.keys import parse_account
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import ModuleSpec, Preprocessing
-from bflnode.fl.data.samples import Inputs, LabelledData, concatenated, load_shard, numbered_classes
+from bflnode.fl.data.samples import DatasetError, Inputs, LabelledData, concatenated, load_shard, numbered_classes
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_processes
@@ -23,20 +23,29 @@ from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.api.learning_types import Model
-from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY
+from bflnode.node.api.site_model_types import BEST_MODEL, GLOBAL, LOCAL_ONLY
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.data.datasets import read_data, recipe_input
-from bflnode.node.data.model_files import assumes_equal_rates, own_module, task_model_of
+from bflnode.node.data.model_files import (
+    assumes_equal_rates,
+    complete_description,
+    content_id,
+    own_module,
+    task_model_of,
+    with_description,
+)
+from bflnode.node.data.model_identity import origin_text
 from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.state.privacy_ledger import bound_dataset
 
 from .errors import OperationError
-from .local_models import dataset_file
-from .predictor import Predictor, choose_predictor, chosen_weights, wanted_kind
-from .waiting import Notify
+from .local_models import chosen_kind, current_model, dataset_file, global_model, local_model, own_data, stored_path
+from .predictor import Predictor, choose_predictor, chosen_weights, require_fit, wanted_kind
+from .waiting import Notify, ignore
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -153,6 +162,25 @@ def open_predictor(
         )
 
 
+def training_counts(home: Home, found: Model) -> tuple[int, ...]:
+    """The training samples of each class in this home's dataset for a classifier; empty if it has none that fits."""
+    spec = own_module(found)
+    try:
+        if spec is None:
+            path = own_data(home, found)
+            return require_fit(load_shard(path, exact=False), path, found).train.histogram()
+        with open_recipe(home, found) as run:
+            if run.path is None:
+                return ()
+            if not spec.loads_data:  # saves starting the recipe
+                train = load_shard(run.path, exact=False).train
+                if train.class_names == (spec.class_names or numbered_classes(spec.classes)):
+                    return train.histogram()
+            return class_counts(run.learner.installation, run.path, run.config)
+    except DatasetError:
+        return ()
+
+
 def data_path(run: RecipeRun) -> Path:
     """The dataset of a run; raises `OperationError` if it has none."""
     if run.path is None:
@@ -195,3 +223,43 @@ def open_recipe(home: Home, found: Model) -> Iterator[RecipeRun]:
             yield RecipeRun(recipe_learner(replace(installation, state=copy, log=log), recipe), config, name, path)
         finally:
             stop_processes(log)
+
+
+def site_model_file(home: Home, task: str, which: str, notify: Notify) -> bytes:
+    """The described file of a model exactly as the site predicts with it, so with the site's class rates."""
+    with open_reader(home) as reader:
+        found = current_model(reader, task=task)
+    for caution in found.get("cautions", ()):
+        notify(caution)
+    if not found["defines_inputs"] and own_module(found) is None:
+        return recipe_file(home, found, which, notify)[1]
+    description = complete_description(found, (*DatasetStore.of(home).sets.files(), home.test_set))
+    content = with_description(Path(stored_path(found)).read_bytes(), description)
+    with open_predictor(home, found, None, None, notify, which=which) as predictor:
+        if warning := predictor.absent_classes_warning(f'which="{GLOBAL}"'):
+            notify(warning)
+        return predictor.personalised_file(content)
+
+
+def exported_kind(found: Model, which: str) -> str:
+    """The kind of model that `which` writes to a file. The local-only model must be asked for by name."""
+    kind = chosen_kind(found, which, ignore)
+    if which == BEST_MODEL and kind == LOCAL_ONLY:
+        raise OperationError(
+            "this site's best model is the local-only one, which was trained on its data alone and has no privacy "
+            f"noise: to export it, give --which {LOCAL_ONLY}"
+        )
+    return kind
+
+
+def recipe_file(home: Home, found: Model, which: str, notify: Notify) -> tuple[Model, bytes]:
+    """A model of a recipe with its own training loop, which has no personalisation, and its described file."""
+    kind = chosen_kind(found, which, notify)
+    if kind == LOCAL_ONLY:
+        stored, weights = local_model(home, found)
+        found = {**found, "applied": {"kind": kind, "id": stored.id, "round": stored.round, "class_rates": None}}
+    else:
+        found = global_model(home, found, notify) if kind == GLOBAL else found
+        weights = Path(stored_path(found)).read_bytes()
+    description = replace(complete_description(found, ()), id=content_id(weights), origin=origin_text(found))
+    return found, with_description(weights, description)

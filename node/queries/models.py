@@ -339,6 +339,9 @@ def _cautions(store: DatasetStore, files: SiteFiles) -> list[str]:
     if not profile_of(part.task).keeps_personal_model:
         return []
     compare = f"Compare the models with `bflnode model list --task {part.task.number}`."
+    if personal is not None and has_stopped_training(part.task) and _was_withdrawn(store, files):
+        file = f"data/own/{personal.task[:12]}*"
+        return [f"The personalised model may be from before a withdrawal: if it came from a backup, delete {file}."]
     if personal is not None and personal.round is None:
         return [f"This home does not record the round of its personalised model, which may be an early one. {compare}"]
     if personal is not None and (personal.round or 0) < part.round:

@@ -6,7 +6,9 @@ import numpy as np
 import pytest
 
 from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.models.forest import forest_outputs
 from bflnode.fl.scoring.comparison import compare, mean_comparison
+from bflnode.fl.scoring.evaluation import log_probabilities
 from bflnode.fl.serving import baseline
 from bflnode.fl.serving.baseline import fit_baseline, validation_folds
 from bflnode.node.api import comparison_text as text
@@ -77,3 +79,23 @@ def test_validation_keeps_a_persons_rows_together():
 def test_a_large_site_is_sampled_and_told(monkeypatch):
     monkeypatch.setattr(baseline, "MAX_CELLS", 23 * 400)
     assert fit_baseline(rows_of(2000, 0)).note == "boosting used 400 of 2,000 training rows"
+
+
+@pytest.mark.parametrize(("classes", "present"), [(1, [0]), (2, [0, 1]), (3, [0, 2]), (4, [0, 1, 3])])
+def test_stored_trees_predict_as_scikit_learn_does_even_at_their_thresholds(classes, present):
+    data = rows_of(700, 0, min(classes, 2))
+    labels = np.array(present)[(data.labels + (data.inputs[:, 0, 0, 0] > 1)) % len(present)]
+    data = replace(data, inputs=data.inputs[..., ::-1].copy(), labels=labels, class_names=tuple("abcd"[:classes]))
+    boosting = baseline._Boosting(data)
+    tensors = boosting.stored(8)
+    edges = tensors["columns.edges"].T[:, None, None].clip(max=9)
+    inputs = np.concatenate([data.inputs, edges, np.nextafter(edges, np.float32(-9))])
+
+    outputs = forest_outputs(tensors, inputs)
+
+    if classes == 1:
+        assert outputs == pytest.approx(boosting._outputs(inputs), abs=1)  # of values around a million
+    else:
+        expected = boosting._model.predict_proba(inputs[:, 0, 0, 1:])
+        assert np.exp(log_probabilities(outputs[:, present])) == pytest.approx(expected, abs=1e-6)
+        assert set(outputs.argmax(axis=1)) <= set(present)

@@ -62,7 +62,7 @@ async def test_updates_carry_the_last_rounding_error_and_every_command_decodes_t
     place, account = ("--home", homes[0].root), node.key.account.hex()
     read("model", "get", "--client", account, "--round", 3, "-o", tmp_path / "own", *place)
     assert (tmp_path / "own").read_bytes() == serialize(DecodedModel(LAYOUT, update, base))
-    assert read("model", "eval", *place)["has_memory"]
+    assert read("model", "eval", "--prior", *place)["has_memory"]
     sent = read("model", "get", "--client", account, "--round", 3, "--compressed", "-o", tmp_path / "sent", *place)
     assert (sent["id"], (tmp_path / "sent").read_bytes()) == (own.revealed.model.hex(), update)
     read("proof", "model", "--client", account, "--round", 3, "-o", tmp_path / "proof", *place)

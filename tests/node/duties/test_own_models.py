@@ -13,11 +13,13 @@ from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.fl.data.samples import load_shard
 from bflnode.node.data.datasets import uniform_histogram
+from bflnode.node.data.model_files import checked_model
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties.client import ClientWork
 from bflnode.node.privacy.outputs.personal_models import personal_memory
 from tests.contrib.test_recipe_sandbox import bubblewrap_obstacle
 from tests.fl.recipes.tiny import tiny_recipe
+from tests.node.command_line import read
 from tests.node.duties.test_recipes import never_reveal
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, learning_round, running, small_network, until_done
@@ -122,3 +124,10 @@ async def test_a_recipe_with_its_own_loop_gets_a_baseline_with_a_separate_state(
         metrics = json.loads((await by_command(nodes[0], "status", "--json")).stdout)["accuracy"]["metrics"]
         assert metrics["control"] == metrics["post"] != metrics["received"]  # both start from the initial model
         assert "local only" in (await by_command(nodes[0], "status")).output
+        await eventually((homes[0].own_models / f"{task.hex()}.scores").exists)
+    place = ("--task", "own", "--home", homes[0].root)
+    scores = {one["kind"]: one for one in read("model", "list", "--scores", *place)["scores"]}
+    assert scores["local-only"]["metrics"] == metrics["control"]
+    assert scores["global"]["metrics"] == read("model", "eval", "--which", "global", *place)["metrics"]
+    read("model", "get", "--which", "local-only", "-o", tmp_path / "local", *place)
+    assert checked_model((tmp_path / "local").read_bytes())[1].id == scores["local-only"]["id"]

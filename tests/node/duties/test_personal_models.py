@@ -23,8 +23,9 @@ from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
 from bflnode.fl.train.local import measure
 from bflnode.node.duties.client import training_job
+from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.workers.worker_protocol import TrainJob
-from tests.node.command_line import complaint, read, run
+from tests.node.command_line import read, run
 from tests.node.networks import eventually
 from tests.node.nodes import client_of, going, opened, running, settled_rounds, small_network, until, until_done
 
@@ -64,8 +65,7 @@ def replayed(node, method):
 
 
 def stored_model(home):
-    [path] = home.own_models.glob("*.personal")
-    return path
+    return stored_models(home, "personalised")[-1].path
 
 
 async def test_every_command_serves_the_measured_model_after_a_restart_and_pruning(tmp_path):
@@ -85,13 +85,13 @@ async def test_every_command_serves_the_measured_model_after_a_restart_and_pruni
     assert "regularised; image shifts on" in run("task", "show", 0, *place).output
     assert 0 in shard.train.histogram()
     assert stored_model(home).read_bytes() == MLP.dump(model.classifier)
-    assert read("model", "eval", *place)["loss"] == measured.loss == measure(model, shard.test).loss
+    assert read("model", "eval", "--prior", *place)["loss"] == measured.loss == measure(model, shard.test).loss
     assert read("model", "eval", "--no-memory", *place)["loss"] != measured.loss
     assert not read("model", "eval", "--cluster", 0, *place)["has_memory"]
 
     expected = torch.tensor(logits(model, shard.test.inputs)).softmax(1).float()
     np.savez(tmp_path / "new.npz", inputs=shard.test.inputs)
-    predictions = read("model", "predict", tmp_path / "new.npz", *place)["predictions"]
+    predictions = read("model", "predict", tmp_path / "new.npz", "--prior", *place)["predictions"]
     assert [one["probability"] for one in predictions] == pytest.approx(expected.amax(1).tolist(), abs=1e-4)
     read("model", "get", "--prior", "-o", tmp_path / "own.safetensors", *place)
     exported = bflnode.load_model(tmp_path / "own.safetensors")
@@ -100,7 +100,7 @@ async def test_every_command_serves_the_measured_model_after_a_restart_and_pruni
         with_classes(get_tensors(exported.classifier), exported.class_names, exported.class_names, MLP)
 
     stored_model(home).write_bytes(b"damaged")
-    assert "--no-memory uses the shared model" in complaint(run("model", "eval", *place), 1)
+    assert "--no-memory uses the shared model" in run("model", "eval", "--prior", *place).stderr
 
 
 @pytest.mark.parametrize("options", [{"agreed": {"local_training": "plain"}}, {"edition": 5}], ids=["set", "edition 5"])
@@ -116,7 +116,7 @@ async def test_compression_and_a_final_evaluation_round_do_not_change_the_served
     async with running(network(tmp_path, {"compression": "int8", "select": "loss"})) as nodes:
         await until_done(nodes)
         losses = [entry.post.loss for entry in nodes[0].journal.entries() if entry.post]
-    answer = read("model", "eval", "--home", nodes[0].home.root)
+    answer = read("model", "eval", "--prior", "--home", nodes[0].home.root)
     assert (answer["loss"], answer.get("has_missed_round")) == (losses[-1], None)
 
 
@@ -136,7 +136,7 @@ async def test_rejected_training_leaves_the_average_and_is_served_only_with_a_wa
         exclusions = [client_of(settled, nodes[0].key.account).exclusion for settled in settled_rounds(nodes[0])]
     assert exclusions == [Exclusion.NONE, Exclusion.OVERSIZED] * 2
     assert continued == [[], [".1"], [".1"], [".3"]]
-    warned = ["was rejected" in run("model", "eval", "--home", node.home.root).stderr for node in nodes]
+    warned = ["was rejected" in run("model", "eval", "--prior", "--home", node.home.root).stderr for node in nodes]
     assert warned == [True, False, False]
 
 

@@ -1,0 +1,187 @@
+"""Sites score their three models after a task, serve the best one, and say when a model is old, damaged or gone."""
+
+import shlex
+import shutil
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+import trio
+
+import bflnode
+from bflnode.fl.data.samples import as_float, load_shard
+from bflnode.node.config.home import Home
+from bflnode.node.diagnosis.data_faults import data_faults
+from bflnode.node.duties import client
+from bflnode.node.operations.local_models import own_data
+from bflnode.node.privacy.outputs.personal_models import stored_models
+from bflnode.node.rpc.methods import RpcMethods
+from tests.node.command_line import read, run
+from tests.node.networks import eventually
+from tests.node.nodes import DEADLINE_S, running, until_done
+from tests.node.pages.test_site import visitor
+
+pytestmark = pytest.mark.slow
+
+ROUNDS = 3
+
+LINEAR_TASK = "--set solver=gradient --set local_training=regularised --architecture linear --epsilon 0"
+
+
+def write_table(path, rows, seed):
+    """The risk is high at both ends of a symmetric column, so a linear model learns nothing."""
+    values = np.random.default_rng(seed).normal(size=rows // 2).round(2)
+    pairs = ((person, sign * value) for person, value in enumerate(values) for sign in (1, -1))
+    lines = (f"P{seed}-{person},{value},{'ill' if abs(value) > 0.7 else 'well'}\n" for person, value in pairs)
+    path.write_text("patient,a,outcome\n" + "".join(lines))
+
+
+async def scored(node, task=""):
+    """The node's final scores, once it has them."""
+    methods = RpcMethods(node, "")
+    with trio.fail_after(DEADLINE_S):
+        while True:
+            site = (await methods.call("model", {"task": task}))["site"]
+            if site["status"] not in ("training", "pending"):
+                return site
+            await trio.sleep(0.05)
+
+
+async def train(folder):
+    """Run the task at two sites, and copy east's models of round 1 to `backup`."""
+    (folder / "sites").mkdir()
+    write_table(folder / "sites" / "east.csv", 700, seed=1)
+    write_table(folder / "sites" / "west.csv", 150, seed=3)
+    write_table(folder / "new.csv", 20, seed=2)
+    settings = shlex.split(f"--outcome outcome --unit patient --rounds {ROUNDS} {LINEAR_TASK}")
+    made = run("testnet", "init", "--sites", folder / "sites", *settings, "-o", folder / "net")
+    assert made.exit_code == 0, made.output
+    home, keep = Home(folder / "net" / "east"), client.keep_personal_model
+
+    def keep_and_back_up(store, slot, *arguments):
+        keep(store, slot, *arguments)
+        if (store.home, slot.number) == (home, 1):
+            shutil.copytree(home.own_models, folder / "backup")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(client, "keep_personal_model", keep_and_back_up)
+        async with running([home, Home(folder / "net" / "west")]) as nodes:
+            await until_done(nodes)
+            await scored(nodes[0])
+            await eventually(lambda: len(stored_models(home, "personalised")) == 1)
+
+
+@pytest.fixture(scope="module")
+def trained(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("scored")
+    trio.run(train, folder)
+    return folder
+
+
+@pytest.fixture
+def home(trained, tmp_path, monkeypatch):
+    shutil.copytree(trained, tmp_path, dirs_exist_ok=True, ignore=shutil.ignore_patterns("*.sock"))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("BFLNODE_HOME", str(tmp_path / "net" / "east"))
+    read("data", "withdraw", "--confirm-list", "--yes")
+    return Home(tmp_path / "net" / "east")
+
+
+def predict(*options):
+    return read("model", "predict", "new.csv", *options)
+
+
+def refusal(*arguments):
+    result = run("model", *arguments)
+    assert result.exit_code, result.output
+    return result.stderr
+
+
+def identity(score):
+    return {key: score[key] for key in ("kind", "id", "round", "class_rates")}
+
+
+def test_each_score_belongs_to_the_model_that_its_command_gives(home):
+    scores = [one for one in read("model", "list", "--scores")["scores"] if "predict" in one["command"]]
+    test = load_shard(own_data(home, predict())).test
+    assert [one["kind"] for one in scores] == ["global", "personalised", "local-only"]
+    for score in scores:
+        predicted = read(*shlex.split(score["command"].replace("FILE", "new.csv"))[1:])
+        assert predicted["applied"] == identity(score)
+        assert read("model", "eval", "--which", score["kind"])["metrics"] == score["metrics"]
+        model = bflnode.load_model(home.root, which=score["kind"])
+        loss = torch.nn.functional.cross_entropy(model(torch.tensor(as_float(test.inputs))), torch.tensor(test.labels))
+        assert (loss.item(), score["id"] in model.origin) == (pytest.approx(score["metrics"]["loss"], abs=1e-5), True)
+
+
+def test_the_best_model_is_served_and_named_but_exported_only_by_name(home):
+    [local] = stored_models(home, "local-only")
+    told = run("model", "predict", "new.csv", "-o", "out.csv").stderr
+    assert f"applied: local-only model {local.id} of round {ROUNDS}" in Path("out.csv").read_text()
+    with visitor(home) as browser:
+        pages = [browser.get(address).text for address in ("/me", "/tasks/0")]
+    for text in told, run("model", "list").output, *pages:
+        assert "The local-only model is clearly better" in text
+        assert "no better than a constant prediction" in text
+    assert "give --which local-only" in refusal("get", "--which", "best", "-o", "model")
+    assert read("model", "get", "--prior", "-o", "model")["applied"]["kind"] == "personalised"
+    assert "chooses the model by itself" in refusal("predict", "new.csv", "--which", "global", "--cluster", 0)
+
+
+@pytest.mark.parametrize("kind", ["personalised", "local-only"])
+def test_one_changed_bit_is_refused_and_reported_by_doctor(home, kind):
+    [stored] = stored_models(home, kind)
+    content = bytearray(stored.path.read_bytes())
+    content[-4] ^= 1
+    stored.path.write_bytes(content)
+    assert "is damaged" in refusal("predict", "new.csv", "--which", kind)
+    assert [kind in fault.text for fault in data_faults(home) if fault.kind == "model"] == [True]
+    assert predict("--no-memory")["applied"]["kind"] == "shared"
+    stored.path.unlink()
+    assert predict()["applied"]["kind"] != kind
+
+
+async def test_an_early_backup_is_named_and_scored_again_for_the_owner_only(home):
+    shutil.rmtree(home.own_models)
+    assert "personalised model is missing" in predict()["cautions"][0]
+    shutil.copytree("backup", home.own_models)
+    early = predict()
+    assert f"from round 1, but the task has reached round {ROUNDS}" in early["cautions"][0]
+    async with running([home]) as [node]:
+        site = await scored(node)
+        public = await RpcMethods(node, "").call_for_others("model", {})
+    assert early["applied"] in map(identity, site["scores"])
+    assert (early["applied"]["round"], site["served"]) == (1, "local-only")
+    assert ("site" in public, public["cautions"], early["applied"]["id"] in str(public)) == (False, [], False)
+
+
+async def test_a_withdrawal_deletes_models_and_scores_and_prediction_says_so(home):
+    before = predict()["applied"]
+    await trio.to_thread.run_sync(read, "data", "withdraw", *(f"P1-{person}" for person in range(30)), "--yes")
+    assert list(home.own_models.iterdir()) == []
+    assert (predict()["applied"]["kind"], "A withdrawal has deleted" in predict()["cautions"][0]) == ("shared", True)
+    assert "no personalised model" in refusal("predict", "new.csv", "--which", "personalised")
+    async with running([home]) as [node]:
+        await scored(node)
+    assert (predict()["applied"]["kind"], predict()["applied"]["id"] == before["id"]) == ("local-only", False)
+    shutil.copytree("backup", home.own_models, dirs_exist_ok=True)
+    assert "from before a withdrawal" in predict()["cautions"][0]
+
+
+def test_the_old_home_of_a_continued_chain_predicts_as_before_until_a_withdrawal(home):
+    before = predict()
+    read("found", "--continue", "--founders", "east", "-o", "east.consent", "--yes")
+    read("found", "--continue", "east.consent", "-o", "continued.json")
+    previous = Home(Path(read("join", "continued.json", "--yes")["previous_home"]))
+    assert predict("--home", previous.root)["predictions"] == before["predictions"]
+
+    async def start():
+        async with running([home]):
+            pass
+
+    previous.own_models.unlink()  # as after a continuation by version 0.5.0
+    trio.run(start)
+    assert predict("--home", previous.root)["applied"] == before["applied"]
+    read("data", "withdraw", "P1-0", "--yes")
+    assert [*previous.own_models.iterdir(), *previous.rounds.glob("control-*")] == []

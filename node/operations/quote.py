@@ -38,6 +38,8 @@ class Plan(learning_types.Publishing):
     edition: int
     privacy: str
     method: NotRequired[str]
+    training: NotRequired[str]
+    """The resolved training settings; empty if sites take no gradient steps."""
     visibility: NotRequired[str]
     """The visibility of a participant's updates to other members."""
     waiting: NotRequired[str]
@@ -82,7 +84,7 @@ def plan_text(plan: Plan) -> str:
                 (f"  {short(account)}", f"has committed epsilon {spent['agreed_epsilon']:.3g} to other tasks")
                 for account, spent in list(plan.get("spent", {}).items())[:SHOWN_CANDIDATES]
             ),
-            *((name, plan.get(name)) for name in ("method", "visibility") if plan.get(name)),
+            *((name, plan.get(name)) for name in ("method", "training", "visibility") if plan.get(name)),
             ("privacy", plan["privacy"] or "none: datasets that require differential privacy will not take part"),
         ]
     )

@@ -19,7 +19,7 @@ from bflnode.node.config.settings import Storage, load_configuration
 from bflnode.node.formatting import short, tokens_text
 from bflnode.node.privacy.guarantee import privacy_text
 from bflnode.node.queries.reader import Reader
-from bflnode.node.task_profile import profile_of
+from bflnode.node.task_profile import profile_of, training_text
 from bflnode.node.tasks.builder import unsupported_setting
 from bflnode.node.tasks.conflicts import missing_rule
 from bflnode.node.tasks.notes import participation_notes, publishing_notes, selection_notes, task_notes, visibility_text
@@ -27,6 +27,7 @@ from bflnode.node.tasks.publish import Draft, waiting_text
 from bflnode.node.tasks.sizing import footprint
 
 from .quote import Plan
+from .training_review import training_notes
 from .unconfirmed import is_unconfirmed
 
 
@@ -87,6 +88,7 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
     yield from task_notes(specification, terms, manifest)
     yield from participation_notes(manifest)
     yield from publishing_notes(specification, terms)
+    yield from training_notes(order, rules_of(reader.edition()["edition"]))
     yield from selection_notes(terms, rules_of(reader.edition()["edition"]))
     profile = profile_of(order.body)
     if profile.offers_shared_noise:
@@ -126,6 +128,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         "model_label": order.model.label,
         "notes": list(_notes(reader, order)),
         "method": profile.label,
+        "training": training_text(specification, terms_in_force(terms, rules_of(edition))),
         "defines_inputs": profile.defines_inputs,
         "visibility": visibility_text(terms),
         "rounds": specification.rounds,

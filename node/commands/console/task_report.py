@@ -5,13 +5,13 @@ from typing import Any
 
 import click
 
-from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.node.api import learning_types
 from bflnode.node.api.record_text import setting_facts
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_names import named_account
 from bflnode.node.formatting import duration, moment, plain_tokens, task_label
 from bflnode.node.operations.quote import BY_CLUSTERS, PARTS, Plan, plan_text
+from bflnode.node.operations.training_review import training_facts
 
 from .measures import class_list
 from .members import Labels
@@ -114,11 +114,7 @@ def _status_text(answer: learning_types.Task) -> str:
 
 def _method_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str, object]]:
     found: list[tuple[str, object]] = [("method", "gradient steps" if answer["trains_locally"] else answer["rule"])]
-    terms, strategy = answer["terms"] or {}, STRATEGIES.get(answer["specification"].get("rule", "").replace("_", "-"))
-    if strategy is not None and strategy.has_prior and terms.get("local_training") == "regularised":
-        found.append(("local training", f"regularised; image shifts {terms.get('image_shifts', 'auto')}"))
-    if steps := terms.get("min_steps"):
-        found.append(("min_steps", f"{steps} per round; small sites add epochs"))
+    found += training_facts(answer)
     if (compression := (answer["terms"] or {}).get("compression", "none")) != "none" and answer["terms"]:
         found.append(("compression", f"{compression}, {size_text(answer['terms']['compressed_bytes'])} per update"))
     found.append(("update screening", answer.get("screen", "off")))

@@ -107,6 +107,7 @@ def task_result(
     from bflnode.node.operations.local_models import recipe_cautions
 
     from .analysis_output import FileRequest
+    from .class_rates import announce_rates, export_command
     from .models import copy_model, export_model
 
     if terms and figures is None:
@@ -157,6 +158,7 @@ def task_result(
         if as_json or caution not in proven["proven"].get("cautions", ()):
             click.echo(f"? {caution}", err=True)
     answer = {**found, "status": status, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
+    answer |= announce_rates(found, command=export_command(found))
     emit(answer | {key: proven[key] for key in ANCHOR_KEYS}, as_json, _render_result)
 
 

@@ -97,7 +97,8 @@ def settings(row: str, encoder: str) -> dict[str, Any]:
     if method == "epsilon-2":
         columns = {"text": "text", "target": "label"} if encoder == "minilm" else {}
         return {"task": {"encoder": encoder, "epsilon": 2.0, "training": training, **columns}}
-    own = {"methods": [{"name": method}], "training": {"epochs": 5, **training}}
+    entry = {"name": method} | ({"local_training": "plain"} if method == "local" else {})
+    own = {"methods": [entry], "training": {"epochs": 5, **training}}
     return {"encoder": encoder, "chain": {"use": "never"}, **own}
 
 

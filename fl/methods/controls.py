@@ -6,7 +6,7 @@ from torch import nn
 
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.tensors.weights import Tensors
-from bflnode.fl.train.fitting import Fit, Work
+from bflnode.fl.train.fitting import Fit, Work, together
 from bflnode.fl.train.personal import MovingAverage
 from bflnode.fl.train.settings import REGULARISED, SiteTraining, TrainingOptions
 from bflnode.fl.train.site_round import SiteRound
@@ -56,7 +56,8 @@ class LocalOnly(TrainingOptions, Method):
             losses = yield Fit(classifier, site.data, site.config)
             return Update(sent=NOTHING, kept=get_tensors(classifier), model=classifier, loss=losses[-1])
         average = stripped(AVERAGE, local.kept)
-        outcome = yield from site.work(classifier, start, MovingAverage(average) if average else None)
+        # Not yielded: in a stack with other clients' models, the last bits would differ from a node's.
+        (outcome,) = together([site.work(classifier, start, MovingAverage(average) if average else None)])
         kept = merged(outcome.trained, prefixed(AVERAGE, outcome.average))
         return Update(sent=NOTHING, kept=kept, model=outcome.model, loss=outcome.losses[-1])
 

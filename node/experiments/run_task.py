@@ -40,7 +40,9 @@ def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSet
     }
     settings = settings.model_copy(update=own)
     check_settings(settings)
-    return settings
+    rules = rules_of(experiment.edition)
+    # Older ledgers omit that default from the terms, and stored runs must keep their heads.
+    return with_default_steps(settings, rules) if rules.keeps_minimum_steps else settings
 
 
 def entry_options(experiment: Experiment, entry: MethodEntry, *, is_tabular: bool) -> TrainingOptions:

@@ -15,7 +15,7 @@ ALPHA = 1.0
 """A mild label skew: with a strong one, a site has so few classes that it needs no partners."""
 
 LEARNING_RATE_MICRO = 10_000
-"""Five rounds on thirty samples are only 25 steps, too few for the default learning rate."""
+"""Five rounds on thirty samples are only 100 steps, so the demo raises the learning rate."""
 
 COMPATIBLE_OPTIONS = frozenset(
     {"rounds", "seed", "faulty", "screen", "pay", "reward", "election", "control", "base_port"}

@@ -46,7 +46,8 @@ def last_rounds(folder):
 
 
 def entries(names):
-    return [{"name": name} for name in names]
+    """The baseline's long first round would outlast all other methods together."""
+    return [{"name": name} | ({"warm_up": False} if name == "local" else {}) for name in names]
 
 
 @pytest.mark.slow

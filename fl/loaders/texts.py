@@ -85,7 +85,8 @@ def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
     mapping_file = options.table.answers or answers_beside(path)
     mapping = read_mapping_file(mapping_file, is_needed=options.table.answers is not None)
     answers = parse_answers(mapping, mapping_file)
-    table = read_table(path, replace(answers.reading, keep_all_rows=True), options.progress)
+    names = tuple(answers.column.get(name) or name for name in (options.text, options.table.target))
+    table = read_table(path, replace(answers.reading, keep_all_rows=True, known_names=names), options.progress)
     text, target = _columns(table, options, answers)
     # Questions about a column concern its numbers and dates, which are not parsed here.
     doubts = tuple(doubt for doubt in table.doubts if doubt.column is None or table.has(f"{doubt.column} (2)"))

@@ -43,7 +43,8 @@ def read_flagged_rows(
     """
     mapping_file = answers_beside(path)
     answers = parse_answers(read_mapping_file(mapping_file, is_needed=False), mapping_file)
-    table = read_table(path, replace(answers.reading, for_prediction=True), progress)
+    names = (answers.column.get(column) or column, *keep) if column else ()
+    table = read_table(path, replace(answers.reading, for_prediction=True, known_names=names), progress)
     name = column or (table.columns[0].name if len(table.columns) == 1 else DEFAULT_COLUMN)
     name = answers.column.get(name) or name
     if not column and not table.has(name):

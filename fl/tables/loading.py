@@ -159,7 +159,7 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
     unused = {*earlier.column, *earlier.factor, *earlier.offset, *earlier.value} - used
     own, earlier = _without_columns(own, unused), _without_columns(earlier, unused)
     reading = replace(own.after(earlier).reading, for_prediction=True, stored_units=schema.version == 1)
-    table = read_table(path, reading, progress)
+    table = read_table(path, replace(reading, known_names=known_columns(schema, own.after(earlier))), progress)
     # Columns that are called otherwise here than in the earlier table are looked for again.
     here = {
         name: column
@@ -224,9 +224,7 @@ def _draft(
     try:
         draft = drafted(without_left_out(site.table, site.answers), options.target, cuts, names, options=options.draft)
     except DatasetError as error:
-        # A table that was misread as a whole lacks the column for that reason.
-        doubts = [f"{doubt.question} {doubt.remedy}" for doubt in site.table.doubts if doubt.column is None]
-        raise DatasetError(". ".join([str(error), *doubts])) from error
+        raise DatasetError(_with_doubts(str(error), site.table)) from error
     own = replace(site.answers, column={}, factor={}, offset={}, value={})
     if own != site.answers:
         text = "%s: the mapping keys column, factor, offset and value have no effect on a drafted schema"
@@ -249,15 +247,30 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
         reading = replace(answers.reading, max_columns=MAX_DRAFT_COLUMNS, stored_units=False if is_for_draft else None)
     else:
         reading = replace(answers.reading, stored_units=options.schema.version == 1)
+    reading = replace(reading, known_names=known_columns(options.schema, answers, options.unit, options.target))
     whole = (options.shared_read or SharedRead(progress)).second(path, reading)
     if unit := options.unit or answers.unit:
         try:
             column = whole.column(unit)
         except DatasetError as error:
-            raise DatasetError(f"{error}. Correct --unit, or `unit` in {place}") from error
+            raise DatasetError(_with_doubts(f"{error}. Correct --unit, or `unit` in {place}", whole)) from error
         units = hash_identifiers(column, answers.reading.missing_in(column.name) or ())
         whole = replace(whole, unit=column.name, units=units)
     return SiteTable(whole, 0, answers, text)
+
+
+def known_columns(schema: Schema | None, answers: Answers, *named: str) -> tuple[str, ...]:
+    """The names that a file's header should have, by the schema, the column mapping and the command's options."""
+    shared = (
+        [] if schema is None else [schema.target, *(one.name for one in (*schema.columns, *schema.outcome_columns))]
+    )
+    return tuple(filter(None, (*(answers.column.get(name, name) for name in shared), answers.unit, *named)))
+
+
+def _with_doubts(message: str, table: Table) -> str:
+    """A table that was misread as a whole lacks a column for that reason."""
+    doubts = [f"{doubt.question} {doubt.remedy}" for doubt in table.doubts if doubt.column is None]
+    return ". ".join([message, *doubts])
 
 
 def _without_columns(answers: Answers, names: Container[str]) -> Answers:

@@ -2,13 +2,14 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import chain, islice, tee
 
 from bflnode.fl.tables.values.cells import Cell, as_text, is_missing, is_missing_word, is_number, is_word
 from bflnode.fl.tables.values.numerals import is_limit
 from bflnode.fl.tables.values.table import Doubt, Reading, Remarks, UnreadableTable
 
+from .headers import SAMPLE_ROWS, LaterHeaders, is_underline, name_keys, odd_name_places
 from .records import Row, end_of, every_row, filled_cells, records_among, shown
 
 HEAD_ROWS = 1000
@@ -24,9 +25,11 @@ class Layout:
 
     Attributes:
         names: one a column, empty where the header has none.
+        header: the file's own row of names; empty without one.
     """
 
     names: tuple[str, ...]
+    header: tuple[Cell, ...] = field(default=(), compare=False)
 
     @property
     def width(self) -> int:
@@ -81,6 +84,8 @@ def laid_out(
     ends = Counter(end_of(row) for _, row in head).most_common()
     width = max(end for end, count in ends if count == ends[0][1])
     keep_all = reading.keep_all_rows or reading.for_prediction
+    if header is None:
+        header = _known_header(head, width, reading.known_names)
     first = 0 if keep_all and header == 0 else _header_index(head, width, header)
     if first:
         remarks.notes.append(f"Left out above the table: {shown(chain.from_iterable(row for _, row in head[:first]))}")
@@ -91,7 +96,7 @@ def laid_out(
     if header == 0 or (header is None and not _has_names(top, body)):
         if header is None:
             question = f"Row {number} has values instead of names ({shown(top)}). Is the header missing?"
-            remedy = 'names = ["age", …] with a name for each column; or header = 3 if the names are in row 3'
+            remedy = f'names = ["age", …] with a name for each column; or header = {number} if that row has the names'
             remarks.doubts.append(Doubt(None, question, remedy))
         remarks.structure.skipped += head[:first]
         width = max(width, used)
@@ -99,16 +104,19 @@ def laid_out(
         if unfiltered is not None:
             return layout, every_row(islice(unfiltered, number - 1 if first else 0, None), (), width, remarks)
         return layout, records_among(chain(head[first:], filled), (), width, usual_cells, remarks, keep_all=keep_all)
+    if body and body[0][0] == number + 1 and is_underline(body[0][1]):
+        number, _ = body.pop(0)
+        remarks.notes.append("Left out the row of dashes below the header.")
     if may_have_row_names and _has_row_names(top, body, width):
         remarks.notes.append("The header has no cell for the first column, which is read as R's row names.")
         top = ["", *top]
     top = top[: max(end_of(top), used)]
-    layout = Layout(_named(reading, tuple(map(as_text, top))))
+    layout = Layout(_named(reading, tuple(map(as_text, top))), tuple(top))
     if unfiltered is not None:
         if body and body[0][0] == number + 1 and _has_units([row for _, row in body[:4]]):
             remarks.structure.row_notes[0] = "the row may hold units of measurement"
         return layout, every_row(islice(unfiltered, number, None), top, layout.width, remarks)
-    if body and not keep_all and _has_units([row for _, row in body[:4]]):
+    if body and not keep_all and _has_units([row for _, row in body[:4]]) and not _is_reordered(top, body[0]):
         remarks.structure.skipped.append(body[0])
         remarks.notes.append(f"Left out the row of units below the header: {shown(body.pop(0)[1])}")
     return layout, records_among(chain(body, filled), top, layout.width, usual_cells, remarks, keep_all=keep_all)
@@ -153,12 +161,44 @@ def _header_index(head: list[Row], width: int, header: int | None) -> int:
     return next(full, 0)
 
 
+def _known_header(head: list[Row], width: int, names: Sequence[str]) -> int | None:
+    """The number of the row that has two known names, or the only one. No record may stand above it."""
+    if not (known := name_keys(names)):
+        return None
+    for number, row in head[_header_index(head, width, None) :][:SAMPLE_ROWS]:
+        if found := known & name_keys(row):
+            return number if len(found) >= min(2, len(known)) else None
+        if any(map(is_number, row)):
+            break
+    return None
+
+
+def _is_reordered(top: Sequence[Cell], row: Row) -> bool:
+    """After an export without records, the second header stands where units would."""
+    return LaterHeaders(top).is_reordered(row[1])
+
+
+def _records_below(top: Sequence[Cell], body: list[Row]) -> list[Sequence[Cell]]:
+    """The rows that would be records if `top` were the header."""
+    later, records = LaterHeaders(top), []
+    for _, row in body:
+        has_name = later.may_be_header(row)
+        if is_underline(row) or (has_name and later.is_repeated(row)):
+            continue
+        if has_name and later.is_reordered(row):
+            break
+        records.append(row)
+    return records
+
+
 def _has_names(top: Sequence[Cell], body: list[Row]) -> bool:
     """Whether a row holds names instead of values."""
     places = [place for place, cell in enumerate(top) if cell != ""]
     words = {place for place in places if is_word(top[place])}
-    below = [row for _, row in body if list(row) != list(top)]
+    below = _records_below(top, body)
     words |= _sodium_places(top, words, below[:4])
+    if len(words) < len(places):
+        words |= odd_name_places(top, below)
     if len(words) == len(places):
         again = [place for place in places if any(place < len(row) and row[place] == top[place] for row in below)]
         return len(again) <= len(places) / 2

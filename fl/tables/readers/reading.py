@@ -96,6 +96,7 @@ class SharedRead:
             kept is not None
             and kept.path == path
             and kept.reading == replace(reading, stored_units=None, max_columns=kept.reading.max_columns)
+            and (not reading.known_names or any(map(kept.has, reading.known_names)))
             and kept.structure.other_units is None
             and not kept.structure.lacks_formats
             and len(kept.columns) <= reading.max_columns

@@ -7,6 +7,8 @@ from itertools import pairwise
 from bflnode.fl.tables.values.cells import Cell, is_number, plain
 from bflnode.fl.tables.values.table import Doubt, Remarks, UnreadableTable
 
+from .headers import LEADING_CELLS, LaterHeaders, is_underline
+
 FOOT_ROWS = 30
 """Rows at the end among which remarks are looked for."""
 
@@ -63,6 +65,30 @@ def summary_word(cells: Sequence[Cell]) -> str:
     return first if isinstance(first, str) and first.strip().casefold().rstrip(":") in _SUMMARY_WORDS else ""
 
 
+def _without_headers(rows: Iterable[Row], header: Sequence[Cell], remarks: Remarks) -> Iterator[Row]:
+    """Skip repeated headers with their underlines, and refuse a header with another column order."""
+    later = LaterHeaders(header)
+    has_no_name = later.spellings.isdisjoint
+    repeated, below_header = 0, 0
+    for row in rows:
+        number, cells = row
+        if number == below_header and is_underline(cells):
+            continue
+        if has_no_name(cells[:LEADING_CELLS]) or not later.may_be_header(cells):
+            yield row
+        elif later.is_repeated(cells):
+            repeated, below_header = repeated + 1, number + 1
+        elif later.is_reordered(cells):
+            raise UnreadableTable(
+                f"has a second header in row {number}, with the columns in another order ({shown(cells)} instead of "
+                f"{shown(header)}): export all parts with the same columns in the same order"
+            )
+        else:
+            yield row
+    if repeated:
+        remarks.notes.append(f"Left out {repeated} repeated header rows.")
+
+
 def records_among(
     rows: Iterable[Row],
     header: Sequence[Cell],
@@ -83,21 +109,17 @@ def records_among(
         keep_all: whether rows that look like totals or footers are records too.
 
     Raises:
-        UnreadableTable: a row has more cells than there are columns.
+        UnreadableTable: a row has more cells than there are columns, or is a header with another column order.
     """
-    header = list(header)
-    repeated, records, sums, short = 0, 0, list[int](), list[int]()
+    records, sums, short = 0, list[int](), list[int]()
     tail: deque[Row] = deque()
-    for number, row in rows:
+    for number, row in _without_headers(rows, header, remarks):
         cells = row
         if len(cells) != width:
             cells = _fitted(number, cells, width)
             if len(row) < width:
                 short.append(number)
         first = cells[0]
-        if header and first == header[0] and list(cells) == header:
-            repeated += 1
-            continue
         is_total = isinstance(first, str) and first.casefold().rstrip(":") in TOTALS
         if is_total and not keep_all and filled_cells(cells) < usual_cells:
             remarks.structure.skipped.append((number, cells))
@@ -109,8 +131,6 @@ def records_among(
         if len(tail) > FOOT_ROWS:
             records += 1
             yield tail.popleft()
-    if repeated:
-        remarks.notes.append(f"Left out {repeated} repeated header rows.")
     if sums:
         remarks.notes.append(f"Left out {len(sums)} rows of totals, the first in row {sums[0]}.")
     while not keep_all and (size := _foot_size(tail, usual_cells, remarks)):
@@ -132,9 +152,9 @@ def every_row(rows: Iterable[Row], header: Sequence[Cell], width: int, remarks: 
     Repeated headers and blank lines are not rows. In a single column, though, a blank line before the last row is a
     missing value.
     """
-    header, index, blank, repeated = list(header), 0, 0, 0
+    index, blank = 0, 0
     notes = remarks.structure.row_notes
-    for number, row in rows:
+    for number, row in _without_headers(rows, header if width > 1 else (), remarks):
         if not row or (len(row) == 1 < width and not str(row[0]).strip()):
             blank += width == 1
             continue
@@ -144,9 +164,6 @@ def every_row(rows: Iterable[Row], header: Sequence[Cell], width: int, remarks: 
             yield earlier, [""]
         blank = 0
         cells = row if len(row) == width else _fitted(number, row, width)
-        if width > 1 and list(cells) == header:
-            repeated += 1
-            continue
         if cells.count("") == width:
             notes[index] = _EMPTY_NOTE
         elif width > 1 and summary_word(cells):
@@ -157,8 +174,6 @@ def every_row(rows: Iterable[Row], header: Sequence[Cell], width: int, remarks: 
             notes[index] = "the row has fewer cells than the header"
         index += 1
         yield number, cells
-    if repeated:
-        remarks.notes.append(f"Left out {repeated} repeated header rows.")
 
 
 def _fitted(number: int, cells: Sequence[Cell], width: int) -> Sequence[Cell]:

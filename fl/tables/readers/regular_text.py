@@ -8,6 +8,7 @@ reports all errors.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import reduce
 from itertools import chain, islice, repeat
 from typing import Any
 
@@ -21,6 +22,7 @@ from bflnode.fl.tables.values.table import Reading, Remarks, UnreadableTable
 
 from .delimited import DelimitedText
 from .gathering import GatheredColumn, gather_encoded
+from .headers import LEADING_CELLS, LaterHeaders, is_underline
 from .layout import HEAD_ROWS, Layout, laid_out
 from .limits import MAX_LINE_BYTES
 from .records import FOOT_ROWS, USUAL_SHORT, Row, summary_word
@@ -91,6 +93,7 @@ def _split(text: DelimitedText, reading: Reading, remarks: Remarks) -> RegularTe
     _require(sum(0 < len(row) < layout.width for row in head + tail) <= USUAL_SHORT * len(records))
     _require(len(body) >= layout.width and all(extra.unique().to_pylist() == [""] for extra in body[layout.width :]))
     _require_records(body, above=head[: records[0][0] - 1])
+    _require_no_header(body, layout.header)
 
     columns = []
     for place in range(layout.width):
@@ -179,6 +182,22 @@ def _require_records(body: Sequence[Any], above: Sequence[Sequence[Cell]]) -> No
         _require(not compute.any(compute.is_in(cells, headings)).as_py())
         words = cells.filter(compute.invert(compute.match_substring_regex(cells, "[0-9]"))).unique()
         _require(not any(summary_word([word]) for word in _strings(words)))
+
+
+def _require_no_header(body: Sequence[Any], header: Sequence[Cell]) -> None:
+    """Reject a body with a later header, or with the underline of one that ends the head."""
+    _require(not is_underline([column[0].as_py() for column in body]))
+    later = LaterHeaders(header)
+    spellings = pa.array(list(later.spellings), pa.string())
+    has_name = reduce(compute.or_, (compute.is_in(column, spellings) for column in body[:LEADING_CELLS]))
+    if not compute.any(has_name).as_py():
+        return
+    # Values may be spelled like their column, as "smoker" is.
+    for batch in pa.table(body, list(map(str, range(len(body))))).filter(has_name).to_batches():
+        rows = zip(*map(_strings, batch.columns), strict=True)
+        _require(
+            not any(later.is_repeated(row) or later.is_reordered(row) for row in filter(later.may_be_header, rows))
+        )
 
 
 def _first_filled_cells(body: Sequence[Any]) -> Iterator[Any]:

@@ -215,6 +215,7 @@ class Reading:
             when it meets a schema of either version.
         max_columns: the limit on columns.
         quoting: `double` if double quotes enclose cells, as in CSV; `none` if they are ordinary characters.
+        known_names: columns that the schema or the command names. A row that has them is the header.
     """
 
     encoding: str | None = None
@@ -233,6 +234,7 @@ class Reading:
     stored_units: bool | None = None
     max_columns: int = MAX_COLUMNS
     quoting: str | None = None
+    known_names: tuple[str, ...] = field(default=(), compare=False)
 
     def missing_in(self, name: str) -> tuple[str, ...] | None:
         """Return the missing-value codes stated for a column, here or for an earlier file."""

@@ -16,7 +16,7 @@ from bflnode.fl.data.splitting import held_out
 from bflnode.fl.dp.former_people import Former
 from bflnode.fl.dp.linkage import linked_rows
 from bflnode.fl.dp.people import People
-from bflnode.fl.tables.loading import read_mapping_file
+from bflnode.fl.tables.loading import UNKNOWN, TableOptions, known_columns, read_mapping_file
 from bflnode.fl.tables.readers.reading import SharedRead
 from bflnode.fl.tables.schemas.mapping import answers_beside, parse_answers
 from bflnode.fl.tables.schemas.translation import without_left_out
@@ -116,7 +116,9 @@ def datasets_text(names: Sequence[str], conjunction: str = "and") -> str:
     return f"datasets {', '.join(names[:-1])} {conjunction} {names[-1]}" if names[1:] else f"dataset {names[0]}"
 
 
-def source_table(path: Path | None, mapping: Path | None, shared_read: SharedRead | None = None) -> Table | None:
+def source_table(
+    path: Path | None, mapping: Path | None, shared_read: SharedRead | None = None, options: TableOptions = UNKNOWN
+) -> Table | None:
     """A file with all its columns, without the rows that its column mapping leaves out.
 
     None if it cannot be read; importing it then gives the reason.
@@ -126,7 +128,9 @@ def source_table(path: Path | None, mapping: Path | None, shared_read: SharedRea
     place = mapping or answers_beside(path)
     try:
         answers = parse_answers(read_mapping_file(place, is_needed=False), place)
-        table = without_left_out((shared_read or SharedRead()).first(path, answers.reading), answers)
+        names = known_columns(options.schema, answers, options.unit, options.target)
+        reading = replace(answers.reading, known_names=names)
+        table = without_left_out((shared_read or SharedRead()).first(path, reading), answers)
     except DatasetError:
         return None
     return replace(table, unit=answers.unit) if table.rows else None

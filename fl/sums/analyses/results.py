@@ -179,6 +179,8 @@ class GroupEstimate(TypedDict):
 
     label: str
     rows: int
+    name: NotRequired[str]
+    """A site's name as a member, in a node's response."""
     coef: float
     se: float
     coef_low: float

@@ -102,7 +102,7 @@ def source_people(relatives: Relatives, name: str, source: Source) -> People:
     if not relatives.others(name):
         return People(path=path)
     if kind == TABLE:
-        return People(table=source_table(path, source.table.answers, source.table.shared_read), path=path)
+        return People(table=source_table(path, source.table.answers, source.table.shared_read, source.table), path=path)
     return People(table=source_table(source.labels.table, None), path=path)
 
 

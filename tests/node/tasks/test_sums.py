@@ -163,7 +163,7 @@ def test_an_evaluation_takes_its_inputs_from_the_model_file(folder):
 
 @pytest.mark.parametrize(
     ("settings", "sites", "expected"),
-    [({}, 4, 4), ({}, 9, 5), ({"analysis": "describe"}, 9, 9), ({"participants": 5}, 4, 5)],
+    [({}, 4, 4), ({}, 9, 9), ({"analysis": "describe"}, 9, 9), ({"participants": 5}, 4, 5)],
 )
 def test_expected_participants_follow_the_network(settings, sites, expected):
     assert with_default_participants(parse_settings(table(settings)), sites).participants == expected

@@ -6,6 +6,7 @@ Units are those of `chain_types`. Accuracies range from 0 to 1.
 from collections.abc import Sequence
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
+from .attendance_types import Attendance, SiteCounts
 from .selection_types import Selection
 from .site_model_types import AppliedModel, SiteModels
 
@@ -254,6 +255,7 @@ class Task(TaskDetails):
     """A task, and what taking part in it would pay this node."""
 
     prospect: Prospect | None
+    attendance: NotRequired[Attendance]
 
 
 class Manifest(TypedDict):
@@ -282,6 +284,7 @@ class Publishing(TypedDict):
     sites: int
     """The number of members that are expected to have data."""
     candidates: list[Candidate]
+    counts: NotRequired[SiteCounts]
 
 
 # Learning rounds

@@ -52,7 +52,7 @@ from bflnode.node.formatting import SHORT_ID
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, public_json
 from bflnode.node.privacy.outputs.final_scores import site_task
-from bflnode.node.runtime.member_names import MemberNames, founders_of
+from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state.journal import Journal, RoundEntry
 from bflnode.node.state.participation import task_notes
@@ -72,7 +72,7 @@ from .manifests import manifest_json
 from .references import by_prefix, completed_id, find_account, find_task
 from .selection import best_cautions, best_result, result_origin
 from .tasks import (
-    expected_sites,
+    Roster,
     expelled_accounts,
     latest_entry,
     participation,
@@ -376,7 +376,11 @@ class Inspector:
         """
         task = self.resolve_task(reference)
         details = task_json(self._state, task, self._sources.blobs)
-        return {**details, "prospect": prospect_json(self._state, task, self.account_id)}
+        prospect = prospect_json(self._state, task, self.account_id)
+        return {**details, "prospect": prospect, "attendance": self._roster().attendance(task)}
+
+    def _roster(self) -> Roster:
+        return Roster.of(self._sources.state, self._store.genesis, self._sources.home)
 
     def manifest(self, task: str = "") -> learning_types.Manifest:
         """A task's manifest.
@@ -389,10 +393,10 @@ class Inspector:
     def publishing(self, architecture: str, class_names: str = "") -> learning_types.Publishing:
         """What publishing a task costs now, and who has such data; names of classes are separated by commas."""
         names = tuple(class_names.split(",")) if class_names else ()
-        state, genesis, home = self._sources.state, self._store.genesis, self._sources.home
-        founders = founders_of(home) if home is not None and genesis.tasks else []
-        sites = expected_sites(state, genesis, {member.account: member.rows for member in founders})
-        return publishing(state, self.account_id, architecture, names, sites)
+        counts = self._roster().counts()
+        found = publishing(self._sources.state, self.account_id, architecture, names, counts["sites"])
+        found["counts"] = counts
+        return found
 
     def result(self, task: str = "", number: str = "") -> learning_types.Result:
         """The global model of a published task's learning round, by default the last settled one, and its file if here.

@@ -27,7 +27,7 @@ from bflnode.node.data.datasets import DataSets
 from bflnode.node.formatting import SHORT_ID
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.owner.overview import privacy_status
-from bflnode.node.queries.analyses import locate_analysis
+from bflnode.node.queries.analyses import locate_analysis, with_site_names
 from bflnode.node.queries.dispatch import INSPECTIONS, bind
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.manifests import known_model
@@ -406,7 +406,8 @@ class RpcMethods:
     async def analysis(self, task: str = "") -> analysis_types.AnalysisInfo:
         """The result of an analysis, fetched from peers if it is not here."""
         owner, settled = await self._in_turn(lambda: locate_analysis(self._inspector, task))
-        return await fetched_analysis(self._node, owner, settled, RESULT_PATIENCE_S, self._reading)
+        found = await fetched_analysis(self._node, owner, settled, RESULT_PATIENCE_S, self._reading)
+        return await self._in_turn(lambda: with_site_names(self._inspector, found))
 
     async def _fetch(self, found: learning_types.Model) -> None:
         """Have a model that isn't here sent by peers, as far as that is quick, and note where its file is."""

@@ -17,7 +17,7 @@ from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, content_id, with_description
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks.analysis_version import with_analysis_version
-from bflnode.node.tasks.builder import with_default_participants
+from bflnode.node.tasks.builder import with_network_defaults
 from bflnode.node.tasks.conflicts import missing_rule
 from bflnode.node.tasks.publish import Draft, build_draft
 from bflnode.node.tasks.recipe_task import RecipeSite
@@ -29,6 +29,7 @@ from .code_access import require_code_access
 from .errors import ArgumentError, OperationError
 from .propensity import with_propensity_models
 from .results import fetch_result
+from .review import site_counts
 from .waiting import Notify, ignore
 
 NEW_SCHEMA = (
@@ -71,10 +72,9 @@ def draft_task(
         rules = rules_of(chain["edition"])
         network = reader.publishing(architecture=settings.architecture)
         validators = network["validators"]
-        # A node before version 0.5 sends no estimate.
-        sites = network.get("sites") or max([validators, *(task["clients"] for task in reader.tasks())])
+        counts = site_counts(reader, network)
         settings = with_propensity_models(reader, settings, notify)
-    settings = with_default_participants(settings, sites)
+    settings = with_network_defaults(settings, counts)
     if not is_dry_run and (missing := missing_rule(settings, rules, ["has_manifests"])):
         raise OperationError(missing.obstacle)
     if settings.evaluate and settings.initial != settings.evaluate:

@@ -43,6 +43,10 @@ class Plan(learning_types.Publishing):
     visibility: NotRequired[str]
     """The visibility of a participant's updates to other members."""
     waiting: NotRequired[str]
+    start: NotRequired[str]
+    """A sentence on the number of members that the task waits for."""
+    candidate_names: NotRequired[dict[str, str]]
+    """The names of the candidates that have one, by account."""
     download_bytes: NotRequired[int]
     """A validator's download volume per learning round, with the expected participants."""
     disk_bytes: NotRequired[int]
@@ -79,15 +83,16 @@ def plan_text(plan: Plan) -> str:
             *([("", plan["waiting"])] if "waiting" in plan else []),
             ("files", f"{size_text(plan['files_bytes'])}, for {plan['validators']} validators to fetch"),
             *_footprint_facts(plan),
-            ("candidates", _candidates(plan["candidates"])),
+            ("candidates", _candidates(plan)),
             *(
-                (f"  {short(account)}", f"has committed epsilon {spent['agreed_epsilon']:.3g} to other tasks")
+                (f"  {_name(plan, account)}", f"has committed epsilon {spent['agreed_epsilon']:.3g} to other tasks")
                 for account, spent in list(plan.get("spent", {}).items())[:SHOWN_CANDIDATES]
             ),
             *((name, plan.get(name)) for name in ("method", "training", "visibility") if plan.get(name)),
             ("privacy", plan["privacy"] or "none: datasets that require differential privacy will not take part"),
         ]
     )
+    lines += [plan["start"]] if "start" in plan else []
     lines.append("Each site decides by its own policy and privacy budget (epsilon 4 by default), which are not public.")
     if plan.get("unprotected_files"):
         lines.append(unprotected_text(plan))
@@ -118,8 +123,12 @@ def _part(plan: Plan, amount: int) -> str:
     return f"{100 * amount // max(1, plan['escrow'])} %"
 
 
-def _candidates(candidates: list[learning_types.Candidate]) -> str:
-    if not candidates:
+def _name(plan: Plan, account: str) -> str:
+    return printable(plan.get("candidate_names", {}).get(account) or short(account))
+
+
+def _candidates(plan: Plan) -> str:
+    if not (candidates := plan["candidates"]):
         return "no account has registered matching data on this chain yet; members may still have some"
-    shown = (f"{short(entry['account'])} ({entry['samples']} samples)" for entry in candidates[:SHOWN_CANDIDATES])
+    shown = (f"{_name(plan, entry['account'])} ({entry['samples']} samples)" for entry in candidates[:SHOWN_CANDIDATES])
     return f"{len(candidates)} accounts have registered matching data: {', '.join(shown)}"

@@ -12,8 +12,10 @@ from bflnode.consensus.rounds.publication import price_factor
 from bflnode.fl.formulas.plan import Plan as AnalysisPlan
 from bflnode.fl.formulas.text import plan_lines
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
+from bflnode.node.api.attendance_types import SiteCounts, start_text
 from bflnode.node.api.errors import RpcError
-from bflnode.node.api.learning_types import OPEN, Task
+from bflnode.node.api.learning_types import OPEN, Publishing, Task
+from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Storage, load_configuration
 from bflnode.node.formatting import short, tokens_text
@@ -34,6 +36,8 @@ from .unconfirmed import is_unconfirmed
 def review_draft(reader: Reader, home: Home, order: Draft) -> Plan:
     """The cost, conditions and warnings of publishing a task from this home now."""
     plan = plan_for(reader, order, load_configuration(home).storage.keep_rounds)
+    candidates = {one["account"] for one in plan["candidates"]}
+    plan["candidate_names"] = {account: name for name, account in known_names(home).items() if account in candidates}
     if not is_resumed(reader, home, order) and (equal := equal_open_task(reader, order.body)):
         plan["notes"].append(duplicate_warning(equal))
     return plan
@@ -101,6 +105,15 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
             yield f"Warning: the network has {members} members. If more than {sites} have data, raise participants."
 
 
+def site_counts(reader: Reader, network: Publishing) -> SiteCounts:
+    """The network's size. A node of version 0.5 only estimates the active sites, and an earlier one sends nothing."""
+    if "counts" in network:
+        return network["counts"]
+    active = network.get("sites") or max([network["validators"], *(task["clients"] for task in reader.tasks())])
+    members = _member_count(reader)
+    return {"members": members, "sites": max(members, active), "active_sites": active}
+
+
 def _member_count(reader: Reader) -> int:
     """The accounts include the founding task's treasury, which is no member."""
     try:
@@ -121,6 +134,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
     manifest, profile = order.model.manifest, profile_of(order.body)
     files = task_files(specification, terms)
     needs = footprint(specification, terms, specification.clients_start, keep_rounds)
+    members, wait_ms = site_counts(reader, found)["members"], specification.deadlines.registration_ms
     plan: Plan = {
         "name": specification.name,
         "architecture": specification.architecture,
@@ -145,6 +159,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         "kept_rounds": needs.kept_rounds,
         "edition": edition,
         "privacy": privacy_text(terms_in_force(terms, rules_of(edition)), specification.clients_max),
+        "start": start_text(specification.clients_start, specification.clients_min, members, wait_ms),
         "waiting": waiting_text(order.body, rules_of(edition)),
         "spent": {one: spent for one in accounts if (spent := reader.account(reference=one).get("privacy"))},
         "unprotected_files": [name for name in files if name not in (INITIAL_MODEL, "manifest", "plan")],

@@ -1,7 +1,9 @@
 """The method `analysis`: finds an analysis' last successful round, and its files on this node."""
 
 from bflnode.consensus.chain.task import SettledRound, Task, TaskStatus
+from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.lightclient.proof_file import analysis_files
+from bflnode.consensus.store.membership import current_key
 from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.errors import InspectionError
@@ -15,7 +17,19 @@ from .inspector import Inspector
 
 def analysis(inspector: Inspector, task: str = "") -> AnalysisInfo:
     """The result of an analysis, or how far it is. Raises as `locate_analysis`."""
-    return stored_analysis(inspector.sources.blobs, *locate_analysis(inspector, task))
+    return with_site_names(inspector, stored_analysis(inspector.sources.blobs, *locate_analysis(inspector, task)))
+
+
+def with_site_names(inspector: Inspector, found: AnalysisInfo) -> AnalysisInfo:
+    """Add each named member's name to its own estimates, in place. Their labels stay those that a proof gives."""
+    compared = [each for one in (found, *found.get("analyses", ())) for each in one.get("per_site", ())]
+    names = {account: name for name, account in inspector.names().items()} if compared else {}
+    heirs = (current_key(inspector.sources.state, parse_account(account)) for account in found["cohort"])
+    by_label = {f"site {number}": names.get(account_text(heir)) for number, heir in enumerate(heirs, 1)}
+    for estimate in (own for one in compared for own in one["estimates"]):
+        if name := by_label.get(estimate["label"]):
+            estimate["name"] = name
+    return found
 
 
 def locate_analysis(inspector: Inspector, task: str) -> tuple[Task, SettledRound | None]:

@@ -5,8 +5,8 @@ What belongs here: JSON of tasks and participants. Finding a task by its name is
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
-from functools import cache, partial
+from dataclasses import dataclass, replace
+from functools import cache, lru_cache, partial
 from typing import cast
 
 from bflnode.consensus.chain.genesis import Genesis
@@ -15,7 +15,7 @@ from bflnode.consensus.chain.terms import Election, screen_of
 from bflnode.consensus.chain.transaction import ActionKind
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
-from bflnode.consensus.codec.types import AccountId, Hash
+from bflnode.consensus.codec.types import AccountId, ChainId, Hash
 from bflnode.consensus.economy.payment import net_round_pay
 from bflnode.consensus.economy.reputation import POINT, settled_rounds, standing
 from bflnode.consensus.economy.scheduling import open_tasks
@@ -28,11 +28,14 @@ from bflnode.consensus.store.task_tables import MAX_OPEN_TASKS, VALUATIONS
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.models.architectures import UnknownArchitecture, architecture
 from bflnode.node.api import chain_types, learning_types
+from bflnode.node.api.attendance_types import Attendance, SiteCounts, start_text
 from bflnode.node.api.task_kinds import analysis_key, consequences, kind_keys
+from bflnode.node.config.home import Home
 from bflnode.node.formatting import plain_tokens
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
+from bflnode.node.runtime.member_names import founders_of
 from bflnode.node.state.journal import RoundEntry
-from bflnode.node.state.participation import awaited_sites
+from bflnode.node.state.participation import JOINABLE, awaited_sites, registration_refusal
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 
@@ -235,6 +238,74 @@ def publishing(
         "sites": sites,
         "candidates": [{"account": account_text(key), "samples": count} for key, count in sorted(samples.items())],
     }
+
+
+@dataclass(frozen=True, slots=True)
+class Roster:
+    """A network's members. `declared_rows` has the founders' dataset sizes for the founding task."""
+
+    state: StateReader
+    genesis: Genesis
+    declared_rows: Mapping[AccountId, int]
+
+    @classmethod
+    def of(cls, state: StateReader, genesis: Genesis, home: Home | None) -> "Roster":
+        """With the founders' statements from a home's genesis file."""
+        return cls(state, genesis, _declared_rows(home, genesis.chain_id) if home is not None and genesis.tasks else {})
+
+    def members(self) -> set[AccountId]:
+        """The voting members; on a chain that votes by stake, the validators."""
+        return set(voting_members(self.state) or current_validators(self.state).accounts)
+
+    def sites(self) -> set[AccountId]:
+        """The members, except founders that declared no data and have registered none since."""
+        without_data = {current_key(self.state, account) for account, rows in self.declared_rows.items() if not rows}
+        for task in all_tasks(self.state) if without_data else ():
+            without_data -= {current_key(self.state, one.account) for one in registrations(self.state, task.id)}
+        return self.members() - without_data
+
+    def counts(self) -> SiteCounts:
+        """Earlier tasks never lower `sites`. They raise it where sites without a vote take part, such as guests."""
+        seen = expected_sites(self.state, self.genesis, self.declared_rows)
+        sites = max(len(self.sites()), seen)
+        has_history = any(map(_has_ended_a_round, all_tasks(self.state)))
+        return {"members": len(self.members()), "sites": sites, "active_sites": seen if has_history else sites}
+
+    def attendance(self, task: Task) -> Attendance:
+        """Who is missing from a task: before its start the awaited sites, and after a round the absent ones."""
+        found: Attendance = {"start": "", "awaited": [], "absent": []}
+        entries = [(current_key(self.state, one.account), one) for one in registrations(self.state, task.id)]
+        if _has_ended_a_round(task):
+            contributors = {account for account, entry in entries if entry.included}
+            contributors = contributors or {account for account, _ in entries}  # an evaluation counts no rounds
+            expected = self.sites() - self._added_after(task)
+            found["absent"] = sorted(map(account_text, expected - contributors))
+        elif task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION):
+            missing = self.sites() - {account for account, entry in entries if not entry.is_leaving}
+            eligible = (account for account in missing if not registration_refusal(self.state, task, account))
+            found["awaited"] = sorted(map(account_text, eligible))
+            fewest, wait_ms = task.specification.clients_min, task.specification.deadlines.registration_ms
+            wanted = fewest if task.is_extended else task.specification.clients_start
+            found["start"] = start_text(wanted, fewest, len(self.members()), wait_ms)
+        return found
+
+    def _added_after(self, task: Task) -> set[AccountId]:
+        """The members that joined the network too late for a task that has ended."""
+        if task.status in JOINABLE:
+            return set()
+        later = (record for _, record in DECISIONS.scan(self.state) if record.time_ms > task.header_ms)
+        actions = (action for record in later for action in record.actions)
+        return {current_key(self.state, one.account) for one in actions if one.kind is ActionKind.ADD_MEMBER}
+
+
+def _has_ended_a_round(task: Task) -> bool:
+    return task.round > 1 or task.status in (TaskStatus.VALUING, TaskStatus.DONE)
+
+
+@lru_cache(maxsize=1)
+def _declared_rows(home: Home, _chain: ChainId) -> Mapping[AccountId, int]:
+    """Cached, because waiting commands ask for their task twice a second."""
+    return {member.account: member.rows for member in founders_of(home)}
 
 
 def expected_sites(state: StateReader, genesis: Genesis, declared_rows: Mapping[AccountId, int]) -> int:

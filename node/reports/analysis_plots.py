@@ -276,7 +276,8 @@ def _specifications(analyses: Sequence[Findings]) -> list[str]:
 
 def _estimate_row(estimate: Mapping[str, Any], role: str, *, has_p: bool = True) -> ForestRow:
     counts = ["" if estimate["rows"] is None else f"{estimate['rows']:,}"]
-    return ForestRow(estimate["label"], estimate, "", role, counts, p_text(estimate["p"]) if has_p else "")
+    label = estimate.get("name", estimate["label"])
+    return ForestRow(label, estimate, "", role, counts, p_text(estimate["p"]) if has_p else "")
 
 
 def _heterogeneity_text(spread: Mapping[str, Any]) -> str:

@@ -79,7 +79,9 @@ def report_sections(found: Findings, *, with_figures: bool = False, terms: Seque
     for section in results:
         own = {stem: figure for stem, figure in figures.items() if figure.analysis == section.label}
         sections.append(replace(section, figures=own))
-    if any(section.findings.get("per_site") for section in results) and (accounts := _site_accounts(found)):
+    compared = (one for section in results for one in section.findings.get("per_site", ()))
+    has_unnamed = any("name" not in own for one in compared for own in one["estimates"])
+    if has_unnamed and (accounts := _site_accounts(found)):
         sections.append(Section("Accounts of the sites", found, facts=accounts))
     return sections
 

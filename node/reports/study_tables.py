@@ -158,7 +158,13 @@ def _comparison_tables(compared: Sequence[Comparison], title: str, name: str) ->
     is_ratio = any(own["ratio"] is not None for one in compared for own in one["estimates"])
     estimates = [(one["term"], own) for one in compared for own in one["estimates"]]
     rows = [
-        [term, own["label"], f"{own['rows']:,}", *effect_texts(own, is_ratio=is_ratio), p_text(own["p"])]
+        [
+            term,
+            own.get("name", own["label"]),
+            f"{own['rows']:,}",
+            *effect_texts(own, is_ratio=is_ratio),
+            p_text(own["p"]),
+        ]
         for term, own in estimates
     ]
     group = next((one["by"] for one in compared), None) or "site"
@@ -171,8 +177,10 @@ def _comparison_tables(compared: Sequence[Comparison], title: str, name: str) ->
         ]
         for term, one in tests
     ]
+    has_names = any("name" in own for _, own in estimates)
+    records = [{"term": term, **own, **({"name": own.get("name")} if has_names else {})} for term, own in estimates]
     return [
-        ResultTable(title, headings, rows, name, [{"term": term, **own} for term, own in estimates]),
+        ResultTable(title, headings, rows, name, records),
         ResultTable(
             f"Heterogeneity by {group}",
             ["term", "Q", "df", "p", "I²", "τ²"],

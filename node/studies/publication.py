@@ -125,7 +125,7 @@ class Request:
         found = reader.task(reference=sent["id"])
         self.report(
             f"Published task {found['name']} (number {found['number']}) for {tokens_text(plan['cost'])}. Unspent "
-            "escrow is refunded."
+            f"escrow is refunded. {plan['start']}"
         )
         return found
 

@@ -99,6 +99,8 @@ class PublishedTask(ABC):
             elif isinstance(found := outcome(reader, task), str):
                 line = found
             else:
+                if "attendance" in task and (absent := task["attendance"]["absent"]):
+                    self._report(f"Warning: the result lacks the data{self._named(absent)}, which took no part.")
                 return found
             if not reader.is_running:
                 raise UnreachableError(
@@ -122,6 +124,8 @@ class PublishedTask(ABC):
         if task["status"] == "registration":
             joined = {one["account"] for one in task["participants"] if not one["is_leaving"]}
             sites = task["cohort"] or [one["account"] for one in reader.decisions()["members"]]
+            if "attendance" in task and task["attendance"]["start"]:
+                sites = task["attendance"]["awaited"]
             others = self._named([account for account in sites if account not in joined])
             command = f"bflnode task approve {self.number}{self._approval_flags(task)}"
             needed = task["specification"]["clients_start"]

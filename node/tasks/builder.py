@@ -43,6 +43,7 @@ from bflnode.consensus.chain.terms import (
 )
 from bflnode.consensus.codec.keys import parse_account
 from bflnode.consensus.codec.types import MAX_CLIENTS, TOKEN, BlobId, Hash
+from bflnode.node.api.attendance_types import SiteCounts
 from bflnode.node.config.home import HomeError
 from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.aggregation_jobs import choice_value
@@ -53,6 +54,9 @@ from .task_file import MICRO, MILLI, PERCENT, STANDARD_TASK, TERM_FIELDS, TaskSe
 
 MOST_PARTICIPANTS = STANDARD_TASK.clients_max
 """Default of `max_participants`, unless more participants are expected."""
+
+MOST_COUNTED_SITES = 5
+"""The default minimum of an unmasked task counts no more sites: in a large network, few may have the task's data."""
 
 AS_ONE_MODEL: Mapping[str, Any] = {
     "weighting": Weighting.SAMPLES,
@@ -179,12 +183,32 @@ def default_minimum(participants: int) -> int:
 
 
 def with_default_participants(settings: TaskSettings, sites: int) -> TaskSettings:
-    """The settings for a network of so many sites. No task expects more, and a masked one expects them all."""
+    """The settings for a network of so many sites, all of which a task expects by default."""
     if settings.is_given("participants"):
         return settings
-    expected = sites if settings.needs_all_updates else min(sites, settings.participants)
-    expected = min(max(expected, settings.min_participants or 1), settings.max_participants or MAX_CLIENTS)
+    expected = min(max(sites, settings.min_participants or 1), settings.max_participants or MAX_CLIENTS)
     return settings.model_copy(update={"participants": expected})
+
+
+def with_network_defaults(settings: TaskSettings, counts: SiteCounts) -> TaskSettings:
+    """The settings of a published task, which waits for all sites, but is not blocked by those that never take part.
+
+    After the registration time it needs two thirds of the active sites, and an analysis needs them all.
+    """
+    if settings.is_given("participants"):
+        return settings
+    is_shared = max(counts["members"], counts["sites"]) > 1
+    floor = settings.min_participants or (2 if is_shared else 1)
+    settings = with_default_participants(settings, max(counts["sites"], floor))
+    active = counts["active_sites"]
+    if settings.needs_all_updates:
+        floor = settings.min_cohort
+    else:
+        active = min(active, MOST_COUNTED_SITES)
+    if settings.min_participants or settings.participants <= active or settings.participants < floor:
+        return settings
+    fewest = max(floor, active if settings.analysis else default_minimum(active))
+    return settings.model_copy(update={"min_participants": fewest})
 
 
 def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:

@@ -124,7 +124,7 @@ def _sum_notes(specification: TaskSpecification, terms: Terms) -> Iterator[str]:
     elif fewest < expected:
         yield (
             f"The task may start with only {fewest} of {expected} sites, and none can join after its first round: "
-            f"min_participants = {expected} waits for all."
+            f"with participants = {expected}, min_participants = {expected} waits for all."
         )
 
 

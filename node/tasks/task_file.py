@@ -607,6 +607,8 @@ class Order(TaskSettings):
     @model_validator(mode="after")
     def _minimum(self) -> Self:
         if self.min_participants is not None and self.min_participants > self.participants:
+            if not self.is_given("participants"):
+                raise ValueError(f"min_participants may be above participants: over {self.participants}, set both")
             raise ValueError(f"min_participants is above participants, {self.participants}: change one of them")
         return self
 

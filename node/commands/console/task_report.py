@@ -66,6 +66,7 @@ def render_task(
             *(("note", label.in_text(remark)) for remark in answer.get("remarks", ())),
             *expulsion_facts(expelled, label),
             *([("waiting for", awaited)] if awaited else []),
+            *_attendance_facts(answer, label),
             *([("model", answer.get("model_label", answer["architecture"]))] if answer["has_model"] else []),
             *(selection_facts(answer["selection"]) if "selection" in answer else ()),
             *query,
@@ -95,6 +96,17 @@ def render_task(
         empty="no participant has registered yet",
     )
     print_pooled_rounds(answer.get("selection"), answer["clients"])
+
+
+def _attendance_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str, object]]:
+    if (found := answer.get("attendance")) is None:  # a node before version 0.6
+        return []
+    lines = {
+        "start": found["start"],
+        "not registered yet": ", ".join(sorted(map(label, found["awaited"]))),
+        "took no part": ", ".join(sorted(map(label, found["absent"]))),
+    }
+    return [(name, text) for name, text in lines.items() if text]
 
 
 def expulsion_facts(accounts: Sequence[str], label: Labels) -> list[tuple[str, object]]:

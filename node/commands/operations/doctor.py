@@ -56,7 +56,7 @@ def doctor(addresses: tuple[str, ...], home: "Home", as_json: bool) -> None:
             for check in checks
         ],
     }
-    emit(answer, as_json, _render)
+    emit(answer, as_json, lambda _: _render(answer, home, information))
     if not is_well:
         click.get_current_context().exit(FAILURE)
 
@@ -78,13 +78,28 @@ def _ask_running(
         return client.net_info(), client.health(), client.status()["trainer"]
 
 
-def _render(answer: dict[str, Any]) -> None:
+def _render(answer: dict[str, Any], home: "Home", network: "chain_types.Network | None") -> None:
+    from bflnode.node.config.account_names import account_label, known_names, with_names
+
+    names = known_names(home)
+    peers = network["peers"] if network else []
+    members = {
+        one["node_id"]: account_label(one["account"], names) for one in peers if one["account"] in names.values()
+    }
+
+    def shown(text: str) -> str:
+        """Commands in backticks keep their ids, because a name may need quoting."""
+        parts = with_home(text).split("`")
+        parts[::2] = [with_names(part, names) for part in parts[::2]]
+        return printable("`".join(parts))
+
     subject = None
     for check in answer["checks"]:
         if check["subject"] != subject:
             subject = check["subject"]
-            click.echo(printable(subject))
-        click.echo(f"  {MARKS[check['verdict']]}{check['check']}: {printable(with_home(check['text']))}")
+            member = members.get(subject.rpartition("/")[2])
+            click.echo(printable(f"{member} ({subject})") if member else shown(subject))
+        click.echo(f"  {MARKS[check['verdict']]}{check['check']}: {shown(check['text'])}")
         if check["advice"]:
-            click.echo(f"            -> {printable(with_home(check['advice']))}")
+            click.echo(f"            -> {shown(check['advice'])}")
     click.echo("no check failed" if answer["ok"] else "some checks failed: see the lines marked FAILED")

@@ -9,6 +9,7 @@ import click
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import ENDED
 from bflnode.node.api.selection_types import BEST, NO_REPORTS, Selection, selection_facts
+from bflnode.node.commands.console.members import Labels, labels_of
 from bflnode.node.commands.console.options import (
     NOT_READY,
     VERIFICATION_FAILED,
@@ -104,6 +105,7 @@ def task_result(
     An analysis has no model: its result is printed, and the proof reproduces that table. If the analysis failed, the
     command says why and exits with code 1. --csv and --figures write files for all analyses of a plan that finished.
     """
+    from bflnode.node.config.account_names import with_names
     from bflnode.node.operations.local_models import recipe_cautions
 
     from .analysis_output import FileRequest
@@ -130,6 +132,9 @@ def task_result(
         if wait:
             _wait_for_end(reader, reference)
             selection = reader.task(reference=reference).get("selection")
+        label = labels_of(reader, home)
+        if absent := _absent(reader.task(reference=reference)):
+            click.echo(printable(f"? Members that took no part: {label.listed(absent)}."), err=True)
         if selection and not selection["trains"]:
             _evaluation_result(reader.task(reference=reference), as_json)
             return
@@ -156,10 +161,16 @@ def task_result(
     found["cautions"] = [*found.get("cautions", ()), *recipe_cautions(home, found, found["task"])]
     for caution in found["cautions"]:
         if as_json or caution not in proven["proven"].get("cautions", ()):
-            click.echo(f"? {caution}", err=True)
+            click.echo(printable(f"? {with_names(caution, label.names)}"), err=True)
     answer = {**found, "status": status, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
     answer |= announce_rates(found, command=export_command(found))
-    emit(answer | {key: proven[key] for key in ANCHOR_KEYS}, as_json, _render_result)
+    answer["absent"] = absent
+    emit(answer | {key: proven[key] for key in ANCHOR_KEYS}, as_json, lambda shown: _render_result(shown, label))
+
+
+def _absent(task: "learning_types.Task") -> list[str]:
+    """The members that took no part; a node before version 0.6 does not say."""
+    return task["attendance"]["absent"] if "attendance" in task else []
 
 
 def _chosen_round(selection: "Selection | None", wants_best: bool) -> str:
@@ -186,6 +197,7 @@ def _evaluation_result(task: "learning_types.Task", as_json: bool) -> None:
     if selection["best"] is None:
         raise CommandError(f"task {task['name']} has ended with {NO_REPORTS}")
     answer = {"task": task["id"], "task_name": task["name"], "metric": selection["metric"], **selection["best"]}
+    answer["absent"] = _absent(task)
     emit(answer, as_json, lambda _: facts([("model", answer["model"]), *selection_facts(selection)[1:]]))
 
 
@@ -216,6 +228,7 @@ def _analysis_result(
             if output or start or (isinstance(error, CommandError) and error.code == VERIFICATION_FAILED):
                 raise
             click.echo(f"no proof was written: {error}", err=True)
+    answer["absent"] = _absent(reader.task(reference=task))
     answer["files"] = [str(path) for path in request.write(folders)]
     if as_json or found["status"] == "finished" or found.get("analyses"):
         emit(answer, as_json, lambda _: show_analysis(found))
@@ -267,10 +280,10 @@ def wait_for_result(reader: "Reader", reference: str, number: str = "") -> "lear
     return fetch_result(reader, reference, number, notify)
 
 
-def _render_result(answer: dict[str, Any]) -> None:
+def _render_result(answer: dict[str, Any], label: Labels) -> None:
     from bflnode.node.commands.proofs.proof_report import proven_facts
 
-    facts(proven_facts("result", answer["proven"]))
+    facts(proven_facts("result", {**answer["proven"], "requester": label.with_id(answer["proven"]["requester"])}))
     click.echo(f"wrote {answer['output']}, and the proof {answer['proof']}; anybody can verify them with")
     show_check_command(answer["proof"], answer, "--model", answer["output"])
 

@@ -214,8 +214,10 @@ def task_publish(
         elif not as_json:
             for line in ([unprotected_text(plan)] if plan["unprotected_files"] else []) + plan["notes"]:
                 click.echo(line, err=True)
+            click.echo(plan["start"], err=True)
         sent = publish_draft(reader, home, order, wait_s=wait_seconds(wait), notify=notify)
         answer = {**sent, "task": wait_for_acceptance(reader, sent["id"], notify)} if wait else {**sent}
+    answer["start"] = plan["start"]
     answer |= {"notes": plan["notes"]} if plan["notes"] else {}
     if options["approve"]:
         _emit_and_approve(answer, home, as_json, yes=yes, **approval)

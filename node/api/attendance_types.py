@@ -1,0 +1,36 @@
+"""The sites that a task expects, awaits or lacks, in responses and as text."""
+
+from typing import TypedDict
+
+from bflnode.node.formatting import duration
+
+
+class SiteCounts(TypedDict):
+    """The size of a network, from which a task gets its default numbers of participants."""
+
+    members: int
+    sites: int
+    """The members that may have data, or the participants of a larger task."""
+    active_sites: int
+    """An estimate of the sites that will take part, by the tasks that have run."""
+
+
+class Attendance(TypedDict):
+    """The members that are missing from a task, by account."""
+
+    start: str
+    """The condition for the first round; empty once it has started."""
+    awaited: list[str]
+    """Before the first round, the members that have not registered."""
+    absent: list[str]
+    """After it, the members that have contributed to no round."""
+
+
+def start_text(expected: int, fewest: int, members: int, registration_ms: int) -> str:
+    """A sentence on the number of members that a task waits for; `members` is 0 if it is unknown."""
+    network = f"{members} member{'s' * (members != 1)}"
+    awaited = f"{expected} of {network}" if expected <= members else f"{expected} sites"
+    if 0 < members < expected:
+        awaited += f" (the network has {network})"
+    later = f"; after {duration(registration_ms)} it starts with {fewest}" if fewest < expected else ""
+    return f"The task waits for {awaited}{later}."

@@ -14,8 +14,12 @@ from .evaluation import evaluation_of, log_probabilities
 MIN_UNITS = 20
 """With fewer test samples or persons, the standard error of a difference is itself too uncertain."""
 
-MIN_STANDARD_ERRORS = 1.28
-"""The lead that counts as clear: a one-sided test at the 10 % level."""
+MIN_STANDARD_ERRORS = 0.84
+"""The lead that counts as clear: a one-sided test at the 20 % level. Keeping a worse model costs more than a needless
+change between similar ones. Chosen with `benchmarks.served_model` on seeds 11 to 18."""
+
+INFORMATIVE_STANDARD_ERRORS = 1.28
+"""The lead over the majority class that shows that a model has learnt something: the 10 % level."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,5 +86,5 @@ def is_uninformative(outputs: Outputs, truth: NDArray[Any], constant: Sequence[f
     model, guess = evaluation_of(outputs, truth), evaluation_of(constants, truth)
     majority = float(np.bincount(truth).max()) / len(truth)
     standard_error = sqrt(majority * (1 - majority) / len(truth))
-    is_more_accurate = model.accuracy > majority + MIN_STANDARD_ERRORS * standard_error
+    is_more_accurate = model.accuracy > majority + INFORMATIVE_STANDARD_ERRORS * standard_error
     return not is_more_accurate and model.loss >= (1 - NEGLIGIBLE) * guess.loss

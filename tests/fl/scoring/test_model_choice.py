@@ -1,0 +1,45 @@
+"""The choice among a site's models, and the test against a constant prediction."""
+
+import numpy as np
+import pytest
+from scipy.stats import ttest_rel
+from sklearn.metrics import brier_score_loss
+
+from bflnode.fl.scoring.model_choice import Errors, choose_model, is_uninformative
+
+LABELS = (np.arange(100) < 10).astype(int)
+PRIOR = np.log([0.9, 0.1])
+
+
+def test_a_classifiers_errors_are_brier_scores():
+    risks = np.linspace(0.9, 0.01, 100)
+    errors = Errors.of(np.log(np.column_stack([1 - risks, risks])), LABELS)
+
+    assert errors.losses.mean() == pytest.approx(2 * brier_score_loss(LABELS, risks))
+
+
+def test_the_default_is_left_when_the_paired_statistic_exceeds_the_threshold():
+    pairs = np.random.default_rng(0).random((100, 2, 50))
+
+    chosen = [choose_model({"own": Errors(own), "other": Errors(other)}, "own") for own, other in pairs]
+
+    assert chosen == np.where(ttest_rel(pairs[:, 0], pairs[:, 1], axis=1).statistic > 0.84, "other", "own").tolist()
+
+
+@pytest.mark.parametrize(
+    ("loss", "accuracy", "persons", "expected"),
+    [(0.5, 0.8, 20, "other"), (0.5, 0.8, 19, "own"), (0.5, 0.79, 20, "own"), (0.995, 0.8, 20, "own")],
+)
+def test_a_change_needs_enough_persons_the_same_accuracy_and_a_real_lead(loss, accuracy, persons, expected):
+    errors = {"own": Errors(np.ones(40), 0.8), "other": Errors(np.full(40, loss), accuracy)}
+
+    assert choose_model(errors, "own", np.arange(40) % persons) == expected
+
+
+def test_the_best_of_two_better_models_wins():
+    assert choose_model({name: Errors(np.full(20, 3.0 - at)) for at, name in enumerate("abc")}, "a") == "c"
+
+
+@pytest.mark.parametrize(("signal", "expected"), [(0, True), (-1, True), (1, False)])
+def test_useful_risks_are_informative_even_if_the_rare_class_is_never_predicted(signal, expected):
+    assert is_uninformative(PRIOR + signal * np.eye(2)[LABELS], LABELS, PRIOR) == expected

@@ -79,11 +79,11 @@ class ClassRates:
         return np.array(np.log(self.values) - np.log(assumed.values), dtype=np.float32)
 
     def text(self, names: Sequence[str] = ()) -> str:
-        """Such as `the given class rates (no 95 %, yes 5 %)`."""
+        """Such as `the given class rates (no: 95 %, yes: 5 %)`."""
         label = _LABELS[self.source]
         if self.source == EQUAL or not 0 < len(names) <= _SHOWN_CLASSES:
             return label
-        shares = (f"{name} {100 * rate:.3g} %" for name, rate in zip(names, self.values, strict=True))
+        shares = (f"{name}: {100 * rate:.3g} %" for name, rate in zip(names, self.values, strict=True))
         return f"{label} ({', '.join(shares)})"
 
 

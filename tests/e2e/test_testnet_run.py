@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from bflnode.node.formatting import percent
 from bflnode.node.testnets.processes import launcher_client
 from tests.e2e.network import DEADLINE_S, Network, checks, command, eventually, run_program
 
@@ -51,6 +52,11 @@ def test_the_demo_beats_a_trained_baseline_catches_a_faulty_node_and_has_a_resul
     home, model = str(kept / "node0"), tmp_path / "result.safetensors"
     run_program("task", "result", "digits", "--home", home, "-o", str(model))
     assert model.exists()
+    assert list(report["models"]) == ["node0", "node1", "node2", "node3"]
+    scores = report["models"]["node0"]["scores"]
+    assert [one["kind"] for one in scores] == ["global", "global", "personalised", "local-only"]
+    assert all(one["command"] in text for one in scores)
+    assert " ".join(percent(one["metrics"]["accuracy"]) for one in scores) in " ".join(text.split())
     assert json.loads(run_program("queue", "--home", home, "--json"))["queue"]
 
 

@@ -29,7 +29,7 @@ def test_a_loaded_model_follows_bayes_rule_outside_its_state_dict(rates, caplog)
 
     assert risk(model) == pytest.approx(3 / (3 + 9))
     assert serialize({name.partition(".")[2]: one.numpy() for name, one in model.state_dict().items()}) == WEIGHTS
-    assert (model.class_rates.text(NAMES), caplog.messages) == ("the given class rates (no 90 %, yes 10 %)", [])
+    assert (model.class_rates.text(NAMES), caplog.messages) == ("the given class rates (no: 90 %, yes: 10 %)", [])
 
 
 @pytest.mark.parametrize(("rates", "warnings"), [(None, 1), ("equal", 0)])

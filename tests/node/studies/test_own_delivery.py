@@ -59,13 +59,15 @@ def test(trained, tmp_path, monkeypatch):
 def test_each_delivery_of_a_classifier_has_the_reported_loss(trained, test):
     net, task, _ = trained
     choice, inputs = ("--home", net.home.root, "--task", "net"), torch.tensor(test.inputs)
-    rows = task.wait().accuracy("loss").records
+    results = task.wait()
+    rows = results.accuracy("loss").records
     reported = rows[0]["personalised"]
     assert all(row["local_only"] > 0 for row in rows)
     read("model", "get", "--format", "state-dict", "--prior", "-o", "weights", *choice)
     read("model", "get", "--format", "onnx", "--prior", "-o", "model.onnx", *choice)
     mine = Net().eval()
     mine.load_state_dict(load_file("weights"), strict=True)
+    choice += ("--which", "personalised")
 
     probabilities = [
         mine(inputs).softmax(1).detach(),
@@ -76,11 +78,16 @@ def test_each_delivery_of_a_classifier_has_the_reported_loss(trained, test):
 
     losses = [-np.log(np.asarray(one)[np.arange(len(test)), test.labels]).mean() for one in probabilities]
     assert [*losses, read("model", "eval", *choice)["loss"]] == pytest.approx([reported] * 5, rel=1e-4)
+    pooled = results.model()
+    losses = [
+        nn.functional.cross_entropy(one(inputs), torch.tensor(test.labels)) for one in (pooled, pooled.classifier)
+    ]
+    assert [one.item() for one in losses] == pytest.approx([rows[0]["global"], rows[0]["global_equal"]], rel=1e-4)
 
 
 def test_a_model_with_its_own_loss_predicts_arrays_with_the_reported_loss(trained, test):
     net, _, task = trained
-    choice, rows = ("--home", net.home.root, "--task", "denoiser"), test.inputs[:, 0]
+    choice, rows = ("--home", net.home.root, "--task", "denoiser", "--which", "personalised"), test.inputs[:, 0]
     np.savez("rows.npz", inputs=rows)
 
     assert "-o FILE.npz" in complaint(run("model", "predict", "rows.npz", *choice), 1)

@@ -1,0 +1,102 @@
+"""Class rates and final scores on a testnet whose outcome is rare, and rarer at one site."""
+
+import json
+import re
+
+import numpy as np
+import pytest
+import torch
+
+import bflnode
+from bflnode.datasets import load_shard
+from bflnode.studies import StudyError, start_testnet
+from tests.node.command_line import complaint, read, run
+
+pytestmark = pytest.mark.slow
+
+
+def patients(count, rate, seed):
+    draw = np.random.default_rng(seed)
+    is_ill = np.arange(count) < rate * count
+    inputs = draw.normal(0.35 + 0.25 * is_ill[:, None, None, None], 0.2, (count, 1, 1, 2)).clip(0, 1)
+    return inputs.astype("f"), np.where(is_ill, "ill", "well")
+
+
+NEW = torch.tensor(patients(2000, 0.1, 2)[0])
+
+
+@pytest.fixture(scope="module")
+def trained():
+    said = []
+    with start_testnet(sites={"a": patients(1000, 0.05, 0), "b": patients(500, 0.2, 1)}, report=said.append) as net:
+        tasks = [net.train("linear", rounds=2, learning_rate=0.05, name="risk")]
+        tasks.append(net.train("linear", rounds=1, learning_rate=1e-6, rule="paa", similarity="updates", name="idle"))
+        return net, *(task.wait(300) for task in tasks), said
+
+
+def mean_risk(model):
+    return model(NEW).softmax(1)[:, 0].mean().item()
+
+
+def test_each_column_is_the_score_of_the_call_in_its_note(trained):
+    net, results, *_ = trained
+    table = results.accuracy("loss")
+    calls = dict(re.findall(r"^(\w+): (model\(.*?\))", "\n".join(table.notes), re.MULTILINE))
+
+    assert table.headings[2:-1] == [*calls] == ["global", "global_site", "global_equal", "personalised", "local_only"]
+    for row in table.records:
+        test = load_shard(net.nodes[row["site"]].home.shard).test
+        for column, call in calls.items():
+            model = eval(call, {"model": results.model, "SITE": row["site"]})
+            loss = torch.nn.functional.cross_entropy(model(torch.tensor(test.inputs)), torch.tensor(test.labels))
+            assert loss.item() == pytest.approx(row[column], rel=1e-4), column
+        assert "received" in row, "a key of version 0.5"
+
+
+def test_the_module_has_the_pooled_rates_and_its_file_only_on_request(trained, tmp_path):
+    _, results, _, said = trained
+    model, plain = results.model(), bflnode.load_model(results.save(tmp_path / "plain"))
+    assert "equally frequent" in said[-1]
+    pooled = bflnode.load_model(results.save(tmp_path / "pooled", class_rates="pooled"))
+
+    assert model.class_rates.values == pytest.approx((0.1, 0.9), abs=0.001)
+    assert mean_risk(model) == pytest.approx(0.1, abs=0.03)
+    assert (plain.id, mean_risk(plain) > 0.2) == (model.id, True)
+    assert mean_risk(pooled) == pytest.approx(mean_risk(model), rel=1e-5)
+
+
+def test_the_advice_of_task_result_gives_the_probabilities_for_given_rates(trained, tmp_path, monkeypatch):
+    net, results, *_ = trained
+    monkeypatch.chdir(tmp_path)
+    np.savez("new.npz", inputs=NEW)
+    home, rates = ("--home", net.home.root), "well=99,ill=1"
+    done = run("task", "result", "risk", "--json", *home)
+    assert json.loads(done.stdout)["class_rates"] == {"source": "equal", "values": [0.5, 0.5]}
+
+    read(*re.search("`bflnode (model get .*?) CLASS", done.stderr)[1].split(), rates, *home)
+    rows = read("model", "predict", "new.npz", "--task", "risk", "--class-rates", rates, *home)["predictions"]
+
+    risks = [mean_risk(bflnode.load_model("FILE")), np.mean([row["probabilities"][0] for row in rows])]
+    assert risks == pytest.approx([mean_risk(results.model(class_rates={"ill": 0.01, "well": 0.99}))] * 2, rel=1e-3)
+    evaluated = read("model", "eval", "--task", "risk", "--class-rates", "equal", *home)
+    assert evaluated["loss"] == pytest.approx(results.accuracy("loss").records[0]["global_equal"])
+
+
+def test_rates_are_refused_where_they_would_count_twice(trained):
+    net, results, idle, _ = trained
+    line = "model", "eval", "--class-rates", "1,9", "--home", net.home.root, "--task"
+
+    assert "does not assume equal" in complaint(run(*line, "idle"), 1)
+    assert run(*line, "risk", "--which", "personalised").exit_code == 2
+    with pytest.raises(StudyError, match="does not assume equal"):
+        idle.model(class_rates=[1, 9])
+    with pytest.raises(StudyError, match="have its class rates"):
+        results.model("a", class_rates=[1, 9])
+
+
+def test_only_an_untrained_result_is_called_no_better_than_a_constant(trained):
+    _, results, idle, said = trained
+    warning = "Warning from a, b: The task's result is no better than a constant"
+
+    assert (warning in str(idle.accuracy()), warning in str(results.accuracy())) == (True, False)
+    assert sum(line.startswith(warning) for line in said) == 1

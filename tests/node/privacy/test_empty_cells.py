@@ -2,12 +2,19 @@
 
 import pytest
 
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.differencing import EmptyCellsError
+from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner.enrolment import Consent, approve, register
 from bflnode.node.privacy.owner.overview import pending_tasks
+from bflnode.node.privacy.owner.query import task_query
+from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.stewardship.approvals import Choices, prepare_approval
+from bflnode.node.testnets.folder import load_testnet
+from tests.node.command_line import run
 from tests.node.privacy.consortium import Consortium, colon_rows
+from tests.node.privacy.sites import patients
 from tests.node.privacy.test_differencing import DICTIONARY, SCHEMA
 
 pytestmark = pytest.mark.slow
@@ -114,6 +121,35 @@ def test_an_approval_warns_and_covers_one_task_also_after_a_restore(tmp_path):
     assert asks(site, third)
     site.lose_privacy_records()
     assert asks(site, trial.publish(CRUDE))
+
+
+def test_a_testnet_approves_its_own_founding_plan(tmp_path):
+    (tmp_path / "sites").mkdir()
+    for name in ("north", "south", "east"):
+        path = patients(tmp_path / "sites", name)
+        rows = [line.partition(",")[2] for line in path.read_text().splitlines()]
+        path.write_text("\n".join([*rows, "60.5,,1"]))
+    plan = 'analyses=[{formula = "age"}, {formula = "age + pulse"}]'
+    result = run(
+        "testnet",
+        "init",
+        "-o",
+        tmp_path / "net",
+        "--sites",
+        tmp_path / "sites",
+        "--target",
+        "ill",
+        "--analysis",
+        "logistic",
+        "--set",
+        plan,
+    )
+
+    assert result.exit_code == 0, result.output
+    home = load_testnet(tmp_path / "net").homes[0]
+    gate, context = Gate(DatasetStore.of(home)), genesis_context(home, home.load_genesis())
+    assert any("empty cells set 1 of" in text for text in task_query(gate, context, context.tasks[0])["warnings"])
+    assert register(gate, context, context.tasks[0], "shard", Approval.AUTOMATIC).task == context.tasks[0].id
 
 
 def test_an_approved_task_counts_before_it_is_registered_and_only_for_its_data(tmp_path):

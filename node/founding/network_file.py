@@ -22,7 +22,6 @@ from pydantic import AfterValidator, Field, model_validator
 
 from bflnode.consensus.chain.edition import Rules, rules_of
 from bflnode.consensus.chain.genesis import MAX_MEMBERS
-from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import MAX_CLIENTS, Hash
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
@@ -163,7 +162,7 @@ def _checked_name(name: str) -> str:
     return name
 
 
-FounderName = Annotated[Text, Field(min_length=1, max_length=MAX_MEMBER_NAME), AfterValidator(_checked_name)]
+FounderName = Annotated[Text, Field(min_length=1, max_length=MAX_NAME), AfterValidator(_checked_name)]
 
 
 class NetworkFile(TaskSettings):

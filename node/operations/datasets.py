@@ -1,12 +1,14 @@
-"""Opens a home's datasets for a change, whether its node runs or not."""
+"""Opens a home's datasets for a change or for a recipe, whether its node runs or not."""
 
+from contextlib import suppress
 from pathlib import Path
 
+from bflnode.fl.data.samples import DatasetError
 from bflnode.node.api.errors import UnreachableError
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration, shard_path
-from bflnode.node.data.datasets import SUFFIX
+from bflnode.node.data.datasets import SUFFIX, recipe_input
 from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
@@ -53,3 +55,23 @@ def dataset_file(home: Home, name: str) -> Path:
             "setting"
         )
     return path
+
+
+def require_code_access(home: Home, path: Path, *, is_published: bool) -> None:
+    """Raise `PolicyError` if a path has records of one of the home's datasets that the gate keeps from recipes.
+
+    `is_published` says whether the recipe's output goes into a task of this home.
+    """
+    store, context = DatasetStore.of(home), Context()
+    names = [name for name in store.names() if _overlaps(store.path(name), path)]
+    if names and home.genesis_file.is_file():
+        store, context, _ = open_datasets(home, is_writing=False)
+    for name in names:
+        Gate(store).check_code_access(context, name, home.load_account() if is_published else None)
+
+
+def _overlaps(dataset_file: Path, path: Path) -> bool:
+    records, given = dataset_file.resolve(), path.resolve()
+    with suppress(DatasetError):  # a damaged dataset must not block other data
+        records = recipe_input(dataset_file).resolve()
+    return records.is_relative_to(given) or given.is_relative_to(records)

@@ -17,7 +17,6 @@ from bflnode.node.api.learning_types import Task, TaskLine
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import summary
 from bflnode.node.founding.network_file import fitting_model
-from bflnode.node.operations.code_access import draft_data
 from bflnode.node.operations.review import has_settings_of
 from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -29,6 +28,7 @@ from bflnode.node.tasks.task_file import Training, merge_settings
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
+from .draft_data import draft_data
 from .errors import SettingsError
 from .publication import HASH_DIGITS, Request
 from .recipe_source import recipe_text

@@ -85,7 +85,7 @@ def _with_own_data(testnet: Testnet, wanted: NewHome, progress: Progress) -> Ini
         return initialise(wanted, progress)
     kind, path = wanted.data or ("", None)
     own = "--sites FOLDER-OF-TABLES --outcome COLUMN" if kind == TABLE else f"--dataset {kind}"
-    own += f" --dataset-path {shlex.quote(str(path))}" if path and kind != TABLE else ""
+    own += f" --data {shlex.quote(str(path))}" if path and kind != TABLE else ""
     advice = "Leave out --data to train on a spare shard"
     if kind != FOLDER:
         advice += f", or create a testnet for your data with `bflnode testnet init -o NEW-FOLDER {own}`"

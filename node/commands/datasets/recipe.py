@@ -380,7 +380,7 @@ def _trial_data(home: "Home", source: str) -> Iterator[Path]:
     from bflnode.fl.loaders.options import LoadOptions
     from bflnode.node.config.home import expanded
     from bflnode.node.data.datasets import SUFFIX, read_data, recipe_input
-    from bflnode.node.operations.code_access import require_code_access
+    from bflnode.node.operations.datasets import require_code_access
     from bflnode.node.privacy.datasets.store import DatasetStore
 
     path = expanded(source.removeprefix("folder:"))

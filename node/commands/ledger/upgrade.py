@@ -1,11 +1,13 @@
 """The verbs that take a running chain to a later edition: `chain upgrade status`, `approve`, `apply`."""
 
 import textwrap
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.commands.console.members import labels_of
 from bflnode.node.commands.console.options import (
     CommandError,
     OwnPath,
@@ -22,6 +24,9 @@ if TYPE_CHECKING:
     from bflnode.consensus.chain.transaction import Upgrade
     from bflnode.node.api import chain_types
     from bflnode.node.config.home import Home
+
+Label = Callable[[str], str]
+"""Writes an account for people."""
 
 FILE = OwnPath(dir_okay=False)
 
@@ -57,12 +62,12 @@ def upgrade_status(home: "Home", as_json: bool) -> None:
     from bflnode.node.state.upgrades import corrections
 
     with reading(home) as reader:
-        answer = reader.edition()
+        answer, label = reader.edition(), labels_of(reader, home).with_id
     corrected = corrections(answer["edition"], max(answer["edition"], answer["latest_edition"]))
-    emit({**answer, "corrections": corrected}, as_json, lambda _: _render_status(answer, corrected))
+    emit({**answer, "corrections": corrected}, as_json, lambda _: _render_status(answer, corrected, label))
 
 
-def _render_status(answer: "chain_types.Edition", corrected: dict[str, str]) -> None:
+def _render_status(answer: "chain_types.Edition", corrected: dict[str, str], label: Label) -> None:
     from bflnode.node.formatting import plain_tokens
 
     present, latest = answer["edition"], answer["latest_edition"]
@@ -85,9 +90,9 @@ def _render_status(answer: "chain_types.Edition", corrected: dict[str, str]) -> 
     _show_corrections(latest, corrected)
     listed = {entry["account"]: entry for entry in (*answer["validators"], *(members or ()))}
     table(
-        ["member id" if members else "validator id", "stake", f"supports edition {latest}", "own"],
+        ["member" if members else "validator", "stake", f"supports edition {latest}", "own"],
         [
-            (entry["account"], plain_tokens(entry["stake"]), entry["knows_latest"], entry["is_own"])
+            (label(entry["account"]), plain_tokens(entry["stake"]), entry["knows_latest"], entry["is_own"])
             for entry in listed.values()
         ],
     )
@@ -211,8 +216,9 @@ def upgrade_apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bo
             raise CommandError(f"{files[0]} is for chain {chain_id.hex()[:16]}, this is {chain['chain_id'][:16]}")
         if chain["edition"] >= body.edition:
             raise CommandError(f"this chain has edition {chain['edition']} already: there is nothing to apply")
-        _require_versions(chain)
-        approved = _count(body, chain) if chain.get("members") else _weigh(body, chain)
+        label = labels_of(reader, home)
+        _require_versions(chain, label)
+        approved = _count(body, chain, label) if chain.get("members") else _weigh(body, chain, label)
         transaction = sign_transaction(home.load_account_key(), chain_id, body)
         try:
             sent = hand_in(reader, transaction, wait=wait)
@@ -223,7 +229,7 @@ def upgrade_apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bo
     emit({**sent, "edition": body.edition, **approved}, as_json, _render_applied)
 
 
-def _require_versions(chain: "chain_types.Edition") -> None:
+def _require_versions(chain: "chain_types.Edition", label: Label) -> None:
     """Refuse an upgrade that the nodes which vote can't agree on.
 
     Raises:
@@ -236,19 +242,19 @@ def _require_versions(chain: "chain_types.Edition") -> None:
     stake = sum(entry["stake"] for entry in outdated)
     if not is_quorum(chain["stake"] - stake, chain["stake"]):
         raise CommandError(
-            f"the nodes of {', '.join(short(entry['account']) for entry in outdated)} do not support the edition, and "
+            f"the nodes of {', '.join(label(entry['account']) for entry in outdated)} do not support the edition, and "
             f"have {plain_tokens(stake)} of {plain_tokens(chain['stake'])} tokens at stake: update them first"
         )
 
 
-def _count(body: "Upgrade", chain: "chain_types.Edition") -> dict[str, Any]:
+def _count(body: "Upgrade", chain: "chain_types.Edition", label: Label = short) -> dict[str, Any]:
     """The tally where members have one vote each; raises `CommandError` without a quorum."""
     from bflnode.consensus.chain.quorum import is_quorum
     from bflnode.consensus.codec.keys import account_text
 
     accounts, members = {account_text(approval.account) for approval in body.approvals}, chain["members"] or []
     missing = [entry["account"] for entry in members if entry["account"] not in accounts]
-    votes, lacking = len(members) - len(missing), ", ".join(map(short, missing))
+    votes, lacking = len(members) - len(missing), ", ".join(map(label, missing))
     have = f"{votes} of {len(members)} members have approved"
     if not is_quorum(votes, len(members)):
         raise CommandError(f"{have}, but more than two thirds are required: ask {lacking} for approval")
@@ -265,7 +271,7 @@ def _count(body: "Upgrade", chain: "chain_types.Edition") -> dict[str, Any]:
     return {"approved": stake, "stake": chain["stake"], "missing": missing, "votes": votes, "members": len(members)}
 
 
-def _weigh(body: "Upgrade", chain: "chain_types.Edition") -> dict[str, Any]:
+def _weigh(body: "Upgrade", chain: "chain_types.Edition", label: Label = short) -> dict[str, Any]:
     """Whose approval is missing, and how much stake that is.
 
     Raises:
@@ -280,7 +286,7 @@ def _weigh(body: "Upgrade", chain: "chain_types.Edition") -> dict[str, Any]:
     missing = [entry for entry in chain["validators"] if entry["account"] not in accounts]
     weight, total = sum(given), chain["stake"]
     have = f"validators with {plain_tokens(weight)} of {plain_tokens(total)} tokens at stake have approved"
-    lacking = ", ".join(f"{short(entry['account'])} ({plain_tokens(entry['stake'])})" for entry in missing)
+    lacking = ", ".join(f"{label(entry['account'])} ({plain_tokens(entry['stake'])})" for entry in missing)
     if not is_quorum(weight, total):
         raise CommandError(f"{have}, but more than two thirds are required: ask {lacking} for approval")
     if missing:

@@ -14,7 +14,7 @@ from tests.node.command_line import complaint, run
 OTHER_HOMES = ("init", "signer")
 ACCOUNT = account_text(make_keys(1)[0].account)
 ARGUMENTS = {
-    "found": "--continue --founders north",
+    "found": "--continue --founders north -o new",
     "recipe check": ".",
     "recipe add": ". --validate",
     "recipe diff": ".",

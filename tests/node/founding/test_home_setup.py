@@ -95,7 +95,7 @@ def test_the_first_member_keeps_no_privilege_and_has_strict_defaults():
     [
         (("--address", "none"), 1, "members cannot dial"),
         (("--port", "0"), 1, "fixed port"),
-        (("--name", "a/b"), 1, "not a member's name"),
+        (("--name", "a,b"), 1, "not a member's name"),
         (("--target", "died"), 2, "no first task"),
         (("--founders", "a,b"), 2, "bflnode invite"),
         (("--exclude", "height"), 1, "height"),

@@ -19,7 +19,6 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import chain
 
-import numpy as np
 from pydantic import TypeAdapter
 
 from bflnode.consensus.chain.task import TaskStatus
@@ -256,14 +255,14 @@ class _Check:
 
     def _find_isolated(self, sets: Mapping[str, Collection[int]]) -> Isolated:
         use, earlier = self.use, list(self.earlier(sets))
-        compared = [(use, use.columns.order)]
+        compared: list[tuple[Use, Positions]] = []
         for other, name in self._approved:
             with suppress(DatasetError, PolicyError):  # its own registration reports that
                 theirs = use_of(self._store, other, name)
                 positions = comparison(self._store, other, theirs.pin, use).positions
                 earlier.append(Earlier(other.id, theirs.pin, tuple(range(len(theirs.sets))), positions))
                 compared.append((theirs, positions))
-        apart, absent = np.zeros(len(use.columns), np.bool_), 0
+        apart, absent = rows_set_apart(use, use, use.columns.order, self.min_cell)
         for theirs, positions in chain(compared, self._uses_of_other_rows()):
             rows, people = rows_set_apart(use, theirs, positions, self.min_cell)
             apart, absent = apart | rows, max(absent, people)

@@ -12,6 +12,7 @@ from bflnode.fl.data.class_rates import GivenRates
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import ENDED, JournalEntry, Task, TaskLine
 from bflnode.node.api.named_metrics import format_metric
+from bflnode.node.api.site_scores import is_scoring, site_warnings
 from bflnode.node.config.account_names import known_names, with_names
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.settings import load_configuration
@@ -19,7 +20,6 @@ from bflnode.node.formatting import printable
 from bflnode.node.operations.local_models import current_model, recipe_cautions, task_records
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.reports.result_table import ResultTable
-from bflnode.node.reports.site_scores import is_scoring, site_warnings
 from bflnode.node.runtime.health import Cause
 from bflnode.node.task_profile import task_profile
 from bflnode.node.testnets.run import MEASURING_DEADLINE_S

@@ -10,10 +10,10 @@ from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE
 from bflnode.node.api.learning_types import JournalEntry, Timeline
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
+from bflnode.node.api.site_scores import mean_metric, scored_metrics, scores_by_model, site_warnings
 from bflnode.node.config.account_names import account_label
 from bflnode.node.queries.reader import Reader
 from bflnode.node.reports.result_table import ResultTable, plain_table
-from bflnode.node.reports.site_scores import mean_metric, scored_metrics, scores_by_model, site_warnings
 
 from .errors import StudyError
 

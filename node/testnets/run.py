@@ -18,8 +18,8 @@ from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.api.named_metrics import has_baseline_metrics, stage_metrics
+from bflnode.node.api.site_scores import is_scoring
 from bflnode.node.config.home import HomeError
-from bflnode.node.reports.site_scores import is_scoring
 from bflnode.node.task_profile import TaskProfile, profile_of
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
 from bflnode.node.workers.launcher_messages import StartProcess

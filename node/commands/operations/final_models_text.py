@@ -8,8 +8,8 @@ import click
 
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.site_model_types import SiteModels
+from bflnode.node.api.site_scores import is_scoring, mean_metric, scored_metrics, scores_by_model, site_warnings
 from bflnode.node.commands.console.output import paragraph, printable, table
-from bflnode.node.reports.site_scores import is_scoring, mean_metric, scored_metrics, scores_by_model, site_warnings
 
 
 def print_final_models(sites: Mapping[str, SiteModels], directory: str) -> None:

@@ -8,13 +8,13 @@ import click
 from bflnode.node.api.comparison_text import METRICS, main_metrics, metric_text
 from bflnode.node.api.named_metrics import has_baseline_metrics, metric_names, stage_values
 from bflnode.node.api.selection_types import selection_facts
+from bflnode.node.api.site_scores import default_and_baseline
 from bflnode.node.commands.console.analysis_text import show_analysis
 from bflnode.node.commands.console.comparison import print_sites
 from bflnode.node.commands.console.measures import MEASURES, baseline, measures
 from bflnode.node.commands.console.output import facts, printable, table
 from bflnode.node.commands.console.selection_text import print_pooled_rounds
 from bflnode.node.formatting import percent, plain_tokens, short
-from bflnode.node.reports.site_scores import default_and_baseline
 
 from .final_models_text import print_final_models
 

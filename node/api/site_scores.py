@@ -4,7 +4,8 @@ from collections.abc import Iterable, Mapping
 from statistics import fmean
 
 from bflnode.fl.data.class_rates import EQUAL
-from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
+
+from .site_model_types import GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
 
 
 def is_scoring(site: SiteModels | None) -> bool:

@@ -172,7 +172,8 @@ def _model_options() -> list[click.Option]:
     )
     recipe = (
         "Folder with your PyTorch code, Flower app or NVFlare job. Every node approves it and runs it as your user. "
-        "Aggregation defaults to FedAvg."
+        "Aggregation defaults to FedAvg if the code has its own training loop, and to prior-rows if it only defines "
+        "build_model."
     )
     return [
         _option("--encoder", "encoder", str, encoder, metavar="NAME"),
@@ -298,7 +299,11 @@ def _clustering_options(max_nodes: int) -> list[click.Option]:
             "Similarity metric for clustering: correlation of prototypes (mean embeddings) or of model updates. "
             f"Default: {', '.join(metrics)}; updates for linear models.",
         ),
-        _setting("probe_mode", "Source of the samples for prototypes: a public probe set, or the aggregator's data."),
+        _setting(
+            "probe_mode",
+            "Source of the samples for prototypes: a public probe set, or the aggregator's data, "
+            "which turns off update screening.",
+        ),
         _setting("psi", "Number of probe samples per round for computing prototypes."),
         _setting(
             "pay",

@@ -147,7 +147,7 @@ def recipe_check(
     """Train a recipe for one round on local data, and show its metrics or its traceback.
 
     This runs the folder's code, with the interpreter and sandbox that `recipe add` would use, and otherwise with your
-    rights: review it first. It needs no node and approves nothing. A dataset that requires privacy is refused.
+    rights: review it first. It needs no node and approves nothing. A dataset that requires privacy needs the sandbox.
     """
     from bflnode.fl.data.recipe_settings import values_text
     from bflnode.fl.recipes.check import check_recipe
@@ -159,7 +159,7 @@ def recipe_check(
     if click.get_current_context().get_parameter_source("device") is click.core.ParameterSource.DEFAULT:
         settings["device"] = current_device_setting()
     trial = RecipeStore(home).trial(folder, python, node_config, sandbox=sandbox, readable=readable)
-    with recipe_errors(), _trial_data(home, source) as data, trial as plain:
+    with recipe_errors(), trial as plain, _trial_data(home, source, is_sandboxed=plain.sandbox is not None) as data:
         installation = replace(plain, settings=json.dumps(recipe_settings or {}))
         report = check_recipe(installation, data, RecipeConfig(**settings), lambda step: click.echo(step, err=True))
         if verbose:
@@ -374,8 +374,8 @@ def _show_output(output: str) -> None:
 
 
 @contextmanager
-def _trial_data(home: "Home", source: str) -> Iterator[Path]:
-    """The path that the recipe would get for this data on a node."""
+def _trial_data(home: "Home", source: str, *, is_sandboxed: bool) -> Iterator[Path]:
+    """The path that the recipe would get for this data on a node. Nothing leaves a trial in the sandbox."""
     from bflnode.fl.loaders.datasets import save_shard
     from bflnode.fl.loaders.options import LoadOptions
     from bflnode.node.config.home import expanded
@@ -388,7 +388,7 @@ def _trial_data(home: "Home", source: str) -> Iterator[Path]:
     if is_registered:
         path = recipe_input(DatasetStore.of(home).path(source))
     place = path if path.exists() else expanded(source.partition(":")[2] or source)
-    if home.configuration_file.is_file() and place.exists():
+    if not is_sandboxed and home.configuration_file.is_file() and place.exists():
         require_code_access(home, place, is_published=False)
     if is_registered or path.is_dir():
         yield path

@@ -52,7 +52,9 @@ def test_commands_refuse_a_protected_dataset_by_name_and_by_path(home):
     read("data", "policy", "scans", "--privacy", "required")
     file = home.data_sets / "scans.npz"
     for data in ("scans", file, f"npz:{file}", "images/ill"):
-        assert "requires differential privacy" in complaint(run("recipe", "check", "own", "--data", data), 1)
+        assert "requires differential privacy" in complaint(
+            run("recipe", "check", "own", "--no-sandbox", "--data", data), 1
+        )
     drafted = run("task", "publish", "--name", "t", "--set", "recipe=own", "--recipe-data", file, "--dry-run")
     assert "requires differential privacy" in complaint(drafted, 1)
 

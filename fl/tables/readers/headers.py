@@ -55,6 +55,7 @@ class LaterHeaders:
 
     Attributes:
         spellings: a row can only be a header if one of its `LEADING_CELLS` is among these.
+        min_names: and only if so many of its cells are.
     """
 
     def __init__(self, header: Sequence[Cell]) -> None:
@@ -65,12 +66,13 @@ class LaterHeaders:
         cased = {case(as_text(cell)) for cell in cells for case in (str, str.lower, str.upper, str.title)}
         marked = {mark + form for mark in _BYTE_ORDER_MARKS for name in cased for form in (name, f'"{name}"')}
         self.spellings: set[Cell] = cells | cased | marked
+        self.min_names = 2 if len(self._names) > 2 else 1
 
     def may_be_header(self, row: Sequence[Cell]) -> bool:
         """A quick test that rules out most records, also those with a value that is spelled like its column."""
         if self.spellings.isdisjoint(row[:LEADING_CELLS]):
             return False
-        return len(self._names) < LEADING_CELLS or len(self.spellings.intersection(row)) > 1
+        return len(self.spellings.intersection(row)) >= self.min_names
 
     def is_repeated(self, row: Sequence[Cell]) -> bool:
         """Whether a row has the same names in the same order. R writes no cell above its row names."""

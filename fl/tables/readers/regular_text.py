@@ -193,7 +193,9 @@ def _require_no_header(body: Sequence[Any], header: Sequence[Cell]) -> None:
     if not compute.any(has_name).as_py():
         return
     # Values may be spelled like their column, as "smoker" is.
-    for batch in pa.table(body, list(map(str, range(len(body))))).filter(has_name).to_batches():
+    names = reduce(compute.add, (compute.is_in(column, spellings).cast(pa.int32()) for column in body))
+    is_suspect = compute.and_(has_name, compute.greater_equal(names, later.min_names))
+    for batch in pa.table(body, list(map(str, range(len(body))))).filter(is_suspect).to_batches():
         rows = zip(*map(_strings, batch.columns), strict=True)
         _require(
             not any(later.is_repeated(row) or later.is_reordered(row) for row in filter(later.may_be_header, rows))

@@ -105,6 +105,7 @@ def test_who_has_registered_such_data_before_could_take_part(tmp_path: Path) -> 
     with inspector(tmp_path, harness, REQUESTER) as asked:
         candidates = [{"account": account_text(harness.account(1)), "samples": 7}]
         assert asked.publishing(CATS) == {
+            "counts": {"members": 4, "sites": 4, "active_sites": 4},
             "sites": 4,
             "price": PUBLISHING_PRICE,
             "places": 3,

@@ -26,6 +26,12 @@ from .program import EXAMPLES, Signature, exported_file
 
 TOKENIZER = "tokenizer.json"
 
+FLOAT32_DIGITS = 6
+"""A decimal number with this many significant digits can always be recovered from its float32."""
+
+MAX_EXACT_POWER = 22
+"""The largest power of ten that a float64 holds exactly."""
+
 
 class FromImages(nn.Module):
     """Gives probabilities (samples, classes) for images (samples, channels, height, width).
@@ -80,9 +86,12 @@ class FromRows(nn.Module):
 
     Columns are those of the schema, in its order and units. A category is the place of its level, from 0. NaN is a gap.
     For a numeric target it gives the predicted values (rows, 1).
+
+    With `is_exact`, numbers are standardised in float64, as the node does it. Trees need that: a split often lies on a
+    value of the data, where the last bit decides the branch.
     """
 
-    def __init__(self, classifier: nn.Module, schema: Schema) -> None:
+    def __init__(self, classifier: nn.Module, schema: Schema, *, is_exact: bool = False) -> None:
         super().__init__()
         self.classifier = classifier
         self.clip = min(schema.clip, MAX_INPUT)
@@ -101,6 +110,7 @@ class FromRows(nn.Module):
         is_asinh = [isinstance(column, NumberColumn) and bool(column.transform) for column in schema.columns]
         self.is_asinh = torch.tensor(is_asinh)[self.places]
         self.traits = torch.tensor(traits, dtype=torch.float32).T
+        self.exact_scaling = torch.tensor([own[2:4] for own in traits], dtype=torch.float64).T if is_exact else None
         self.codes = torch.tensor([(*own, *[math.nan] * (most - len(own))) for own in codes], dtype=torch.float32)
 
     def forward(self, values: torch.Tensor) -> torch.Tensor:
@@ -108,8 +118,15 @@ class FromRows(nn.Module):
         found = values[:, self.places]
         low, high, centre, scale, level, present, absent, gap = self.traits
         is_gap = found.isnan() | (found < low) | (found > high) | (found.unsqueeze(2) == self.codes).any(dim=2)
-        standardised = (found - centre) / scale
-        number = torch.where(self.is_asinh, standardised.asinh(), standardised).clamp(-self.clip, self.clip)
+        if self.exact_scaling is None:
+            standardised = (found - centre) / scale
+            compressed = standardised.asinh()
+        else:
+            exact = (_as_written(found) - self.exact_scaling[0]) / self.exact_scaling[1]
+            standardised = exact.float()
+            size = (exact.abs() + (exact * exact + 1).sqrt()).log()  # onnxruntime has no asinh for float64
+            compressed = standardised.sign() * size.float()
+        number = torch.where(self.is_asinh, compressed, standardised).clamp(-self.clip, self.clip)
         known = torch.where(level < 0, number, torch.where(found == level, present, absent))
         inputs = torch.where(is_gap, gap, torch.where(gap > 0, torch.zeros_like(known), known))
         outputs: torch.Tensor = self.classifier(inputs[:, None, None, :])
@@ -138,6 +155,14 @@ def program_file(module: FromImages | FromRows | FromTokens, form: str, about: d
         axes = {0: free, 2: free, 3: free}
     output = "predictions" if isinstance(module, FromRows) and module.is_numeric else "probabilities"
     return exported_file(module, Signature(dict(zip(names, examples, strict=True)), axes, output), form, extras)
+
+
+def _as_written(values: torch.Tensor) -> torch.Tensor:
+    """Float32 values in float64, where 55.3 is again 55.3 instead of 55.29999924. Longer numbers stay as they are."""
+    decimals = (FLOAT32_DIGITS - 1 - values.abs().log10().floor()).clamp(0, MAX_EXACT_POWER).double()
+    factor = torch.full_like(decimals, 10).pow(decimals).round()
+    rounded = (values.double() * factor).round() / factor
+    return torch.where(rounded.float() == values, rounded, values.double())
 
 
 def _resize_rows(pixels: torch.Tensor, size: int) -> torch.Tensor:

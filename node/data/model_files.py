@@ -217,7 +217,7 @@ def export_program(
     about["column_names"] = [column.name for column in schema.columns]  # JSON parsers may reorder an object's keys
     if schema.numeric_target is not None:
         about |= {"classes": (), "target": schema.target, "output": VALUES}
-    return program_file(FromRows(module, schema), form, about)
+    return program_file(FromRows(module, schema, is_exact=bool(chosen.trees)), form, about)
 
 
 def checked_model(content: bytes) -> tuple[bytes, ModelDescription | None]:

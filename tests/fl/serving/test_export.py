@@ -108,3 +108,18 @@ def test_a_program_names_no_path_of_the_installation(form):
     content = program_file(FromImages(module_of("cnn/1x8x8/3"), (1, 8, 8)), form, ABOUT)
     assert b"standalone.py" not in content
     assert b"site-packages" not in content
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("form", "run"), [("torch", run_torch), ("onnx", run_onnx)])
+def test_the_inputs_of_trees_equal_the_nodes_bit_for_bit(form, run) -> None:
+    columns = {"age": {"centre": 55.1, "scale": 9.7}, "dose": {"centre": 0.003, "scale": 0.001, "transform": "asinh"}}
+    schema = Schema.from_document({**SCHEMA.to_document(), "columns": columns})
+    values = np.column_stack([np.arange(1000) / 10, np.arange(-100, 900) / 100_000])
+    module = FromRows(torch.nn.Flatten(), schema, is_exact=True)
+    module.is_numeric = True  # no softmax, so that the program returns its encoded inputs
+
+    found, _ = run(program_file(module, form, {}), np.vstack([values, [NAN, NAN]]).astype(np.float32))
+
+    table = table_of(age=[*values[:, 0].tolist(), None], dose=[*values[:, 1].tolist(), None])
+    np.testing.assert_array_equal(found, encoded_inputs(table, schema).reshape(-1, 2))

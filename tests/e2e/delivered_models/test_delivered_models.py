@@ -1,0 +1,92 @@
+"""Each reported score is that of the model that the user gets: for every kind of model, way out and event.
+
+By default a seeded sample runs. DELIVERY_CASES=all runs all cases, DELIVERY_CASES=N the sample of seed N, and
+DELIVERY_CASES=trees,text all cases of these kinds.
+"""
+
+import os
+from collections.abc import Iterator, Sequence
+from itertools import product
+from random import Random
+from typing import Any
+
+import numpy as np
+import pytest
+from sklearn.metrics import accuracy_score, log_loss, mean_squared_error
+
+from bflnode.fl.aggregate.registry import STRATEGIES
+from tests.e2e.delivered_models.kinds import KINDS
+from tests.e2e.delivered_models.network import Network
+from tests.e2e.delivered_models.ways_out import Ways, held_out_samples
+
+EVENTS = ("undisturbed", "early-backup", "restored", "continued")
+"""In the order in which they happen."""
+
+CHOICE = os.environ.get("DELIVERY_CASES", "0")
+
+EXPORTS = ("torch", "onnx")
+"""They take seconds each, so a sample has them only before the events."""
+
+
+def chosen_kinds() -> list[str]:
+    if not CHOICE.isdigit():
+        return list(KINDS) if CHOICE == "all" else CHOICE.split(",")
+    tabular = [name for name, kind in KINDS.items() if kind.dataset == "shard"]
+    return ["prior-rows", Random(int(CHOICE)).choice(tabular)]
+
+
+def chosen_scores(event: str, task: str, way: str, count: int) -> Sequence[int]:
+    """After an event, each model takes its reported command, and a random one takes each other way."""
+    one = [Random(f"{CHOICE} {event} {task} {way}").randrange(count)]
+    if CHOICE.isdigit() and way in EXPORTS:
+        return one if event == EVENTS[0] else []
+    return range(count) if event == EVENTS[0] or way == "command" else one
+
+
+@pytest.fixture(scope="module")
+def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Network]:
+    folder, network = tmp_path_factory.mktemp("delivered"), Network({name: KINDS[name] for name in chosen_kinds()})
+    with pytest.MonkeyPatch.context() as patch:
+        patch.chdir(folder)
+        patch.setenv("BFLNODE_ENCODERS", str(folder / "encoders"))
+        patch.setenv("BFLNODE_EMBEDDINGS", str(folder / "embeddings"))
+        try:
+            network.found()
+            yield network
+        finally:
+            network.stop(*network.nodes)
+
+
+def metrics_of(task: str, outputs: Any, truth: Any) -> dict[str, float]:
+    outputs = np.asarray(outputs, dtype=np.float64)
+    if KINDS[task].is_numeric:
+        error = mean_squared_error(truth, outputs.ravel())
+        return {"loss": error} if KINDS[task].recipe else {"rmse": error**0.5}
+    assert outputs.sum(axis=1) == pytest.approx(1, abs=1e-4)
+    loss = log_loss(truth, outputs / outputs.sum(axis=1, keepdims=True), labels=range(outputs.shape[1]))
+    accuracy = accuracy_score(truth, outputs.argmax(axis=1))
+    return {"loss": loss, **({"error_rate": 1 - accuracy} if task == "own-loop" else {"accuracy": accuracy})}
+
+
+@pytest.mark.essential
+def test_every_strategy_has_a_case() -> None:
+    assert STRATEGIES.keys() <= KINDS.keys()
+
+
+@pytest.mark.parametrize(("event", "task"), list(product(EVENTS, chosen_kinds())))
+def test_every_way_out_gives_the_reported_score(network: Network, event: str, task: str) -> None:
+    network.train(task)
+    network.undergo(event)
+    scores, samples = network.models(task)["scores"], held_out_samples(network.site, task)
+    rates = [score["class_rates"] for score in scores if score["kind"] == "global"]
+    assert rates == (["site", "equal"] if KINDS[task].assumes_equal_rates else [None])
+    if event != "early-backup":
+        assert scores == network.first_scores[task]
+        assert task == "own-loop" or "local-only" in [score["kind"] for score in scores]
+
+    for index, score in enumerate(scores):
+        for name, take in Ways(network.site, task, score, samples).available().items():
+            if index not in chosen_scores(event, task, name, len(scores)):
+                continue
+            found = metrics_of(task, take(), samples.truth)
+            assert found == pytest.approx({key: score["metrics"][key] for key in found}, rel=2e-4), (name, score)

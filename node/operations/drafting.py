@@ -25,7 +25,7 @@ from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import disk_errors
 
-from .code_access import require_code_access
+from .datasets import require_code_access
 from .errors import ArgumentError, OperationError
 from .propensity import with_propensity_models
 from .results import fetch_result

@@ -179,21 +179,20 @@ class _Boosting:
             )
 
     def grow(self, iterations: int) -> ModelFunction:
-        """Continue up to this number of iterations."""
+        """Continue up to this number of iterations, within the limits of a `trees` model."""
         if self._model is not None:
+            settings = storable_settings(iterations, forest.score_count(self._classes))
             outcomes = (self._outcomes - self._centre) / self._scale if self._classes == 1 else self._outcomes
             with _one_thread():
-                self._model.set_params(max_iter=iterations).fit(self._rows, outcomes)
+                self._model.set_params(**settings).fit(self._rows, outcomes)
         return self._outputs
 
     def stored(self, iterations: int) -> Tensors | None:
-        """Fit within the limits of a `trees` model, and return its tensors; None if there is nothing to learn."""
+        """Fit, and return the tensors of a `trees` model; None if there is nothing to learn."""
         if self._model is None:
             return None
         scores = forest.score_count(self._classes)
-        settings = storable_settings(iterations, scores)
-        self._model.set_params(**settings)
-        self.grow(settings["max_iter"])
+        self.grow(iterations)
         weight, bias = np.zeros((self._classes, scores), np.float32), np.zeros(self._classes, np.float32)
         if self._classes == 1:
             weight[:], bias[:] = self._scale, self._centre

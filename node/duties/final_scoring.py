@@ -17,9 +17,9 @@ from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.class_rates import EQUAL, SITE
 from bflnode.fl.data.samples import DatasetError
-from bflnode.fl.models.task_model import manifest_bytes
+from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.site_scores import SiteScores
-from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY
+from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, PERSONALISED
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.outputs.final_scores import (
@@ -31,14 +31,14 @@ from bflnode.node.privacy.outputs.final_scores import (
     site_files,
     site_task,
 )
-from bflnode.node.privacy.outputs.personal_models import RESTORE_ADVICE, DamagedModelError
+from bflnode.node.privacy.outputs.personal_models import RESTORE_ADVICE, DamagedModelError, copy_model
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.results import best_model, description_files
 from bflnode.node.state.served_task import has_stopped_training
 from bflnode.node.state.task_history import TaskHistory, recent_tasks
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.node.workers.aggregation_jobs import stored_memory
-from bflnode.node.workers.job_files import remove_results
+from bflnode.node.workers.job_files import combined_model, remove_results, write_result
 from bflnode.node.workers.trainer import JobError, Trainer, TrainerError
 from bflnode.node.workers.worker_protocol import Candidate, Memory, SiteScoreJob
 from bflnode.storage.task_archives import MissingArchiveError
@@ -159,6 +159,9 @@ class FinalScorer:
         best = best_model(self._history, task, self._tools.key.account)
         if not await self._fetch(task, {part.received, part.result, best} - {NO_BLOB}):
             return task not in recent_tasks(self._chain.tree)  # peers may have pruned an older task's files
+        if part.averages_last_update and files.personal is None:
+            model = await fetch_task_model(self._tools, task.specification, task.terms)
+            files = await trio.to_thread.run_sync(self._keep_average, part, model)
         fitted = self._tools.scratch_file("baseline", Slot(task.id, part.round, 0))
         remove_results([fitted])
         try:
@@ -167,6 +170,18 @@ class FinalScorer:
             return await trio.to_thread.run_sync(keep_scores, self._store, files, outcome, scores, fitted)
         finally:
             remove_results([fitted])
+
+    def _keep_average(self, part: SiteTask, model: TaskModel) -> SiteFiles:
+        """Store the personalised weights of plain training too: backups do not have the blob of the last update."""
+        blobs, task = self._tools.blobs, part.task
+        if (memory := stored_memory(blobs, part.last, task.terms)) is not None:
+            path = self._tools.scratch_file("personal", Slot(task.id, part.round, 0))
+            with combined_model(str(blobs.path(part.received)), memory, model) as weights:
+                write_result(path, weights)
+            with self._store.ledger.locked():
+                copy_model(self._store.home, PERSONALISED, task.id.hex(), part.round, path)
+            remove_results([path])
+        return site_files(self._store, part)
 
     async def _fetch(self, task: Task, models: set[BlobId]) -> bool:
         for model in sorted(models):
@@ -260,6 +275,4 @@ class FinalScorer:
         if (personal := files.personal) is not None:
             personal.check()
             own = replace(own, round=personal.round, memory=Memory(str(personal.path), share=1.0))
-        elif own.is_personalised and profile.allows_memory and not profile.keeps_personal_model:
-            own = replace(own, memory=stored_memory(blobs, part.last, task.terms))
         return [*candidates, own]

@@ -42,6 +42,11 @@ from .manifests import known_model, model_label, stored_manifest, task_class_nam
 NOT_MODELS = ("vector", "solver-state")
 """Kinds of files that only tasks on sums or with a server optimiser have."""
 
+_LOST_UPDATE = (
+    "This site's last update is missing, so its personalised model is only the shared model with the site's class "
+    "rates: restore data/own/ from a backup of the ended task."
+)
+
 
 def models_json(
     blobs: BlobStore, task: Task, rounds: Iterable[LearningRound | SettledRound], *, with_task: bool
@@ -139,13 +144,13 @@ def model_json(
     blob = BlobId(bytes.fromhex(identifier))
     manifest, model = manifest_id(task.terms), known_model(blobs, task)
     memory: Memory | None = None
-    if profile.keeps_personal_model:
-        if home is not None and (personal := personal_memory(home, task.id)):
-            memory = {"path": personal.path, "share": personal.share}
-    elif remembered is not None and profile.allows_memory and blobs.has(remembered):
+    is_averaged = profile.allows_memory and not profile.keeps_personal_model
+    if remembered is not None and is_averaged and blobs.has(remembered):
         memory = {"path": str(blobs.path(remembered).absolute()), "share": MEMORY}
         if memory_base is not None:
             memory = {**memory, "base_path": path} if (path := _stored_path(blobs, memory_base)) else None
+    if memory is None and home is not None and (personal := personal_memory(home, task.id)):
+        memory = {"path": personal.path, "share": personal.share}
     found: Model = {
         "id": identifier,
         "task": task.id.hex(),
@@ -273,7 +278,7 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         "best": best,
         "served": best if task.terms is not None and task.terms.serves_best_model else files.default,
         "is_uninformative": scores.is_uninformative,
-        "cautions": _cautions(store, files),
+        "cautions": _cautions(store, files, found),
         "warnings": [],
     }
     if files.version and not has_stopped_training(task):
@@ -333,11 +338,12 @@ def _warnings(site: SiteModels) -> list[str]:
     return warnings
 
 
-def _cautions(store: DatasetStore, files: SiteFiles) -> list[str]:
+def _cautions(store: DatasetStore, files: SiteFiles, found: Model) -> list[str]:
     """Sentences if the stored personalised model is not the one that the task's last round made."""
     part, personal = files.part, files.personal
     if not profile_of(part.task).keeps_personal_model:
-        return []
+        is_lost = part.averages_last_update and found["memory"] is None
+        return [_LOST_UPDATE] if is_lost else []
     compare = f"Compare the models with `bflnode model list --task {part.task.number}`."
     if personal is not None and has_stopped_training(part.task) and _was_withdrawn(store, files):
         file = f"data/own/{personal.task[:12]}*"

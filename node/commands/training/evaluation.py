@@ -344,6 +344,8 @@ def _render_evaluation(answer: dict[str, Any]) -> None:
         _render_classifier(answer)
     if answer["comparison"] is not None:
         print_comparison(answer["comparison"], "model")
+        if answer["personalisation"] in ("label-prior", "blend"):
+            click.echo("Here the global model is the received one, with equal class rates: compare --which global.")
 
 
 def _render_classifier(answer: dict[str, Any]) -> None:

@@ -32,7 +32,7 @@ from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
-from .personal_models import StoredModel, copy_baseline, latest_model
+from .personal_models import StoredModel, copy_model, latest_model
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +55,13 @@ class SiteTask:
     last: SettledClient | None
     is_client: bool
     has_trained: bool
+
+    @property
+    def averages_last_update(self) -> bool:
+        """Whether the personalised weights are the average of `received` and that update, as after plain training."""
+        profile = profile_of(self.task)
+        is_plain = profile.personalisation is Personalisation.LABEL_PRIOR and not profile.keeps_personal_model
+        return is_plain and profile.allows_memory and self.last is not None and self.last.revealed is not None
 
 
 def site_task(state: StateReader, task: Task, account: AccountId) -> SiteTask:
@@ -145,7 +152,7 @@ def keep_scores(store: DatasetStore, files: SiteFiles, outcome: Outcome, scores:
         if load_withdrawals(home).forbids(files.version):
             outcome, scores = "none", SiteScores()
         if outcome == "scored" and fitted.is_file():
-            copy_baseline(home, part.task.id.hex(), part.round, fitted)
+            copy_model(home, LOCAL_ONLY, part.task.id.hex(), part.round, fitted)
         content = _FINAL_SCORES.dump_json(FinalScores(site_files(store, part).basis, outcome, scores))
         ensure_folder(home.own_models)
         with disk_errors(home.own_models, "storing the final scores"):

@@ -138,17 +138,17 @@ def keep_baseline(store: DatasetStore, slot: Slot, source: Path) -> None:
     """Store a round's local-only model, unless a withdrawal has just deleted `source`."""
     with store.ledger.locked():
         if source.is_file():
-            copy_baseline(store.home, slot.task.hex(), slot.number, source)
+            copy_model(store.home, LOCAL_ONLY, slot.task.hex(), slot.number, source)
 
 
-def copy_baseline(home: Home, task: str, number: int, source: Path) -> None:
-    """Replace a task's local-only model by a copy of a file. The caller holds the ledger's lock."""
+def copy_model(home: Home, kind: str, task: str, number: int, source: Path) -> None:
+    """Replace a task's model of one kind by a copy of a file. The caller holds the ledger's lock."""
     ensure_folder(home.own_models)
-    with disk_errors(home.own_models, "storing the local-only model"):
-        target = _model_path(home, LOCAL_ONLY, task, number, source)
+    with disk_errors(home.own_models, f"storing the {kind} model"):
+        target = _model_path(home, kind, task, number, source)
         with source.open("rb") as original, atomic_file(target, mode=KEY_MODE) as copy:
             shutil.copyfileobj(original, copy)
-        for stored in stored_models(home, LOCAL_ONLY, task):
+        for stored in stored_models(home, kind, task):
             if stored.path != target:
                 stored.path.unlink(missing_ok=True)
 

@@ -26,6 +26,7 @@ from bflnode.node.duties.client import training_job
 from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.workers.worker_protocol import TrainJob
 from tests.node.command_line import read, run
+from tests.node.duties.test_final_scoring import scored
 from tests.node.networks import eventually
 from tests.node.nodes import client_of, going, opened, running, settled_rounds, small_network, until, until_done
 
@@ -108,8 +109,15 @@ async def test_plain_training_is_the_released_method(tmp_path, options):
     async with running(network(tmp_path, rounds=2, **options)) as nodes:
         await until_done(nodes)
         replayed(nodes[0], PriorRows())
-    assert read("model", "eval", "--home", nodes[0].home.root)["memory"]["share"] == 0.5
-    assert not nodes[0].home.own_models.exists()
+        await scored(nodes[0])
+    evaluate = ("model", "eval", "--prior", "--home", nodes[0].home.root)
+    before = read(*evaluate)
+    assert before["memory"]["share"] == 0.5
+    await trio.Path(before["memory"]["path"]).unlink()  # a backup has no blobs
+    restored = read(*evaluate)
+    assert (restored["applied"], restored["loss"], restored["cautions"]) == (before["applied"], before["loss"], [])
+    stored_model(nodes[0].home).unlink()
+    assert "last update is missing" in read(*evaluate)["cautions"][0]
 
 
 async def test_compression_and_a_final_evaluation_round_do_not_change_the_served_model(tmp_path):

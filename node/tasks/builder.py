@@ -197,10 +197,8 @@ def with_network_defaults(settings: TaskSettings, counts: SiteCounts) -> TaskSet
     """
     if settings.is_given("participants"):
         return settings
-    is_shared = max(counts["members"], counts["sites"]) > 1
-    floor = settings.min_participants or (2 if is_shared else 1)
-    settings = with_default_participants(settings, max(counts["sites"], floor))
-    active = counts["active_sites"]
+    settings = with_default_participants(settings, counts["sites"])
+    active, floor = counts["active_sites"], 2  # one of several sites never trains alone by default
     if settings.needs_all_updates:
         floor = settings.min_cohort
     else:

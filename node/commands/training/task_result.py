@@ -132,16 +132,16 @@ def task_result(
         if wait:
             _wait_for_end(reader, reference)
             selection = reader.task(reference=reference).get("selection")
-        label = labels_of(reader, home)
-        if absent := _absent(reader.task(reference=reference)):
-            click.echo(printable(f"? Members that took no part: {label.listed(absent)}."), err=True)
+        label, absent = labels_of(reader, home), _absent(reader.task(reference=reference))
         if selection and not selection["trains"]:
             _evaluation_result(reader.task(reference=reference), as_json)
+            _show_absent(absent, label)
             return
         if not has_model:
             _show_own_objections(home, reference)
             request = FileRequest(tables, figures, terms, force)
             _analysis_result(reader, reference, output, request, start=start, as_json=as_json)
+            _show_absent(absent, label)
             return
         number = _chosen_round(selection, best)
         found = wait_for_result(reader, reference, number)
@@ -165,12 +165,18 @@ def task_result(
     answer = {**found, "status": status, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
     answer |= announce_rates(found, command=export_command(found))
     answer["absent"] = absent
+    _show_absent(absent, label)
     emit(answer | {key: proven[key] for key in ANCHOR_KEYS}, as_json, lambda shown: _render_result(shown, label))
 
 
 def _absent(task: "learning_types.Task") -> list[str]:
     """The members that took no part; a node before version 0.6 does not say."""
     return task["attendance"]["absent"] if "attendance" in task else []
+
+
+def _show_absent(absent: list[str], label: Labels) -> None:
+    if absent:
+        click.echo(printable(f"? Members that took no part: {label.listed(absent)}."), err=True)
 
 
 def _chosen_round(selection: "Selection | None", wants_best: bool) -> str:

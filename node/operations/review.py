@@ -164,6 +164,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         "spent": {one: spent for one in accounts if (spent := reader.account(reference=one).get("privacy"))},
         "unprotected_files": [name for name in files if name not in (INITIAL_MODEL, "manifest", "plan")],
         "obstacle": "",
+        "candidate_names": {},
         **found,
     }
     plan["obstacle"] = _edition_obstacle(order, edition) or _account_obstacle(plan)

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterator, Sequence
+from typing import cast
 
 import numpy as np
 
@@ -53,7 +54,7 @@ def add_sites(found: Findings, regression: Regression, state: State) -> None:
     normal["metrics"], found["per_site"] = {}, []
     for at, term in enumerate(terms):
         each = [
-            GroupEstimate(label=f"site {site + 1}", rows=int(state[ROWS][site]), **estimate(normal, *own))
+            cast(GroupEstimate, {"label": f"site {site + 1}", "rows": int(state[ROWS][site]), **estimate(normal, *own)})
             for site, own in zip(sites, table[:, :, at].tolist(), strict=True)
         ]
         if each and term.position is not None:
@@ -92,7 +93,7 @@ def _subgroup_estimate(found: Findings, term: Coefficient) -> GroupEstimate:
     at = found["coefficients"].index(term)
     between = found["imputation"]["between"][at][at] if "imputation" in found else 0.0
     own = estimate(found, term["coef"], term["se"], between)
-    return GroupEstimate(label=str(found["level"]), rows=found["rows_used"], **own)
+    return cast(GroupEstimate, {"label": str(found["level"]), "rows": found["rows_used"], **own})
 
 
 def _references(found: Findings) -> dict[str, str]:

@@ -108,7 +108,8 @@ class Columns:
     def has_value(self, key: str) -> NDArray[np.bool_]:
         """Which rows have a value in a column."""
         position = self._columns[key].position
-        return ~np.isnan(np.concatenate([part[:, position] for part in self._parts]))
+        is_missing: NDArray[np.bool_] = np.isnan(np.concatenate([part[:, position] for part in self._parts]))
+        return ~is_missing
 
     def keys_of(self, names: Iterable[str]) -> tuple[str, ...]:
         """The keys of columns by their names in the schema."""

@@ -73,7 +73,8 @@ POLICIES = (
 
 def promised():
     """The page's table, by row and column."""
-    page = (Path(__file__).parents[3] / "docs" / "privacy.md").read_text().partition("\n## ")[0]
+    page = (Path(__file__).parents[3] / "docs" / "privacy.md").read_text()
+    page = page.partition("## Classes of output")[2].partition("\n## ")[0]
     header, *rows = (line.strip("| ").split(" | ") for line in page.splitlines() if line.startswith("| "))
     return {row[0]: dict(zip(header, row, strict=True)) | {"other requesters": "no"} for row in rows}
 

@@ -14,6 +14,7 @@ from typing import Any, get_type_hints
 
 from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.fl.data.samples import printable
+from bflnode.fl.support.devices import make_gpu_checks_fork_safe
 from bflnode.fl.support.extensions import entry_points
 
 from .controls import Centralised, LocalOnly
@@ -63,6 +64,7 @@ def _chosen(name: str) -> type[Method]:
     place = f"entry point {name} ({entries[0].value})"
     if name in known or len(entries) > 1:
         raise MethodError(f"{place}: a method of that name already exists, choose another name")
+    make_gpu_checks_fork_safe()
     try:
         loaded = entries[0].load()
     except Exception as error:  # whatever another package does when it is imported

@@ -104,10 +104,10 @@ def last_device() -> DeviceUse:
     return _GPU_TESTS.get(_last_gpu_test, _GPU_TESTS["untested"])
 
 
-def stop_processes(log: str | None = None) -> None:
-    """End the idle recipe processes, or only those that write to one log, and so free their memory."""
+def stop_processes(log: str | None = None, client: str | None = None) -> None:
+    """End the idle recipe processes, or only those of one log or simulated client, and so free their memory."""
     with _lock:
-        for key in [key for key in _processes if log in (None, key[0])]:
+        for key in [key for key in _processes if log in (None, key[0]) and client in (None, key[1])]:
             _processes.pop(key).stop()
 
 
@@ -132,7 +132,8 @@ def _exchange(
     inode = os.fstat(log.fileno()).st_ino  # a process whose log was deleted would lose its tracebacks
     code = (installation.digest, installation.python, installation.settings)  # a process keeps the model that it built
     mounted = installation.sandbox and (installation.sandbox, header["data"], header["state"])
-    key = (installation.log, inode, mounted, *code, installation.data_version, config.device, config.threads)
+    owner = (installation.log, installation.client)
+    key = (*owner, inode, mounted, *code, installation.data_version, config.device, config.threads)
     process = _take(key) or RecipeProcess(installation, config, log, request.data)
     try:
         response, arrays = process.request(header, request.tensors, config.timeout_s)
@@ -162,8 +163,9 @@ def _take(key: tuple[object, ...]) -> RecipeProcess | None:
             if process.is_ready:
                 return process
             process.stop()
-        while len(_processes) >= MAX_PROCESSES:
-            _processes.pop(next(iter(_processes))).stop()
+        limited = [other for other in _processes if not other[1]]  # simulated clients have their own limit
+        while len(limited) >= MAX_PROCESSES:
+            _processes.pop(limited.pop(0)).stop()
     return None
 
 

@@ -51,6 +51,7 @@ class Installation:
             both can hold records, and a sandbox keeps a replaced file mounted. Empty for data that never changes.
         sandbox: None if the recipe runs with the rights of its caller.
         frozen: the task's `ModuleSpec.frozen`, which every call checks; None without a task or such a module.
+        client: names a simulated client, which shares its process with no other. Its caller limits their number.
     """
 
     folder: str
@@ -63,6 +64,7 @@ class Installation:
     data_version: str = ""
     sandbox: Sandbox | None = None
     frozen: tuple[int, ...] | None = None
+    client: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ import io
 import json
 import tempfile
 import zipfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from hashlib import sha256
 from math import nan
@@ -14,12 +14,15 @@ from time import perf_counter
 from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.methods.controls import LocalOnly
 from bflnode.fl.recipes.installation import Installation, RecipeConfig, RecipeError
-from bflnode.fl.recipes.learner import RecipeLearner, recipe_learner
+from bflnode.fl.recipes.learner import RecipeLearner, recipe_learner, stop_processes
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.train.momentum import looked_ahead, share_of_last_round
 
 from .client_round import MODELS_REMEMBERED, NO_TENSORS, ClientJob, ClientResult, read_tensors, write_tensors
 from .population import Cohort
+
+MAX_KEPT_CLIENTS = 64
+"""Further clients start a process in every round: each kept one costs a worker a socket and two children."""
 
 
 @dataclass(frozen=True)
@@ -33,6 +36,7 @@ class RecipeCohort(Cohort):
         datasets: each client's .npz or folder.
         samples: each client's number of training samples.
         global_test: a dataset for the global metrics; None if only the recipe can read the data.
+        has_spare_memory: whether a client's process may stay until its next round.
     """
 
     installations: tuple[Installation, ...]
@@ -41,6 +45,7 @@ class RecipeCohort(Cohort):
     datasets: tuple[Path, ...]
     samples: tuple[int, ...]
     global_test: Path | None
+    has_spare_memory: Callable[[], bool] = lambda: False
 
     def sample_count(self, client: int) -> int:
         """A client's number of training samples."""
@@ -50,11 +55,13 @@ class RecipeCohort(Cohort):
 def client_installations(installation: Installation, clients: int) -> tuple[Installation, ...]:
     """An installation for each client, with the settings by which a Flower client selects its partition."""
     settings = ({"partition-id": client, "num-partitions": clients} for client in range(clients))
-    return tuple(replace(installation, node_config=json.dumps(own)) for own in settings)
+    return tuple(
+        replace(installation, node_config=json.dumps(own), client=str(own["partition-id"])) for own in settings
+    )
 
 
 class RecipePlayer:
-    """Plays rounds in one recipe process.
+    """Plays rounds. As on a network, each client has its own process, because a recipe may cache data in a global.
 
     A client's files, including the recipe's state folder, travel as a zip archive in `kept`. So they are part of the
     checkpoint, and results depend neither on the worker nor on interruptions.
@@ -97,6 +104,7 @@ class RecipePlayer:
         if is_local:
             own_model.write_bytes(write_tensors(trained))
         kept = _pack(folder)
+        self._release(learner.installation, may_stay=client < MAX_KEPT_CLIENTS)
         general = self._evaluate_globally(learner, model, config) if job.measures_global else {}
         return ClientResult(
             sent=NO_TENSORS if is_local else write_tensors(trained),
@@ -120,11 +128,18 @@ class RecipePlayer:
         if key not in self._global_metrics:
             if len(self._global_metrics) >= MODELS_REMEMBERED:
                 self._global_metrics.clear()
-            neutral = replace(self._cohort.installations[0], state=f"{learner.installation.state}-global")
+            neutral = replace(
+                self._cohort.installations[0], state=f"{learner.installation.state}-global", client="global"
+            )
             self._global_metrics[key] = replace(learner, installation=neutral).measure(
                 read_tensors(model), self._cohort.global_test, replace(config, seed=0)
             )
+            self._release(neutral)
         return self._global_metrics[key]
+
+    def _release(self, installation: Installation, *, may_stay: bool = True) -> None:
+        if not (may_stay and self._cohort.has_spare_memory()):
+            stop_processes(installation.log, installation.client)
 
 
 def _config(job: ClientJob) -> RecipeConfig:

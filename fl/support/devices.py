@@ -90,6 +90,11 @@ def visible_gpus() -> tuple[str, ...]:
     return tuple(word for word in listing.stdout.split() if word.startswith("GPU-"))
 
 
+def make_gpu_checks_fork_safe() -> None:
+    """Keep `torch.cuda.is_available` from initialising CUDA. Call this before importing code that may ask it."""
+    os.environ.setdefault("PYTORCH_NVML_BASED_CUDA_CHECK", "1")
+
+
 def gpu_error(message: str) -> str:
     """The GPU error in an error message or traceback, in one line; empty if there is none."""
     if _MEMORY_ERROR.search(message):

@@ -23,11 +23,11 @@ from typing import Any, TypeVar
 
 from bflnode.node.api.client import TIMEOUT_S, RpcClient
 from bflnode.node.config.home import Home
+from bflnode.node.config.memory import memory_limits
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import LiveReader, Reader, RunningNode, find_running, open_reader
 from bflnode.node.runtime.disk_use import disk_use, files_below
-from bflnode.node.runtime.memory import memory_limits
 from bflnode.node.runtime.task_dump import task_dump_text
 from bflnode.node.state.journal import Journal
 from bflnode.storage.home_lock import find_holder

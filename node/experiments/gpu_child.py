@@ -1,13 +1,13 @@
 """Encodes an experiment's data in a child process, because a process that has used CUDA cannot fork workers."""
 
 import multiprocessing
-import os
 import signal
 from collections.abc import Callable
 from multiprocessing.connection import Connection
 from typing import TypeVar, cast
 
 from bflnode.fl import runtime
+from bflnode.fl.support.devices import make_gpu_checks_fork_safe
 from bflnode.fl.support.progress import Progress
 
 from .file import ExperimentError
@@ -17,7 +17,7 @@ Result = TypeVar("Result")
 
 def has_unused_gpu() -> bool:
     """Whether there is a GPU that forked processes can still use."""
-    os.environ.setdefault("PYTORCH_NVML_BASED_CUDA_CHECK", "1")  # otherwise the question initialises CUDA
+    make_gpu_checks_fork_safe()
     return runtime.has_gpu() and not runtime.has_used_gpu()
 
 

@@ -5,6 +5,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from hashlib import sha256
 from pathlib import Path
 
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec
@@ -22,6 +23,7 @@ from bflnode.fl.recipes.runner.adapter import seed_all
 from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.simulation.module_round import EXPLAINED_ERRORS, LoadedModule, ModulePopulation, unchecked_shard
 from bflnode.fl.simulation.population import Population, PopulationOptions
+from bflnode.fl.support.devices import make_gpu_checks_fork_safe
 from bflnode.fl.train.own_data import LazyData, imported_data
 from bflnode.node.config.home import expanded
 from bflnode.node.task_profile import recipe_training
@@ -47,6 +49,7 @@ def loaded_module(folder: ExperimentFolder, digest: str) -> Iterator[LoadedModul
     experiment = folder.experiment
     path = folder.source / expanded(experiment.recipe)
     settings = resolve_settings(path, setting_values(experiment.task_settings.settings))
+    make_gpu_checks_fork_safe()
     seed_all(0)
     with imported_recipe(path, digest) as code:
         has_loop, has_loss = (callable(getattr(code, name, None)) for name in ("train", "loss"))
@@ -83,9 +86,38 @@ def module_population(
         with running(module.code, *EXPLAINED_ERRORS):
             held = _held_out(module, data, datasets, Path(scratch))
             module = replace(module, network=module.network.checked(held.rest.train.inputs[:2]))
+        _refuse_cached_data(folder, digest, module, datasets)
         spec = _description(folder, digest, module)
         assignments = () if data is None else data.assignments
         yield ModulePopulation(options, held, assignments, module=module, spec=spec, datasets=datasets)
+
+
+def _refuse_cached_data(
+    folder: ExperimentFolder, digest: str, module: LoadedModule, datasets: tuple[Path, ...]
+) -> None:
+    """All clients share one import. If two get the same data, a new import shows whether they would on a network."""
+    for split in ("train", "test"):
+        seen = set()
+        for client, path in enumerate(datasets):
+            found = _fingerprint(module, path, split)
+            if found in seen:
+                with loaded_module(folder, digest) as fresh:
+                    expected = _fingerprint(fresh, path, split)
+                if found != expected:
+                    raise ExperimentError(
+                        f"load_data gives client {client} another client's {split} data, because an experiment's "
+                        "clients share the recipe's global variables: cache the data by path, or not at all"
+                    )
+            seen.add(found)
+
+
+def _fingerprint(module: LoadedModule, path: Path, split: str) -> bytes:
+    """A hash of a split's labels and its first input."""
+    with running(module.code, *EXPLAINED_ERRORS):
+        data = module.read([path], split)
+        seed_all(0)  # for random augmentation
+        first = data.inputs[:1].tobytes() if len(data) else b""
+    return sha256(data.labels.tobytes() + first).digest()
 
 
 def _client_files(data: Population, scratch: Path) -> tuple[Path, ...]:

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
 from bflnode.fl import runtime
-from bflnode.fl.support.devices import VISIBLE_VARIABLE, visible_gpus
+from bflnode.fl.support.devices import VISIBLE_VARIABLE, make_gpu_checks_fork_safe, visible_gpus
 
 from .file import ExperimentError
 
@@ -93,7 +93,7 @@ class ProcessPool(_Closing):
     """
 
     def __init__(self, population: "Cohort", workers: int, device: str = "auto") -> None:
-        os.environ.setdefault("PYTORCH_NVML_BASED_CUDA_CHECK", "1")  # asking for a GPU must not spoil the fork
+        make_gpu_checks_fork_safe()
         runtime.preload()
         self._workers = workers
         self._others = set(multiprocessing.active_children())

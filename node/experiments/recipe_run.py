@@ -3,7 +3,7 @@
 import json
 import logging
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -23,8 +23,10 @@ from bflnode.fl.recipes.learner import count_samples, describe, stop_processes
 from bflnode.fl.recipes.runner.apps import is_nvflare
 from bflnode.fl.simulation.population import Population, PopulationOptions, require_one_client_per_site
 from bflnode.fl.simulation.recipe_round import RecipeCohort, client_installations
+from bflnode.fl.support.devices import visible_gpus
 from bflnode.fl.tensors.weights import Tensors, parse, serialize
 from bflnode.node.config.home import expanded
+from bflnode.node.config.memory import memory_limits
 
 from .chain import Offer, Registration, VirtualChain
 from .file import ExperimentError, RunPlan
@@ -71,7 +73,7 @@ def recipe_cohort(
             else:
                 datasets, global_test = site_datasets(folder, Path(scratch)), None
                 counting = (replace(installations[client], state=f"{scratch}/count-{client}") for client in clients)
-                samples = tuple(count_samples(own, path, config) for own, path in zip(counting, datasets, strict=True))
+                samples = tuple(_count(own, path, config) for own, path in zip(counting, datasets, strict=True))
             spec, tensors = describe(installations[0], config, datasets[0])
             if spec.module is not None:
                 kind = "classifier" if spec.module.head else "loss"
@@ -80,12 +82,32 @@ def recipe_cohort(
             _note_strategy(declaration)
             if is_nvflare(Path(installation.folder)):
                 _log.warning("in an experiment, the script loses its variables, such as local layers, after each round")
-            yield RecipeCohort(options, installations, spec, serialize(tensors), datasets, samples, global_test)
+            stop_processes(log)  # forked workers cannot use this process's
+            spare = _memory_check(config.device)
+            yield RecipeCohort(options, installations, spec, serialize(tensors), datasets, samples, global_test, spare)
             for text in logged_alerts(Path(log)):
                 if text not in declaration.notes:
                     _log.warning("%s", text)
         finally:
             stop_processes(log)
+
+
+def _count(installation: Installation, data: Path, config: RecipeConfig) -> int:
+    samples = count_samples(installation, data, config)
+    stop_processes(installation.log)
+    return samples
+
+
+def _memory_check(device: str) -> Callable[[], bool]:
+    """Idle clients may take half of the memory that is available now, and none of a GPU's."""
+    if device != "cpu" and visible_gpus():
+        return lambda: False
+    reserve_bytes = _available_bytes() // 2
+    return lambda: _available_bytes() > reserve_bytes
+
+
+def _available_bytes() -> int:
+    return min((limit.available_bytes for limit in memory_limits()), default=0)
 
 
 def _note_strategy(declaration: Declaration) -> None:

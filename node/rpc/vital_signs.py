@@ -21,11 +21,11 @@ from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.store.tables import OFFENCES, SETTLED, current_attendance, current_validators, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.validators.staking import Standing, standing
+from bflnode.node.config.memory import memory_limits
 from bflnode.node.duties.failures import is_enrolled, is_learning
 from bflnode.node.queries.validators import validators_away
 from bflnode.node.runtime.duty_health import was_expelled
 from bflnode.node.runtime.health import Cause
-from bflnode.node.runtime.memory import memory_limits
 
 if TYPE_CHECKING:
     from bflnode.node.runtime.node import Node

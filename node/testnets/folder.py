@@ -19,8 +19,8 @@ from typing import Any
 from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
 from bflnode.fl.support.text_file import read_text
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.memory import memory_limits
 from bflnode.node.config.settings import PeerToPeer
-from bflnode.node.runtime.memory import memory_limits
 from bflnode.node.tasks.builder import default_minimum
 from bflnode.node.tasks.task_file import DEFAULTS, STANDARD_TASK
 from bflnode.node.tasks.venues import TESTNET

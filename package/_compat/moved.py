@@ -402,6 +402,7 @@ MOVED = {
     "node.rpc.reader": "node.queries.reader",
     "node.rpc.references": "node.queries.references",
     "node.rpc.refusals": "node.api.errors",
+    "node.runtime.memory": "node.config.memory",
     "node.sealing": "node.keys.sealing",
     "node.signing.asking": "node.keys.async_signing",
     "node.signing.messages": "node.keys.signer_messages",

@@ -94,7 +94,7 @@ class NativeRecipe:
         return "torch" in sys.modules and isinstance(self._model, sys.modules["torch"].nn.Module)
 
     def _enter_site(self, data: Path, config: Config) -> None:
-        """Drop another site's model and data: an experiment's clients take turns in one process."""
+        """Drop the model and data of another dataset or state folder: an experiment has a new one each round."""
         site = (config.state, config.node_config, data, data.stat().st_mtime_ns if data.is_file() else None)
         if site != self._site:
             self._site, self._model, self._local, self._splits = site, None, None, Splits()

@@ -15,7 +15,7 @@ from bflnode.node.experiments.results import read_table
 from bflnode.node.experiments.run import Workers, run_experiment
 from bflnode.node.experiments.store import describe, open_folder
 from tests.fl.recipes.modules import CLASSIFIER, SEGMENTER, SIGNALS, module_recipe
-from tests.node.experiments.test_recipe_run import interrupt, make, run
+from tests.node.experiments.test_recipe_run import CACHING, interrupt, make, run
 
 SMALL = {"data": {"samples": 240}, "clients": 3, "training": {"epochs": 4, "learning_rate": 0.03}}
 METHODS = sorted(methods().keys() - {"private"})
@@ -138,3 +138,20 @@ def test_a_run_that_cannot_work_is_refused_with_the_cause(tmp_path, source, sett
     module_recipe(tmp_path / "recipe", source)
     with pytest.raises(ExperimentError, match=reason):
         run(make(tmp_path, **settings))
+
+
+@pytest.mark.slow
+def test_a_cache_that_mixes_up_clients_is_refused_but_equal_datasets_are_not(tmp_path):
+    module_recipe(tmp_path / "recipe", SIGNALS + CACHING)
+    with pytest.raises(ExperimentError, match="gives client 1 another client's train data"):
+        run(make(tmp_path, **SMALL))
+    for site in "ab":
+        (tmp_path / "sites" / site).mkdir(parents=True)
+        save_shard(tmp_path / "sites" / site / "data.npz", load_digits())
+    run(make(tmp_path, "equal", clients=2, rounds=1, training={"epochs": 1}, data={"kind": "sites", "path": "sites"}))
+
+
+def test_a_recipe_can_ask_for_a_gpu_at_import_without_initialising_cuda(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTORCH_NVML_BASED_CUDA_CHECK", raising=False)
+    module_recipe(tmp_path / "recipe", f"{CLASSIFIER}\nimport os\nassert os.environ['PYTORCH_NVML_BASED_CUDA_CHECK']")
+    run(make(tmp_path, rounds=1, **SMALL))

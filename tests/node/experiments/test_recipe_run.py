@@ -35,6 +35,7 @@ def interrupt(_):
     raise KeyboardInterrupt
 
 
+@pytest.mark.slow
 def test_methods_are_compared_by_the_recipes_metrics(tmp_path):
     tiny_recipe(tmp_path / "recipe")
     methods = [{"name": "fedavg"}, {"name": "local"}, {"name": "paa", "clusters": 2}]
@@ -96,3 +97,25 @@ def test_the_flag_runs_a_recipe_on_folders_and_a_failure_names_the_log(tmp_path)
 def test_unsupported_settings_are_refused_with_the_reason(tmp_path, settings, reason):
     with pytest.raises(ExperimentError, match=reason):
         make(tmp_path, **settings)
+
+
+CACHING = """
+uncached, LOADED = load_data, {}
+def load_data(path, split):
+    return LOADED.setdefault(split, uncached(path, split))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("available_bytes", "processes"), [(2**30, 2), (0, 4)])
+def test_a_cache_in_a_global_changes_no_result(tmp_path, monkeypatch, available_bytes, processes):
+    monkeypatch.setattr("bflnode.node.experiments.recipe_run._available_bytes", lambda: available_bytes)
+    settings = {"clients": 2, "training": {"device": "cpu"}}
+    source = tiny_recipe(tmp_path / "recipe", in_train="print('process', os.getpid())") / "recipe.py"
+    plain = run(make(tmp_path, "plain", **settings))
+    source.write_text(source.read_text() + CACHING)
+    cached = run(make(tmp_path, "cached", **settings))
+
+    assert list(read_table(cached, "metrics.csv", dict)) == list(read_table(plain, "metrics.csv", dict))
+    lines = (cached.path / "recipe.log").read_text().splitlines()
+    assert len({line for line in lines if line.startswith("process")}) == processes

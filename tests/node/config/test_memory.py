@@ -1,6 +1,6 @@
 import pytest
 
-from bflnode.node.runtime.memory import Memory, memory_limits
+from bflnode.node.config.memory import Memory, memory_limits
 
 V2 = {"memory.max": "1000", "memory.current": "990", "memory.stat": "anon 940\nactive_file 20\ninactive_file 30"}
 V1 = {

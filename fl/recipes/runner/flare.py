@@ -71,6 +71,9 @@ class FlareRecipe:
     def declare(self, data: Path | None, config: Config) -> dict[str, Any]:  # noqa: ARG002 - see Adapter
         """The job's rounds and aggregation."""
         job = self._require_job(config)
+        for name in config.settings:
+            if "parse_known_args" in self._source and f"--{name}" not in self._source:
+                warn(f"the script defines no option --{name}, so that setting may have no effect: check bflnode.toml")
         if _SEEDS.search(self._source):
             warn("a seed that the script sets at its start does not reach training, which gets a secret seed")
         if _TESTS_FIRST_ROUND.search(self._source):

@@ -64,7 +64,7 @@ class FlowerRecipe:
 
     def declare(self, data: Path | None, config: Config) -> dict[str, Any]:
         """The ServerApp's rounds and aggregation."""
-        _warn_of_unread(config.settings)
+        _check_settings(config.settings, self._app_config, has_server=self._server is not None)
         server = self._server
         if server is None:
             return {}
@@ -218,11 +218,22 @@ def _note_statistics(initial: Arrays) -> None:
         )
 
 
-def _warn_of_unread(settings: dict[str, Any]) -> None:
+def _check_settings(settings: dict[str, Any], run_config: dict[str, Any], *, has_server: bool) -> None:
+    """Refuse a setting that the app reads under another spelling, and warn of others that it may not read.
+
+    Without a ServerApp, a client's messages have both spellings.
+    """
     source = source_text()
+    quoted = set(re.findall(r"""(?<=["'])[\w.-]+(?=["'])""", source))
     for name in settings:
         if not any(one in source for one in _spellings(name.rpartition(".")[2])):
             warn(f"the app's code does not mention the setting {name}, so its value may have no effect")
+        elif run_config and name not in run_config and name not in quoted:
+            meant = next((key for key in _spellings(name) if key in run_config and key in quoted), None)
+            if meant and has_server:
+                detail = f"The app reads {meant}, so the setting {name} has no effect: rename it in bflnode.toml."
+                raise Failure(Fault.INTERFACE, detail)
+            warn(f"the app's run config has no key {name}, so that setting may have no effect: check bflnode.toml")
 
 
 def _default_instruction(action: str, config: Config, *, is_legacy: bool) -> Instruction:

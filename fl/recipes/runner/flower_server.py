@@ -8,13 +8,15 @@ import copy
 import inspect
 import sys
 import traceback
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import Any, NoReturn
 from unittest.mock import patch
 
-from flwr.app import ArrayRecord, ConfigRecord, RecordDict
+from flwr.app import Array, ArrayRecord, ConfigRecord, RecordDict
+from flwr.common import Parameters
 from flwr.compat.common import recorddict_compat as compat
 from flwr.server import Server, SimpleClientManager
 from flwr.server.compat.grid_client_proxy import GridClientProxy
@@ -26,6 +28,9 @@ from .flower_privacy import PRIVATE_STRATEGIES, refusal
 
 NODES = range(2, 1002)
 """Pretended clients, so that no strategy waits for its minimum number."""
+
+_SAMPLED_BYTES = 256
+"""Enough to find an equal array: hashing all of each copy would take longer than making it."""
 
 _CENTRAL_EVALUATION = "evaluate_fn does not run, because there is no server: the sites evaluate on their own test data"
 
@@ -125,6 +130,38 @@ def _note_counting(method: str) -> None:
         )
 
 
+@contextmanager
+def _shared_bytes() -> Iterator[None]:
+    """Let equal serialised arrays share their immutable bytes: a strategy may copy the model for all `NODES`."""
+    known: dict[tuple[int, bytes], list[bytes]] = {}
+    set_array_field = Array.__setattr__
+
+    def shared(data: Any) -> Any:
+        if type(data) is not bytes:
+            return data
+        step = (len(data) // _SAMPLED_BYTES) | 1  # odd, so that it reaches every byte of a float
+        similar = known.setdefault((len(data), data[::step]), [])
+        for other in similar:
+            if other == data:
+                return other
+        similar.append(data)
+        return data
+
+    def set_in_array(array: Any, name: str, value: Any) -> None:
+        set_array_field(array, name, shared(value))
+
+    def set_in_parameters(parameters: Any, name: str, value: Any) -> None:
+        if isinstance(value, list):
+            value[:] = map(shared, value)
+        object.__setattr__(parameters, name, value)
+
+    with patch.object(Array, "__setattr__", set_in_array), patch.object(Parameters, "__setattr__", set_in_parameters):
+        try:
+            yield
+        finally:
+            known.clear()  # a traceback may keep this frame
+
+
 def server_plan(app: Any, context: Any) -> Plan:
     """Run a ServerApp as far as needed; raises `Failure`."""
 
@@ -143,6 +180,7 @@ def server_plan(app: Any, context: Any) -> Plan:
 
     try:
         with (
+            _shared_bytes(),
             patch.object(Strategy, "__getattribute__", attribute),
             patch("flwr.serverapp.server_app.start_grid", start_grid),
             patch("flwr.server.workflow.DefaultWorkflow.__call__", run_workflow),
@@ -181,6 +219,7 @@ def _watched_start(strategy: Any, start: Callable[..., Any]) -> Callable[..., An
 def _strategy_plan(strategy: Any, initial: Any, train_config: Any, arguments: Mapping[str, Any]) -> Plan:
     configs = {"train": train_config, "evaluate": arguments.get("evaluate_config") or ConfigRecord()}
 
+    @_shared_bytes()
     def configure(action: str, number: int, arrays: Any) -> Instructions:
         return _instructions(getattr(strategy, f"configure_{action}")(number, arrays, configs[action], Grid()))
 
@@ -195,6 +234,7 @@ def _legacy_plan(strategy: Any, config: Any, workflow: Any = None) -> Plan:
         warn(_CENTRAL_EVALUATION)
     clients = legacy_clients()
 
+    @_shared_bytes()
     def configure(action: str, number: int, arrays: Any) -> Instructions:
         method = strategy.configure_fit if action == "train" else strategy.configure_evaluate
         convert = compat.fitins_to_recorddict if action == "train" else compat.evaluateins_to_recorddict

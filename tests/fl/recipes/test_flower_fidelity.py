@@ -10,7 +10,7 @@ from bflnode.fl.recipes import RecipeConfig, RecipeError
 from bflnode.fl.recipes.declaration import declare, logged_alerts
 from bflnode.fl.recipes.runner import flower_probe
 from tests.fl.recipes import test_flower
-from tests.fl.recipes.test_flower import IMPORTS, MESSAGES, PYTHON, app, started
+from tests.fl.recipes.test_flower import IMPORTS, LEGACY, MESSAGES, PYTHON, app, started
 from tests.fl.recipes.tiny import installed, write_files
 
 pytestmark = test_flower.pytestmark
@@ -107,3 +107,48 @@ def test_a_pooled_accuracy_keeps_its_scale_and_the_owner_can_state_the_samples(s
     mistaken = replace(learner, installation=replace(script, node_config='{"test-samples": "all"}'))
     with pytest.raises(RecipeError, match="give a whole number"):
         mistaken.score(model, tmp_path, RecipeConfig())
+
+
+@pytest.mark.slow
+def test_a_setting_that_the_run_config_lacks_is_refused_or_named(tmp_path):
+    files = {
+        "app.py": IMPORTS + MESSAGES + "rate = context.run_config['step-size']; strategy.FedAvg().start(grid, model)",
+        "pyproject.toml": test_flower.PROJECT + "config.step-size = 1",
+        "bflnode.toml": "\n".join(f"settings.{name}.choices = [2]" for name in ("step_size", "step-size", "rate")),
+    }
+    plain = installed(write_files(tmp_path / "app", files), PYTHON)
+    (note,) = declare(replace(plain, settings='{"step-size": 2, "rate": 2}'), RecipeConfig()).notes
+    assert note.startswith("the app's run config has no key rate")
+    with pytest.raises(RecipeError) as caught:
+        declare(replace(plain, settings='{"step_size": 2}'), RecipeConfig())
+    assert "reads step-size, so the setting step_size has no effect" in caught.value.output
+
+
+COPYING = """
+def copy_models():
+    arrays = [np.zeros(10_000), np.eye(1, 10_000, 7)[0]]
+    legacy = [fl.common.ndarrays_to_parameters(arrays) for _ in range(3)]
+    records = [ArrayRecord(arrays) for _ in range(3)]
+    assert np.array_equal(fl.common.parameters_to_ndarrays(legacy[-1]), arrays)
+    assert np.array_equal(records[-1].to_numpy_ndarrays(), arrays)
+    held = [data for one in legacy for data in one.tensors] + [array.data for one in records for array in one.values()]
+    print("buffers:", len(set(map(id, held))))
+    return 2
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "code",
+    [
+        LEGACY.replace("10 * number", "copy_models()"),
+        MESSAGES.replace("/= 2", "/= copy_models()")
+        + "copy_models(); Decaying(arrayrecord_key='model').start(grid, model, train_config=config)",
+    ],
+    ids=["legacy", "messages"],
+)
+def test_a_servers_copies_of_a_model_share_their_memory(tmp_path, code):
+    learner, model = started(app(tmp_path, COPYING + code))
+    learner.train(model, tmp_path, RecipeConfig())
+    lines = Path(learner.installation.log).read_text().splitlines()
+    assert {line for line in lines if line.startswith("buffers")} == {"buffers: 2"}

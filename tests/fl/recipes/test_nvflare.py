@@ -425,3 +425,12 @@ def test_the_advice_for_a_job_with_configuration_files_works(tmp_path):
     custom = write_files(tmp_path / "job/app/custom", {"job.py": str(caught.value).split("`")[-2]})
     learner, model = started(installed(custom, PYTHON))
     assert learner.train(model, tmp_path, NODE)[0]["bias"] == model["bias"] + 1
+
+
+@pytest.mark.slow
+def test_a_setting_that_a_lenient_parser_would_drop_is_named(tmp_path):
+    files = {name: (EXAMPLE / name).read_text() for name in ("job.py", "client.py")}
+    files["options.py"] = "parser.add_argument('--rate'); parser.parse_known_args()"
+    files["bflnode.toml"] = "settings.rate.default = true\nsettings.decay.default = true"
+    notes = declare(installed(write_files(tmp_path / "job", files), PYTHON), NODE).notes
+    assert [note.partition(",")[0] for note in notes if "no option" in note] == ["the script defines no option --decay"]

@@ -18,6 +18,9 @@ from bflnode.node.state.served_task import last_successful_round
 MAX_ROUNDS = 1000
 """The latest rounds that an answer lists."""
 
+COARSE_MILLIONTHS = 100
+"""Below this value, the chain's resolution can hide an improvement of one percent."""
+
 FIRST_REPORTING_ROUND = 2
 """Sites score a model during the round after the one that made it."""
 
@@ -54,7 +57,16 @@ def _not_compared(task: Task, rounds: Sequence[PooledMetric]) -> list[int]:
 
 def _cautions(state: StateReader, task: Task, rounds: Sequence[PooledMetric]) -> Iterator[str]:
     selection, series = selection_of(task.terms), task.series
-    if selection is None or not selection.trains or task.best is None:
+    if selection is None or task.best is None:
+        return
+    is_noisy = task.terms is not None and task.terms.epsilon_milli > 0
+    if abs(task.best.value) < COARSE_MILLIONTHS and selection.metric != "accuracy" and not is_noisy:
+        effect = "the best round and any early stop may be wrong" if selection.trains else "it is imprecise"
+        yield (
+            f"The pooled metric is near 0, and the chain rounds it down to millionths, so {effect}. Unless it is "
+            "exactly 0, scale up the metric or the targets, and run the task again."
+        )
+    if not selection.trains:
         return
     if series is None:
         yield from _earlier_rule_cautions(state, task, rounds)

@@ -1,5 +1,7 @@
 """How the terminal shows a task's pooled metrics."""
 
+from dataclasses import replace
+
 import pytest
 
 from bflnode.consensus.chain.edition import rules_of
@@ -11,6 +13,7 @@ from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.selection import best_text, selection_json
 from bflnode.node.tasks.notes import selection_notes
 from tests.consensus.economy.contract_harness import REQUESTER
+from tests.consensus.rounds import test_selection
 from tests.consensus.rounds.test_selection import in_edition, play, play_history, play_values, report
 from tests.node.command_line import read, run
 from tests.node.stored_homes import home_of
@@ -88,3 +91,11 @@ def test_the_best_model_is_the_one_that_the_site_scored_and_has_a_proof(history,
     assert any("may be much worse" in text for text in found["cautions"]) == (actor == REQUESTER)
     with pytest.raises(Rejection, match="neither the initial"):
         describe_result(harness.task, harness.settled(1), harness.settled(1).clients[0].revealed.model)
+
+
+@pytest.mark.parametrize(("loss", "is_marked"), [(5e-7, True), (9e-5, True), (1e-3, False), (-1.0, False)])
+def test_a_metric_near_the_chains_resolution_gets_a_caution(loss, is_marked, monkeypatch):
+    monkeypatch.setattr(test_selection, "ACCURACY", replace(test_selection.ACCURACY, metric="loss", is_maximised=False))
+    harness = in_edition(6)
+    play_values(harness, loss)
+    assert any("millionths" in text for text in shown(harness)["cautions"]) == is_marked

@@ -22,7 +22,7 @@ STOP_S = 10.0
 """How long to wait for the supervisor, which needs about a second at most."""
 
 IDLE_S = 3600.0
-"""A process is reused for this long after a call. Shortly afterwards it exits, which frees a finished task's memory."""
+"""A process is reused for this long after a call. Shortly afterwards it exits, which frees a stalled task's memory."""
 
 _INHERITED = re.compile(
     r"PATH|HOME|USER|LOGNAME|LANG|TZ|TMPDIR|LD_LIBRARY_PATH|XDG_CACHE_HOME|TORCH_HOME|SSL_CERT_(FILE|DIR)"

@@ -1,7 +1,7 @@
 """After a task's last round, scores its result, the personalised model and the local-only model on the site's data.
 
 It follows the chain and the home instead of the node's duties, so it also covers a missed end, a restored backup and a
-changed dataset. The scores stay at the site.
+changed dataset. The scores stay at the site. Scoring is the last use of a task's recipe, so its processes then end.
 """
 
 import logging
@@ -95,6 +95,8 @@ class FinalScorer:
         while True:
             changed = self._chain.changed
             is_complete = await self.catch_up()
+            for trainer in filter(None, (self._tools.trainer, self._background)):
+                await trainer.stop_recipes(self._is_over)
             pause_s = PAUSE_S if is_complete else min(2 * pause_s, MAX_PAUSE_S)
             await trio.sleep(pause_s)
             with trio.move_on_after(WATCH_S):
@@ -119,6 +121,10 @@ class FinalScorer:
             else:
                 is_complete = False
         return is_complete
+
+    def _is_over(self, task: bytes) -> bool:
+        """Whether a task is scored, and no contribution evaluation follows."""
+        return task in self._done and task not in self._tasks.open
 
     def _home_stamps(self) -> tuple[object, object]:
         """Values that change with the datasets, and with the stored models."""

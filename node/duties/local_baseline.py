@@ -144,7 +144,8 @@ class Controls:
             raise DatasetError("the task has no dataset any more")
         run = await approved_recipe(tools, slot.task, model, binding.dataset)
         assert run is not None, "the task's model has a recipe"
-        run = RecipeRun(baseline_installation(run.installation), slot.number, RECIPE_TIMEOUT_S, specification.rounds)
+        installation = baseline_installation(run.installation)
+        run = RecipeRun(installation, slot.number, RECIPE_TIMEOUT_S, specification.rounds, task=run.task)
         data = await trio.to_thread.run_sync(recipe_input, Path(job.shard_path))
         if not task_profile(specification, trained.terms).trains_module:  # an own loop has only its own techniques
             job = replace(job, training=None, personal=None)

@@ -162,7 +162,7 @@ async def approved_recipe(tools: Tools, task: Hash, model: TaskModel, dataset: s
         return found if dataset is None else replace(found, data_version=store.recipe_version(dataset))
 
     try:
-        return RecipeRun(await trio.to_thread.run_sync(find))
+        return RecipeRun(await trio.to_thread.run_sync(find), task=task)
     except (DatasetError, HomeError) as error:
         raise DatasetUnusableError(f"task {view.specification.name!r} needs {model.label}: {error}") from error
 

@@ -5,6 +5,7 @@ The processes themselves are shared: a node that does one thing at a time has on
 """
 
 import math
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from enum import Enum, auto
@@ -111,6 +112,11 @@ class TrainerPool(JobRunner):
         """End all processes; the next job starts another."""
         for member in self._members:
             await member.trainer.stop()
+
+    async def stop_recipes(self, is_over: Callable[[bytes], bool]) -> None:
+        """Tell all workers: a task's jobs may have run in several."""
+        for member in self._members:
+            await member.trainer.stop_recipes(is_over)
 
     async def stop_idle_workers(self) -> None:
         """Stop unused processes other than the first, until cancelled."""

@@ -13,8 +13,8 @@ import socket
 import tempfile
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
-from dataclasses import dataclass, replace
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Protocol, TypeVar, overload
 
@@ -51,6 +51,7 @@ from .worker_protocol import (
     PredictJob,
     PredictResult,
     Progress,
+    RecipeRun,
     RefusalReason,
     Result,
     RunJob,
@@ -61,6 +62,7 @@ from .worker_protocol import (
     SiteScoreJob,
     StatisticJob,
     StatisticResult,
+    StopRecipe,
     SumJob,
     SumResult,
     TrainJob,
@@ -168,6 +170,13 @@ class _LiveWorker:
     reader: FrameReader[WorkerMessage]
     log_start: int
     gpu_used_s: float = math.inf
+    recipes: dict[str, bytes] = field(default_factory=dict)
+    """The task of each recipe that has finished a job here, by the recipe's log."""
+    sending: trio.Lock = field(default_factory=trio.Lock)
+
+    async def send(self, message: WorkerMessage) -> None:
+        async with self.sending:
+            await self.stream.send_all(WORKER_MESSAGES.encode(message))
 
 
 class JobRunner(ABC):
@@ -226,6 +235,9 @@ class JobRunner(ABC):
     @abstractmethod
     async def stop(self) -> None:
         """End the worker processes; the next job starts another."""
+
+    async def stop_recipes(self, is_over: Callable[[bytes], bool]) -> None:  # noqa: B027 - released subclasses lack it
+        """End the idle recipe processes of the tasks that are over. A busy one needs another call after its job."""
 
     @abstractmethod
     async def _execute(self, job: Job, on_progress: OnProgress | None) -> Result: ...
@@ -319,6 +331,8 @@ class Trainer(JobRunner):
         try:
             worker = await self._ready_worker(gpu)
             answer = await self._converse(worker, job, on_progress)
+            if (recipe := _recipe_of(job)) is not None:
+                worker.recipes[recipe.installation.log] = recipe.task
             use = answer.device if isinstance(answer, JobDone) else None
             if use is not None:
                 self._gpus.note_use(gpu, use, is_warm_up=isinstance(job, WarmUpJob))
@@ -351,6 +365,15 @@ class Trainer(JobRunner):
         self._assign(None)
         if worker is not None:
             await _end(worker)
+
+    async def stop_recipes(self, is_over: Callable[[bytes], bool]) -> None:
+        """Tell the worker, if there is one, without waiting for its job."""
+        if (worker := self._worker) is None:
+            return
+        for log in [log for log, task in worker.recipes.items() if is_over(task)]:
+            del worker.recipes[log]
+            with suppress(trio.BrokenResourceError, trio.ClosedResourceError):  # recipes end with their worker
+                await worker.send(StopRecipe(log))
 
     def _assign(self, gpu: Gpu | None) -> None:
         if self._gpu is not None:
@@ -423,7 +446,7 @@ class Trainer(JobRunner):
         number, self._next_number = self._next_number, self._next_number + 1
         run = RunJob(number, job, self._gpu.selector if self._gpu else None)
         try:
-            await worker.stream.send_all(WORKER_MESSAGES.encode(run))
+            await worker.send(run)
             while (message := await _receive(worker.stream, worker.reader)) is not None:
                 if isinstance(message, (JobDone, JobRefused)) and message.number == number:
                     return message
@@ -447,6 +470,10 @@ class Trainer(JobRunner):
     def _log_tail(self, start: int) -> str:
         lines = _last_lines(self._log_path, start)
         return f" Its log {self._log_path} ends with:\n" + "\n".join(lines) if lines else f" Its log: {self._log_path}"
+
+
+def _recipe_of(job: Job) -> RecipeRun | None:
+    return getattr(job.matrix if isinstance(job, UnsettledJob) else job, "recipe", None)
 
 
 def make_trainer(run_directory: Path, start: StartWorker, stack: AsyncExitStack, gpus: Gpus | None = None) -> Trainer:

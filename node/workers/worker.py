@@ -17,6 +17,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from bflnode.fl.recipes.calls import stop_processes
 from bflnode.fl.runtime import is_out_of_memory, set_threads
 from bflnode.fl.support.dependencies import unmet_dependency
 from bflnode.fl.support.devices import VISIBLE_VARIABLE
@@ -34,6 +35,7 @@ from .worker_protocol import (
     Progress,
     RefusalReason,
     RunJob,
+    StopRecipe,
     WorkerMessage,
 )
 
@@ -66,6 +68,9 @@ class _Worker:
         try:
             while data := self._connection.recv(RECEIVE_BYTES):
                 for message in reader.feed(data):
+                    if isinstance(message, StopRecipe):
+                        stop_processes(message.log)
+                        continue
                     if not isinstance(message, RunJob):
                         raise ProcessMessageError(
                             f"the node sent {type(message).__name__}, which a worker doesn't expect"

@@ -109,6 +109,8 @@ class RecipeRun:
     is_published: bool = False
     needs_loss: bool = False
     """The task pays by contribution, so a recipe without a loss must fail before anybody has trained."""
+    task: bytes = b""
+    """The id of the task with which the recipe's process ends."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -731,6 +733,13 @@ class RunJob:
 
 
 @dataclass(frozen=True, slots=True)
+class StopRecipe:
+    """End the idle recipe processes that write to this log, even during a job. It has no response."""
+
+    log: str
+
+
+@dataclass(frozen=True, slots=True)
 class Progress:
     """How far a job is: a fraction in [0, 1] and a few words."""
 
@@ -758,7 +767,7 @@ class JobRefused:
     gpu_fault: str = ""
 
 
-WorkerMessage = Hello | RunJob | Progress | JobDone | JobRefused
+WorkerMessage = Hello | RunJob | Progress | JobDone | JobRefused | StopRecipe
 
 WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(OptimiserStep, ServerOptimiser, ScoreJob, ScoreResult),
@@ -770,7 +779,7 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(CompareJob, CompareResult, Comparison, Score, CalibrationBin, BestAlone),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation, Sandbox),
-    *(SiteRules, DeviceUse, PersonalFiles),
+    *(SiteRules, DeviceUse, PersonalFiles, StopRecipe),
     *(Start, ScreenJob, ScreenResult, Clip),
     *(SumTask, SumRound, SumJob, SumResult, StatisticJob, StatisticResult, CompressJob, CompressResult),
 )

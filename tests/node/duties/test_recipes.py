@@ -1,6 +1,8 @@
 """Recipe tasks on running nodes: failures of a recipe, Shapley pay, and settings that no recipe can follow."""
 
+import re
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 import trio
@@ -23,6 +25,7 @@ from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.tasks.task_file import STANDARD_TASK
 from tests.contrib.test_recipe_sandbox import bubblewrap_obstacle
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
+from tests.node.duties.test_final_scoring import scored
 from tests.node.networks import eventually
 from tests.node.nodes import (
     by_command,
@@ -111,6 +114,33 @@ if config.node_config.get("faulty"):
             assert "bias is odd" in (await by_command(first, *command, "-o", tmp_path / command[0])).output
         assert "bias is odd" in (await by_command(first, "task", "show", "own", "--json")).stdout
         assert "bias is odd" not in str(first.watch.warnings(is_owner=False))
+
+
+@pytest.mark.slow
+async def test_a_recipes_processes_end_with_its_cancelled_task(tmp_path, monkeypatch):
+    monkeypatch.setattr("bflnode.node.runtime.node.CONTROL_NICENESS", 0)  # or a busy machine starves the baseline
+    homes, folder = small_network(tmp_path, validators=3, control=True).homes, tiny_recipe(tmp_path / "own")
+    with (folder / "recipe.py").open("a") as source:
+        source.write("BASELINE = True\nprint('process', os.getpid())")
+    for home in homes:
+        RecipeStore(home).add(folder, ["shard"], validates=True)
+
+    def alive():
+        started = re.findall(r"process (\d+)", "".join(map(logs, homes)))
+        return [number for number in started if Path("/proc", number).exists()]
+
+    async with running(homes) as nodes:
+        first = nodes[0]
+        await until_done(nodes)
+        await publish(first, tmp_path, f'rounds = 30\npay = "shapley"\nvalidation = "{homes[0].test_set}"')
+        await until(first, lambda: settled_rounds(first, 1))
+        assert alive()
+        assert (await by_command(first, "task", "cancel", "own")).exit_code == 0
+        await until(first, lambda: all_tasks(first.chain.tree)[1].status in (TaskStatus.DONE, TaskStatus.CANCELLED))
+        assert (await scored(first, "own"))["status"] == "scored"
+        await eventually(lambda: not alive())
+    kinds = len(list(homes[0].root.glob("data/recipes/*/logs/*")))
+    assert kinds == 3, "training, the baseline and validation each have a log"
 
 
 async def never_reveal(*_):

@@ -129,8 +129,10 @@ def _try_out(program: str) -> None:
         output = (getattr(error, "stderr", None) or b"").decode(errors="replace")
         reason = " ".join(output.split()) or "bubblewrap did not start"
         raise RecipeError(
-            f"this system forbids the recipe sandbox ({reason}): allow unprivileged user namespaces, under systemd "
-            f"with the drop-in contrib/recipes/sandbox.conf. {_WAY_OUT}"
+            f"this system forbids the recipe sandbox ({reason}): allow unprivileged user namespaces. Where AppArmor "
+            "restricts them, as on Ubuntu 24.04, copy contrib/recipes/bflnode-bwrap to /etc/apparmor.d and run `sudo "
+            "systemctl reload apparmor`. The systemd service also needs the drop-in contrib/recipes/sandbox.conf. "
+            f"{_WAY_OUT}"
         ) from error
 
 

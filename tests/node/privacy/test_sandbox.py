@@ -146,7 +146,7 @@ def test_protected_paths_cannot_be_named(site):
     assert "leave out --no-sandbox" in refused(*words, site.folder, "--no-sandbox")
 
 
-@pytest.mark.parametrize("reason", ["needs bubblewrap", "allow unprivileged user namespaces"])
+@pytest.mark.parametrize("reason", ["needs bubblewrap", "allow unprivileged user namespaces. Where AppArmor"])
 def test_without_a_working_sandbox_nothing_runs(site, monkeypatch, reason):
     folder = code(site)
     add(site, folder, "--sandbox", "--samples", 9)

@@ -80,7 +80,8 @@ KINDS = {
 
 
 def save_recipes() -> None:
-    tiny_recipe(Path("own-loop"), features=4, classes=3)
+    loop = tiny_recipe(Path("own-loop"), features=4, classes=3) / "recipe.py"
+    loop.write_text(loop.read_text().replace("reshape(-1, 4)", "reshape(-1, 4) / 255"))  # its images are bytes
     for name, source in RECIPES.items():
         Path(name).mkdir()
         Path(name, "recipe.py").write_text(source)

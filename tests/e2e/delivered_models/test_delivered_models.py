@@ -1,7 +1,7 @@
 """Each reported score is that of the model that the user gets: for every kind of model, way out and event.
 
-By default a seeded sample runs. DELIVERY_CASES=all runs all cases, DELIVERY_CASES=N the sample of seed N, and
-DELIVERY_CASES=trees,text all cases of these kinds.
+By default a seeded sample runs. DELIVERY_CASES=all runs all cases, and DELIVERY_CASES=N the sample of seed N.
+DELIVERY_KINDS=trees,text names the kinds for either.
 """
 
 import os
@@ -29,18 +29,20 @@ EXPORTS = ("torch", "onnx")
 
 
 def chosen_kinds() -> list[str]:
-    if not CHOICE.isdigit():
-        return list(KINDS) if CHOICE == "all" else CHOICE.split(",")
+    if named := os.environ.get("DELIVERY_KINDS"):
+        return named.split(",")
+    if CHOICE == "all":
+        return list(KINDS)
     tabular = [name for name, kind in KINDS.items() if kind.dataset == "shard"]
     return ["prior-rows", Random(int(CHOICE)).choice(tabular)]
 
 
 def chosen_scores(event: str, task: str, way: str, count: int) -> Sequence[int]:
-    """After an event, each model takes its reported command, and a random one takes each other way."""
+    """In a sample or after an event, each model takes its reported command, and a random one takes each other way."""
     one = [Random(f"{CHOICE} {event} {task} {way}").randrange(count)]
-    if CHOICE.isdigit() and way in EXPORTS:
-        return one if event == EVENTS[0] else []
-    return range(count) if event == EVENTS[0] or way == "command" else one
+    if way == "command" or (CHOICE, event) == ("all", EVENTS[0]):
+        return range(count)
+    return [] if CHOICE != "all" and event != EVENTS[0] and way in EXPORTS else one
 
 
 @pytest.fixture(scope="module")

@@ -22,6 +22,8 @@ class Attendance(TypedDict):
     """The condition for the first round; empty once it has started."""
     awaited: list[str]
     """Before the first round, the members that have not registered."""
+    declined: list[str]
+    """Those that have consented on the chain to being left out, instead. An ordinary rejection stays at its site."""
     absent: list[str]
     """After it, the members that have contributed to no round."""
 

@@ -186,7 +186,7 @@ class Home:
     def has_confirmed_withdrawals(self) -> bool:
         """Whether the withdrawal list is not a copy, or the owner has confirmed it. Homes of 0.3.0 have no list."""
         try:
-            return self.withdrawal_stamp_file.read_bytes() == self._withdrawal_stamp()
+            return self.withdrawal_stamp_file.read_bytes() == self.withdrawal_stamp()
         except FileNotFoundError:
             return not self.withdrawal_file.exists() and not self.withdrawal_stamp_file.exists()
 
@@ -194,9 +194,10 @@ class Home:
         """Record that the withdrawal list is complete, and create an empty list if there is none. Raises `OSError`."""
         if not self.withdrawal_file.exists():
             write_durably(self.withdrawal_file, b"{}\n", mode=KEY_MODE)
-        write_durably(self.withdrawal_stamp_file, self._withdrawal_stamp(), mode=KEY_MODE)
+        write_durably(self.withdrawal_stamp_file, self.withdrawal_stamp(), mode=KEY_MODE)
 
-    def _withdrawal_stamp(self) -> bytes:
+    def withdrawal_stamp(self) -> bytes:
+        """A value that differs for each copy of the withdrawal list. Raises `OSError`."""
         status = self.withdrawal_file.stat()
         return b"%d %d\n" % (status.st_ino, status.st_mtime_ns)
 

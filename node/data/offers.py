@@ -43,7 +43,9 @@ def with_offered_columns(
     if known and new and not source.columns:
         if len(new) == len(kept.columns):
             raise HomeError("the table has offered none of these columns so far: name them with --columns")
-        warnings.append(f"{listed(new)} stay unoffered: to offer more, name all with --columns, and give --schema")
+        warnings.append(
+            f"the table still withholds {listed(new)}: to offer more, name all with --columns, and give --schema"
+        )
         kept = offered(kept, exclude=new)
     unoffered = {column.name for column in schema.columns}
     if replaced is not None and before is not None:  # its mapping was checked against the whole dictionary

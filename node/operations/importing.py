@@ -18,7 +18,7 @@ from bflnode.node.data.dataset_choice import choice_note
 from bflnode.node.data.datasets import IMAGES, TABLE
 from bflnode.node.data.ingest import Source, own_folder
 from bflnode.node.data.offers import NoDictionaryError, with_offered_columns
-from bflnode.node.privacy.datasets.offered_columns import load_offers
+from bflnode.node.privacy.datasets.offered_columns import load_offers, withheld_column_warnings
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.owner.importing import source_people, store_dataset, with_inherited_unit
@@ -148,6 +148,8 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
         dataset = read_dataset(home, source, task, new.encoder, replaced, progress)
         if replaced is not None and source.data is not None and source.data[0] == TABLE:
             warnings += _lost_rules(replaced, dataset, path)
+        if not source.columns:
+            warnings += withheld_column_warnings(home, name, dataset.schema)
 
     if context.limit and policy.privacy == "default" and _needs_protection(dataset, replaced, is_private):
         policy = policy.model_copy(update={"privacy": "required"})

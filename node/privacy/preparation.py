@@ -38,7 +38,7 @@ def missing_dataset_text(home: Home, task: TaskView) -> str:
     if manifest_id(task.terms) == NO_BLOB and is_of_table(task.terms):
         return (
             "no dataset fits it: register a table that offers its columns, or import one for this task with "
-            f"`bflnode data add NAME FILE --task {task.key[:12]}`"
+            f"`bflnode data add NAME FILE --task {task.key[:12]}`. Reject it if it asks for a column that you withhold"
         )
     model = manifest_model(home, task)
     encoder = None if model is None else model.manifest.preprocessing.encoder

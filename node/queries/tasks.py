@@ -23,7 +23,15 @@ from bflnode.consensus.rounds.publication import MAX_TASKS_OF_REQUESTER, can_ope
 from bflnode.consensus.rounds.registration import is_expelled
 from bflnode.consensus.store.archive import is_archived, registrations
 from bflnode.consensus.store.membership import DECISIONS, current_key, is_removed, voting_members
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, all_tasks, current_validators, settled_key
+from bflnode.consensus.store.tables import (
+    ABSTENTIONS,
+    PARTICIPANTS,
+    SETTLED,
+    TASKS,
+    all_tasks,
+    current_validators,
+    settled_key,
+)
 from bflnode.consensus.store.task_tables import MAX_OPEN_TASKS, VALUATIONS
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.models.architectures import UnknownArchitecture, architecture
@@ -273,7 +281,7 @@ class Roster:
 
     def attendance(self, task: Task) -> Attendance:
         """Who is missing from a task: before its start the awaited sites, and after a round the absent ones."""
-        found: Attendance = {"start": "", "awaited": [], "absent": []}
+        found: Attendance = {"start": "", "awaited": [], "declined": [], "absent": []}
         entries = [(current_key(self.state, one.account), one) for one in registrations(self.state, task.id)]
         if _has_ended_a_round(task):
             contributors = {account for account, entry in entries if entry.included}
@@ -282,6 +290,9 @@ class Roster:
             found["absent"] = sorted(map(account_text, expected - contributors))
         elif task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION):
             missing = self.sites() - {account for account, entry in entries if not entry.is_leaving}
+            abstained = {current_key(self.state, one.account) for _, one in ABSTENTIONS.scan(self.state, task.id)}
+            found["declined"] = sorted(map(account_text, missing & abstained))
+            missing -= abstained
             eligible = (account for account in missing if not registration_refusal(self.state, task, account))
             found["awaited"] = sorted(map(account_text, eligible))
             fewest, wait_ms = task.specification.clients_min, task.specification.deadlines.registration_ms

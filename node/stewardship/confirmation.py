@@ -19,6 +19,7 @@ def safeguard_lines(store: DatasetStore, context: Context) -> list[str]:
         f"Approval of tasks: {'automatic' if context.is_automatic else 'manual'} (tasks.automatic).",
         f"Sandbox for recipes: {'on' if load_configuration(home).training.sandbox else 'off'} (training.sandbox).",
         f"Privacy limit: {f'epsilon {context.limit:g}' if context.limit else 'none'} (training.epsilon).",
+        "Rejections may have been lost: `bflnode task pending` will list the open tasks that need a new approval.",
     ]
     for name in store.names():
         facts = dict(policy_facts(home, policy_json(Gate(store), context, name)))

@@ -148,6 +148,8 @@ def people_text(count: int) -> str:
 def loss_text(use: dict[str, Any]) -> str:
     """The privacy loss of one use in the audit report."""
     if use["without_noise"] and use.get("is_exact"):
+        if not use["models"] and not use.get("cohort"):
+            return "registered; no sums sent"
         return "EXACT SUMS" + (", differencing accepted" if use["differencing_accepted"] else "")
     if shared := use.get("shared_noise"):
         worst = f"{shared['unconditional_epsilon']:.3g} if all peers collude"

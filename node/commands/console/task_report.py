@@ -104,6 +104,7 @@ def _attendance_facts(answer: learning_types.Task, label: Labels) -> list[tuple[
     lines = {
         "start": found["start"],
         "not registered yet": ", ".join(sorted(map(label, found["awaited"]))),
+        "declined": ", ".join(sorted(map(label, found["declined"]))),
         "took no part": ", ".join(sorted(map(label, found["absent"]))),
     }
     return [(name, text) for name, text in lines.items() if text]

@@ -176,7 +176,7 @@ def _absent(task: "learning_types.Task") -> list[str]:
 
 def _show_absent(absent: list[str], label: Labels) -> None:
     if absent:
-        click.echo(printable(f"? Members that took no part: {label.listed(absent)}."), err=True)
+        click.echo(printable(f"Members that took no part: {label.listed(absent)}."), err=True)
 
 
 def _chosen_round(selection: "Selection | None", wants_best: bool) -> str:

@@ -6,6 +6,7 @@ It is not in the policy file, which a running node of an earlier version could t
 from pydantic import TypeAdapter, ValidationError
 
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
@@ -23,6 +24,22 @@ def load_offers(home: Home) -> dict[str, tuple[str, ...]]:
         raise HomeError(
             f"{home.offers_file} cannot be read: restore it from a backup, or delete it and give `data add` --columns"
         ) from error
+
+
+def withheld_column_warnings(home: Home, name: str, schema: bytes) -> list[str]:
+    """Before an import: a warning if it has columns of the network's dictionary that all other tables withhold."""
+    if not schema or not home.dictionary_file.is_file():
+        return []
+    known = {column.name for column in read_schema(home.dictionary_file).columns}
+    offers = {other: columns for other, columns in load_offers(home).items() if known.issuperset(columns)}
+    new = Schema.from_bytes(schema)
+    withheld = known.difference(*offers.values()) & {new.target, *(column.name for column in new.columns)}
+    if not withheld or not offers.keys() - {name}:
+        return []
+    return [
+        f"dataset {name} offers {', '.join(sorted(withheld))}, which you have withheld so far: unless you intend that, "
+        f"run `bflnode data remove {name}`"
+    ]
 
 
 def save_offer(home: Home, name: str, dictionary: bytes) -> None:

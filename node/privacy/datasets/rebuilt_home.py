@@ -2,7 +2,10 @@
 
 Such a home releases nothing until its owner confirms, and earlier tasks need a new approval. The command that makes a
 home does not always know that it is rebuilt, so the node also watches the chain. Homes of testnets, and those from
-before version 0.6.0, have no record, and are never held here.
+before version 0.6.0, are never held here.
+
+A home that was restored from a backup lacks the later rejections. Earlier tasks need a new approval there too, unless
+it takes part in them already.
 """
 
 import logging
@@ -10,8 +13,10 @@ from collections.abc import Callable
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
+from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.store.membership import lineage
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.clock import now_ms
@@ -36,11 +41,12 @@ class HomeOrigin(BaseModel):
     """How a home was made.
 
     Attributes:
-        account: its first account. After `keys switch` the home has another, and has lost nothing.
-        made_ms: when it was made.
+        account: its first account, if known. After `keys switch` the home has another, and has lost nothing.
+        made_ms: when it was made, or last restored.
         has_imported_key: whether the account's key is older than the home.
         is_rebuilt: whether the account, or one that it replaces, has had another home.
-        earlier_tasks: ids of the open tasks once a rebuilt home's chain has reached `made_ms`; None until then.
+        earlier_tasks: ids of the open tasks once a rebuilt or restored home's chain has reached `made_ms`.
+        copy_stamp: identifies the copy of a rebuilt or restored home; empty in any other.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -50,6 +56,7 @@ class HomeOrigin(BaseModel):
     has_imported_key: bool = False
     is_rebuilt: bool = False
     earlier_tasks: tuple[str, ...] | None = None
+    copy_stamp: str = ""
 
 
 def load_origin(home: Home) -> HomeOrigin | None:
@@ -78,18 +85,27 @@ def update_origin(
     store: DatasetStore, read_context: Callable[[], Context], state: StateReader, account: AccountId, time_ms: int
 ) -> None:
     """Record what the chain shows at block time `time_ms`. The node calls this before it starts a block's duties."""
+    record_restore(store.home)
     origin = load_origin(store.home)
-    if origin is None or origin.earlier_tasks is not None:
+    if origin is None:
         return
     if not origin.is_rebuilt:
         is_heir = origin.account == account_text(account) and len(lineage(state, account)) > 1
-        if not (is_heir or (origin.has_imported_key and _has_foreign_registration(store, read_context()))):
-            return
-        origin = _hold(store.home, origin)
-        _log.warning("%s", ON_HOLD)
-    if time_ms >= origin.made_ms:
-        earlier = tuple(task.key for task in read_context().open_tasks)
+        if is_heir or (origin.has_imported_key and _has_foreign_registration(store, read_context())):
+            origin = _hold(store.home, origin)
+            _log.warning("%s", ON_HOLD)
+    if origin.copy_stamp and origin.earlier_tasks is None and time_ms >= origin.made_ms:
+        earlier = tuple(task.id.hex() for task in open_tasks(state) if not _is_published_since(task, origin.made_ms))
         _save(store.home, origin.model_copy(update={"earlier_tasks": earlier}))
+
+
+def record_restore(home: Home) -> None:
+    """If the home is an unconfirmed copy outside a testnet, record when that was first seen."""
+    if home.has_confirmed_withdrawals() or (home.root.parent / "testnet.json").is_file():
+        return
+    origin, stamp = load_origin(home) or HomeOrigin(account="", made_ms=0), _copy_stamp(home)
+    if origin.copy_stamp != stamp:
+        _save(home, origin.model_copy(update={"made_ms": now_ms(), "earlier_tasks": None, "copy_stamp": stamp}))
 
 
 def is_on_hold(home: Home) -> bool:
@@ -101,10 +117,14 @@ def is_on_hold(home: Home) -> bool:
 def needs_new_approval(store: DatasetStore, task: TaskView) -> bool:
     """Whether the lost home may have rejected a task, which the owner has not approved in this one."""
     origin = load_origin(store.home)
-    if origin is None or not origin.is_rebuilt:
+    if origin is None or not origin.copy_stamp:
         return False
-    is_earlier = origin.earlier_tasks is None or task.key in origin.earlier_tasks
-    return is_earlier and not any(entry.approval is Approval.MANUAL for entry in store.ledger.entries(task.key))
+    if origin.earlier_tasks is not None and task.key not in origin.earlier_tasks:
+        return False
+    if not origin.is_rebuilt and (task.takes_part or task.is_founding):
+        return False
+    approvals = (entry for entry in store.ledger.entries(task.key) if entry.approval is Approval.MANUAL)
+    return not any(task.takes_part or entry.time_ms >= origin.made_ms for entry in approvals)
 
 
 def check_rebuilt_home(store: DatasetStore, task: TaskView, entry: Entry) -> None:
@@ -114,8 +134,21 @@ def check_rebuilt_home(store: DatasetStore, task: TaskView, entry: Entry) -> Non
     is_owners = entry.approval is Approval.MANUAL or entry.event is Event.COUNT  # its registration was checked first
     if not is_owners and needs_new_approval(store, task):
         raise PolicyError(
-            f"it may have been rejected before this home was rebuilt: run `bflnode task approve {task.key[:12]}`"
+            "it may have been rejected before this home was restored or rebuilt: "
+            f"run `bflnode task approve {task.key[:12]}`"
         )
+
+
+def _copy_stamp(home: Home) -> str:
+    try:
+        return home.withdrawal_stamp().decode().strip()
+    except FileNotFoundError:
+        return "no list"
+
+
+def _is_published_since(task: Task, time_ms: int) -> bool:
+    """The state has a task's time of publication only until the validators accept it."""
+    return task.status is TaskStatus.PROPOSED and task.opened_ms >= time_ms
 
 
 def _has_foreign_registration(store: DatasetStore, context: Context) -> bool:
@@ -133,7 +166,7 @@ def _hold(home: Home, origin: HomeOrigin) -> HomeOrigin:
     with disk_errors(home.withdrawal_stamp_file, "marking the home as rebuilt"):
         home.withdrawal_stamp_file.unlink(missing_ok=True)
         sync_folder(home.withdrawal_stamp_file.parent)
-    rebuilt = origin.model_copy(update={"is_rebuilt": True})
+    rebuilt = origin.model_copy(update={"is_rebuilt": True, "copy_stamp": _copy_stamp(home)})
     _save(home, rebuilt)
     return rebuilt
 

@@ -19,6 +19,7 @@ from bflnode.node.privacy.held import site_model_patterns
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.actors import current_actor
 
+from .rebuilt_home import record_restore
 from .store import DatasetStore
 from .withdrawal_checks import discard_unfinished_files, finish_withdrawal, withdrawals
 from .withdrawal_list import Change, Pending, WithdrawalList, save_withdrawals
@@ -46,6 +47,7 @@ def withdraw(store: DatasetStore, plan: WithdrawalPlan, *, is_node_running: bool
             for removal in plan.removals:
                 smaller = without_rows(load_shard(store.path(removal.name)), [one != NOBODY for one in removal.owners])
                 store.stage(removal.name, smaller)
+            record_restore(store.home)
             save_withdrawals(store.home, _committed(store, plan, is_node_running, confirms), confirms=confirms)
         finally:
             finish_withdrawal(store)

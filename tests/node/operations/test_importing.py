@@ -83,9 +83,22 @@ def test_an_import_returns_its_warnings_and_prints_nothing(export, tmp_path, cap
     imported(exclude=("pulse",))
     again = imported(replaces=True)
     assert stored_columns(again.path) == ["age", "ill"]
-    assert "stay unoffered" in again.warnings[0]
+    assert "still withholds" in again.warnings[0]
     with pytest.raises(OperationError, match="already exists"):
         imported()
     with pytest.raises(ArgumentError, match="takes that task's columns"):
         imported(exclude=("pulse",), task="0")
     assert capfd.readouterr() == ("", "")
+
+
+def test_a_second_table_that_offers_a_withheld_column_gets_a_warning(export, tmp_path):
+    home = Site(tmp_path).home
+    home.dictionary_file.write_text((tmp_path / "dictionary.toml").read_text())
+    table = TableOptions(schema=read_schema(home.dictionary_file), unit="patient")
+
+    def warnings(name, *exclude):
+        source = Source(data=("table", export), table=table, exclude=exclude)
+        return " ".join(import_dataset(home, NewDataset(name=name, source=source)).warnings)
+
+    assert "withheld" not in warnings("first", "pulse") + warnings("second", "pulse")
+    assert "dataset third offers pulse, which you have withheld so far" in warnings("third")

@@ -5,6 +5,8 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.store.tables import ABSTENTIONS, Abstention, participant_key
+from bflnode.consensus.store.tree import StateView
 from bflnode.node.config.account_names import add_names
 from bflnode.node.queries.analyses import with_site_names
 from bflnode.node.queries.tasks import Roster
@@ -69,6 +71,11 @@ def test_a_waiting_task_names_the_awaited_members_and_changes_no_default(tmp_pat
     shown = printed("task", "show", "1", "--home", named_home(tmp_path, harness))
     assert "The task waits for 3 of 5 members" in shown
     assert "not registered yet east, site4, south, west" in shown
+
+    east, state = harness.account(1), StateView(harness.tree)
+    ABSTENTIONS.put(state, participant_key(harness.task_id, east), Abstention(east))
+    found = Roster(state, harness.genesis, {}).attendance(harness.task)
+    assert (found["declined"], len(found["awaited"])) == ([account_text(east)], 3)
 
 
 def test_a_member_that_skipped_a_task_is_named_and_expected_again(tmp_path):

@@ -1,5 +1,6 @@
 """A site loses its home in a running network. Even with automatic approval, the new one keeps out of earlier tasks."""
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -93,6 +94,37 @@ async def test_a_rebuilt_home_does_not_run_a_task_that_the_lost_one_rejected(fou
             await eventually(lambda: "may have been rejected" in south.participant.reason_against(rejected))
             assert [one["name"] for one in (await command(south, "status"))["pending_tasks"]] == ["rejected"]
             assert (takes_part(south, rejected), is_on_hold(home)) == (False, False)
+
+            await command(south, "task", "approve", "rejected", "--yes")
+            await until(south, lambda: takes_part(south, rejected))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("confirms_first", [True, False])
+async def test_a_restored_home_does_not_run_a_task_that_was_rejected_after_its_backup(founder, confirms_first):  # noqa: F811
+    read("data", "schema", "full.csv", "-o", "schema.toml")
+    lost, home = await new_home("lost", founder, "--approval", "automatic"), Home(Path("restored").absolute())
+    account, confirm = account_text(lost.load_account()), ("data", "withdraw", "--confirm-list", "--yes")
+    admit = ("--add-member", "south", account, 0, "--no-vote", "--grant", account, 1000)
+    shutil.copytree(lost.root, home.root, ignore=shutil.ignore_patterns("first-start", "origin.json"))
+    async with running([founder], **IDLE) as (north,):
+        await command(north, "decision", "draft", *admit, "--send")
+        rejected = await publish(north, "rejected")
+        async with running([lost], **IDLE) as (south,):
+            await until(south, lambda: TASKS.get(south.chain.tree, rejected) is not None)
+            await command(south, "task", "reject", "rejected")
+        if confirms_first:
+            await trio.to_thread.run_sync(read, *confirm, "--home", home.root)
+
+        async with running([home]) as (south,):
+            await eventually(lambda: load_origin(home))
+            await command(north, "decision", "draft", "--grant", "north", 1, "--send")
+            await eventually(lambda: load_origin(home).earlier_tasks)
+            await command(south, *confirm)
+            later = await publish(north, "later")
+            await until(south, lambda: takes_part(south, later))
+            assert [one["name"] for one in (await command(south, "status"))["pending_tasks"]] == ["rejected"]
+            assert not takes_part(south, rejected)
 
             await command(south, "task", "approve", "rejected", "--yes")
             await until(south, lambda: takes_part(south, rejected))

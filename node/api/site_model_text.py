@@ -36,7 +36,7 @@ def choice_text(site: SiteModels) -> str:
         if name in ("accuracy", "loss")
     ]
     return (
-        f"The {model_name(site['best'])} is clearly better than the {model_name(site['default'])} on this site's "
+        f"The {model_name(site['best'])} scores better than the {model_name(site['default'])} on this site's "
         f"{best['samples']} test samples: {', '.join(pairs)}."
     )
 

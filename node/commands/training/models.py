@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from bflnode.node.api import site_model_text
-from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, SiteModels
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED, SiteModels
 from bflnode.node.commands.console.members import Labels, labels_of, task_labels
 from bflnode.node.commands.console.options import (
     CommandError,
@@ -83,7 +83,7 @@ def model_list(number: str, home: "Home", as_json: bool, task: str, scores: bool
         answer = reader.models(number=number, task=task)
         if not (number or as_json):
             with suppress(QuestionError):  # an analysis has files, but no model
-                site = reader.model(task=task).get("site")
+                site = _checked_site(home, reader.model(task=task))
         label = labels_of(reader, home)
         title = task_labels(reader).get(answer[0].get("task", "")) if answer else None
     if title and not as_json:
@@ -98,10 +98,26 @@ def _list_scores(number: str, home: "Home", as_json: bool, task: str) -> None:
     if number:
         raise click.UsageError("final scores are those after the last round: leave out the round.")
     with reading(home) as reader:
-        site = reader.model(task=task).get("site")
+        site = _checked_site(home, reader.model(task=task))
     if site is None:
         raise CommandError("final scores stay at the site: use --home at a node of version 0.6.0 or later")
     emit(site, as_json, _show_scores)
+
+
+def _checked_site(home: "Home", found: "learning_types.Model") -> SiteModels | None:
+    """The site's final scores, with a caution for each stored model that no longer has its content id."""
+    from bflnode.node.operations.errors import OperationError
+    from bflnode.node.operations.local_models import site_weights
+
+    site = found.get("site")
+    if site is None or rpc_url() is not None:
+        return site
+    for kind in (PERSONALISED, LOCAL_ONLY):
+        try:
+            site_weights(home, found, kind)
+        except OperationError as error:
+            site["cautions"].append(f"Prediction fails, because {error}.")
+    return site
 
 
 def _show_scores(site: SiteModels) -> None:
@@ -216,6 +232,8 @@ def model_get(
     require_free(output, force)
     if which:
         found, which = _resolve_export(home, found, which)
+    elif not prior and url is None:
+        _mention_served(found)
     is_described = described or prior or bool(which or class_rates) or form != "safetensors"
     if url is None:
         content = _stored(found, _complete_description(home, found) if is_described else None)
@@ -248,6 +266,18 @@ def model_get(
     elif predictor is not None and predictor.rates is not None:
         label += f"; it contains {predictor.rates.text(found['class_names'])}"
     emit(answer, as_json, lambda _: click.echo(f"wrote {output}: {printable(origin)} ({printable(label)})"))
+
+
+def _mention_served(found: "learning_types.Model") -> None:
+    """The released default exports the model that the site last received, which may have no final score."""
+    site = found.get("site")
+    if site is None or site["status"] != "scored" or site["served"] not in (GLOBAL, PERSONALISED, LOCAL_ONLY):
+        return
+    if site["served"] != GLOBAL or site["result"] != found["id"]:
+        warn(
+            f"This is the shared model that the site last received, not the model in service: --which {site['served']} "
+            "exports that, and `bflnode model list` shows the scores."
+        )
 
 
 @command_errors()

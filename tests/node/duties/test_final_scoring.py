@@ -122,10 +122,12 @@ def test_the_best_model_is_served_and_named_but_exported_only_by_name(home):
     with visitor(home) as browser:
         pages = [browser.get(address).text for address in ("/me", "/tasks/0")]
     for text in told, run("model", "list").output, *pages:
-        assert "The local-only model is clearly better" in text
+        assert "The local-only model scores better" in text
         assert "no better than a constant prediction" in text
     assert "give --which local-only" in refusal("get", "--which", "best", "-o", "model")
     assert read("model", "get", "--prior", "-o", "model")["applied"]["kind"] == "personalised"
+    assert "not the model in service" in run("model", "get", "-o", "shared").stderr
+    assert "not the model in service" not in run("model", "get", "--which", "global", "-o", "global").stderr
     assert "chooses the model by itself" in refusal("predict", "new.csv", "--which", "global", "--cluster", 0)
 
 
@@ -136,6 +138,8 @@ def test_one_changed_bit_is_refused_and_reported_by_doctor(home, kind):
     content[-4] ^= 1
     stored.path.write_bytes(content)
     assert "is damaged" in refusal("predict", "new.csv", "--which", kind)
+    assert "is damaged" in read("model", "list", "--scores")["cautions"][-1]
+    assert "is damaged" in run("model", "list").stderr
     assert [kind in fault.text for fault in data_faults(home) if fault.kind == "model"] == [True]
     assert predict("--no-memory")["applied"]["kind"] == "shared"
     stored.path.unlink()

@@ -59,9 +59,14 @@ def load_model(
 
     code = None if recipe is None else expanded(recipe)
     if not isinstance(source, bytes) and "://" not in str(source) and expanded(source).is_dir():
-        home = home or source
-        source = _site_file(source, str(task), which or ("" if class_rates is None else "global"))
-    elif which or task != "":
+        from bflnode.node.operations.local_models import column_mapping
+
+        content = _site_file(source, str(task), which or ("" if class_rates is None else "global"))
+        model = load_model(content, architecture, code, _home(home or source), class_rates)
+        if model.schema is not None:
+            model.column_mapping = column_mapping(_home(source), str(task))
+        return model
+    if which or task != "":
         raise ValueError("`which` and `task` choose among a home's models: give its folder, or leave them out")
     return load_model(source, architecture, code, None if home is None else _home(home), class_rates)
 

@@ -49,9 +49,11 @@ class LoadedModel(nn.Module):
         class_rates: the class rates that the logits assume, with `values` and their `source`. They are applied outside
             `classifier` and `state_dict()`. None if the model has learned the rates of its training data.
         origin: which of a site's models this is, with its round and task; empty for a model of the chain.
+        column_mapping: for a model that was loaded from a home, its dataset's mapping, which `read` applies to tables.
     """
 
     origin = ""
+    column_mapping = b""
     class_rates: ClassRates | None = None
     _logit_offsets: torch.Tensor | None = None
 
@@ -124,7 +126,7 @@ class LoadedModel(nn.Module):
             ValueError: the model has another architecture, or its file has no schema.
         """
         if self._trees is None or self.schema is None:
-            raise ValueError("feature importance needs a trees model from `bflnode model get --described`")
+            raise ValueError("feature importance needs a trees model from a file that was written with `--described`")
         return {one.column: one.gain for one in importances(self._trees, [one.name for one in self.schema.columns])}
 
     def read(self, file: str | Path, *, text: str = "") -> torch.Tensor:
@@ -140,6 +142,7 @@ class LoadedModel(nn.Module):
             Path(file),
             self.input_shape,
             self.schema,
+            self.column_mapping,
             preprocessing=self.preprocessing,
             text=text,
             encoder=self._encoder,

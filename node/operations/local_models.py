@@ -9,7 +9,7 @@ from typing import Any
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.record_json import parse_record
-from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api.client import fetch_model
 from bflnode.node.api.errors import InspectionError
@@ -159,6 +159,16 @@ def own_data(home: Home, found: Model) -> Path:
         return task_dataset(home, task, name)
     except (DatasetError, UnknownArchitecture):
         return dataset_file(home, name or FIRST)
+
+
+def column_mapping(home: Home, task: str) -> bytes:
+    """The mapping with which this home reads tables for a task's model; empty if it has none."""
+    with open_reader(home) as reader:
+        found = reader.model(task=task)
+    try:
+        return load_shard(own_data(home, found), exact=False).answers
+    except DatasetError:
+        return b""
 
 
 def dataset_file(home: Home, name: str) -> Path:

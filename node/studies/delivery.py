@@ -13,7 +13,7 @@ from bflnode.node.api.site_model_types import CHOICES, GLOBAL, ModelScore, SiteM
 from bflnode.node.config.home import Home
 from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
 from bflnode.node.formatting import printable
-from bflnode.node.operations.local_models import chosen_kind, current_model, stored_path
+from bflnode.node.operations.local_models import chosen_kind, column_mapping, current_model, stored_path
 from bflnode.node.operations.own_predictor import exported_kind, open_predictor, site_model_file, training_counts
 from bflnode.node.operations.results import fetch_result
 from bflnode.node.operations.waiting import ignore
@@ -44,11 +44,22 @@ class Delivery:
         self._sites, self._task, self._report, self._code = sites, task, report, code
         self._counts: dict[Path, tuple[int, ...]] = {}
 
-    def module(self, site: str | None, which: str, best: bool, rates: GivenRates | None) -> "LoadedModel":
+    def module(
+        self, site: str | None, which: str, best: bool, rates: GivenRates | None, code: Path | None
+    ) -> "LoadedModel":
+        """The model, which reads tables as its site does. A testnet's global model has no site."""
+        model = self._module(site, which, best, rates, code or self._code)
+        if model.schema is not None and (site is not None or len(self._sites.homes) == 1):
+            model.column_mapping = column_mapping(self._home(site, which, best), self._task["id"])
+        return model
+
+    def _module(
+        self, site: str | None, which: str, best: bool, rates: GivenRates | None, code: Path | None
+    ) -> "LoadedModel":
         """A global model gets class rates by default, which stay outside its weights."""
         home = self._home(site, which, best)
         if not self._is_global(home, site, which, rates):
-            return load_model(self._site_file(home, which), "", self._code, self._sites.home)
+            return load_model(self._site_file(home, which), "", code, self._sites.home)
         found = self._result(home, best)
         description = complete_description(found, ())
         if rates is not None:
@@ -60,7 +71,7 @@ class Delivery:
         else:
             self._report(equal_rates_notice("give class_rates={CLASS: RATE, ...}"))
             wanted = description.class_rates
-        return load_model(self._described(found), "", self._code, self._sites.home, wanted)
+        return load_model(self._described(found), "", code, self._sites.home, wanted)
 
     def file(self, site: str | None, which: str, best: bool, rates: GivenRates | None) -> bytes:
         """A global model gets class rates only on request, in its head's bias."""

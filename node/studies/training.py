@@ -163,7 +163,13 @@ class TrainingResults:
         self.name = task["name"]
 
     def model(
-        self, site: str | None = None, *, best: bool = False, which: str = "", class_rates: GivenRates | None = None
+        self,
+        site: str | None = None,
+        *,
+        best: bool = False,
+        which: str = "",
+        class_rates: GivenRates | None = None,
+        recipe: str | Path | None = None,
     ) -> "LoadedModel":
         """The global model as a torch module, or a site's personalised model. An own model's code runs in this process.
 
@@ -174,9 +180,10 @@ class TrainingResults:
             class_rates: for a global model, as in `bflnode.load_model`, or "site" or "pooled". By default, those of
                 the training data of `site`, or else of all sites of a testnet, or of this home. They are applied
                 outside `classifier` and `state_dict()`.
+            recipe: the folder of an own model's code, if this home has not approved it, or only for a sandbox.
         """
         with translated():
-            return self._delivery.module(site, which, best, class_rates)
+            return self._delivery.module(site, which, best, class_rates, None if recipe is None else expanded(recipe))
 
     def save(
         self,

@@ -94,6 +94,7 @@ def save_data(site: str, seed: int) -> None:
     pulse = (195 - age + draw.normal(0, 12, ROWS)).round(1)
     ill = np.where(abs(age - 53) + draw.normal(0, 3, ROWS) > 14, "yes", "no")
     save_table(Path(f"{site}.csv"), age=age, pulse=pulse, days=draw.integers(1, 400, ROWS), ill=ill)
+    Path(f"{site}.toml").write_text('missing.age = ["199"]\n')
 
     labels = draw.choice(3, ROWS, p=(0.85, 0.15, 0) if site == "north" else (0.8, 0.1, 0.1))
     signal = draw.normal(1.3 * np.eye(4)[labels])

@@ -1,4 +1,4 @@
-"""Three sites and a validator without data. They train all chosen tasks once, and the events then befall north."""
+"""Three sites and a requester without data. They train all chosen tasks once, and the events then befall north."""
 
 import json
 import shutil
@@ -37,7 +37,7 @@ class Network(Consortium):
     def found(self) -> None:
         members = (REQUESTER, *SITES)
         Path("dictionary.toml").write_text(DICTIONARY)
-        agreed = f'name = "first"\nfounders = {json.dumps(members)}\nvalidators = ["{REQUESTER}"]\n'
+        agreed = f'name = "first"\nfounders = {json.dumps(members)}\nvalidators = ["{REQUESTER}", "{WITNESS}"]\n'
         Path("network.toml").write_text(f"{agreed}reward = 3000\nrounds = 1\n{TABLE}")
         ports = iter(free_ports(0, 2 * len(members)))
         for seed, name in enumerate(members):

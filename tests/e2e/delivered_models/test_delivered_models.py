@@ -7,6 +7,7 @@ DELIVERY_KINDS=trees,text names the kinds for either.
 import os
 from collections.abc import Iterator, Sequence
 from itertools import product
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -14,10 +15,13 @@ import numpy as np
 import pytest
 from sklearn.metrics import accuracy_score, log_loss, mean_squared_error
 
+import bflnode
 from bflnode.fl.aggregate.registry import STRATEGIES
+from bflnode.studies import connect
 from tests.e2e.delivered_models.kinds import KINDS
 from tests.e2e.delivered_models.network import Network
 from tests.e2e.delivered_models.ways_out import Ways, held_out_samples
+from tests.e2e.test_first_year import ask
 
 EVENTS = ("undisturbed", "early-backup", "restored", "continued")
 """In the order in which they happen."""
@@ -73,6 +77,17 @@ def metrics_of(task: str, outputs: Any, truth: Any) -> dict[str, float]:
 @pytest.mark.essential
 def test_every_strategy_has_a_case() -> None:
     assert STRATEGIES.keys() <= KINDS.keys()
+
+
+def test_a_homes_model_reads_tables_with_its_column_mapping(network: Network) -> None:
+    network.models("first")
+    Path("new.csv").write_text("age,pulse,days\n199,140,200\n")
+    (expected,) = ask(network.site, "model predict new.csv --task first --which global")["predictions"]
+    results = connect(network.site).training("first").wait()
+
+    for model in (bflnode.load_model(network.site, task="first", which="global"), results.model()):
+        assert model.read("new.csv").flatten().tolist() == [0, 0, 0], "199 is the site's code for a missing age"
+        assert model(model.read("new.csv")).softmax(1)[0].tolist() == pytest.approx(expected["probabilities"], rel=1e-4)
 
 
 @pytest.mark.parametrize(("event", "task"), list(product(EVENTS, chosen_kinds())))

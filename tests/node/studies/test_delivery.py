@@ -72,6 +72,8 @@ def test_the_advice_of_task_result_gives_the_probabilities_for_given_rates(train
     home, rates = ("--home", net.home.root), "well=99,ill=1"
     done = run("task", "result", "risk", "--json", *home)
     assert json.loads(done.stdout)["class_rates"] == {"source": "equal", "values": [0.5, 0.5]}
+    with pytest.raises(ValueError, match="task result --described"):
+        bflnode.load_model("risk.safetensors")
 
     read(*re.search("`bflnode (model get .*?) CLASS", done.stderr)[1].split(), rates, *home)
     rows = read("model", "predict", "new.npz", "--task", "risk", "--class-rates", rates, *home)["predictions"]

@@ -12,7 +12,7 @@ from torch import nn
 
 import bflnode
 from bflnode.datasets import load_shard
-from bflnode.studies import start_testnet
+from bflnode.studies import StudyError, connect, start_testnet
 from tests.node.command_line import complaint, read, run
 
 pytestmark = pytest.mark.slow
@@ -114,3 +114,8 @@ def test_load_model_runs_only_the_named_or_approved_code(trained, tmp_path):
     approval.write_text(approval.read_text().replace('"sandbox": false', '"sandbox": true'))
     with pytest.raises(ValueError, match="approved only for a sandbox"):
         bflnode.load_model(file, home=net.directory / "node1")
+    results = connect(net.directory / "node1").training("net").wait()
+    with pytest.raises(StudyError, match="give recipe=") as refusal:
+        results.model(class_rates="equal")
+    advised = str(refusal.value).split("'")[-2]
+    assert results.model(class_rates="equal", recipe=advised).id == task.wait().model().id

@@ -43,6 +43,9 @@ NETWORKS = (
 LONG = ("simulation", "reliability", "fuzz", "properties", ".")
 """The other folders whose files take long: they come early, so that no process is left alone with one at the end."""
 
+PORT_RANGES = range(10_100, 20_000, 2_475)
+"""The first port of each test process: above those that browsers block, and below those that child processes take."""
+
 SLOW_FOLDERS = ("adversary", "contrib", "e2e", "economy", "fuzz", "interop", "partitions", "reliability")
 """Their tests belong to `make test-slow`, unless they have the marker `essential`."""
 
@@ -59,8 +62,18 @@ def pytest_configure(config: pytest.Config) -> None:
     else:  # until all tests are imported: looking for garbage among ever more modules takes a fifth of the time
         gc.disable()
     process = getattr(config, "workerinput", None)
+    if process and process["workercount"] <= len(PORT_RANGES):
+        _use_own_ports(int(process["workerid"].removeprefix("gw")))
     if process and config.args == config.getini("testpaths"):
         _begin_elsewhere(config, int(process["workerid"].removeprefix("gw")), process["workercount"])
+
+
+def _use_own_ports(number: int) -> None:
+    """A port stays reserved for only a minute, after which another process could take that of a stopped node."""
+    from bflnode.node.testnets import folder
+
+    folder.FIRST_PORT = PORT_RANGES[number % len(PORT_RANGES)]
+    folder.LAST_PORT = folder.FIRST_PORT + PORT_RANGES.step
 
 
 def _begin_elsewhere(config: pytest.Config, number: int, processes: int) -> None:

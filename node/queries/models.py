@@ -286,6 +286,11 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
     elif files.version and part.round and stored is None:
         site["status"] = "pending"
     site["warnings"] = _warnings(site)
+    if site["scores"] and not found["schema"] and _may_have_new_split(store, files):
+        site["warnings"].append(
+            "The dataset has changed or was split again since this task, so its test samples may have been trained "
+            "on, and these scores may be too high: check the models with `bflnode model eval --data` on new samples."
+        )
     return {**found, "cautions": [*found["cautions"], *site["cautions"]], "site": site}
 
 
@@ -360,6 +365,13 @@ def _cautions(store: DatasetStore, files: SiteFiles, found: Model) -> list[str]:
     if _was_withdrawn(store, files):
         return ["A withdrawal has deleted this site's personalised model: only further training makes a new one."]
     return ["This site's personalised model is missing: restore data/own/ from a backup."]
+
+
+def _may_have_new_split(store: DatasetStore, files: SiteFiles) -> bool:
+    """Whether the site trained on another version of its dataset. A first private task splits images and texts anew."""
+    trained = [one.version for one in store.ledger.entries(files.part.task.id.hex()) if one.event is Event.MODEL]
+    content = files.version.partition("-")[0]  # a folder's version ends with the time at which it was added
+    return bool(trained) and trained[-1].partition("-")[0] not in ("", content) and not _was_withdrawn(store, files)
 
 
 def _was_withdrawn(store: DatasetStore, files: SiteFiles) -> bool:

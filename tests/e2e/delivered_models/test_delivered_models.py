@@ -94,11 +94,13 @@ def test_a_homes_model_reads_tables_with_its_column_mapping(network: Network) ->
 def test_every_way_out_gives_the_reported_score(network: Network, event: str, task: str) -> None:
     network.train(task)
     network.undergo(event)
-    scores, samples = network.models(task)["scores"], held_out_samples(network.site, task)
+    site = network.models(task)
+    scores, samples = site["scores"], held_out_samples(network.site, task)
     rates = [score["class_rates"] for score in scores if score["kind"] == "global"]
     assert rates == (["site", "equal"] if KINDS[task].assumes_equal_rates else [None])
     if event != "early-backup":
-        assert scores == network.first_scores[task]
+        has_new_split = any("split again" in warning for warning in site["warnings"])
+        assert (scores != network.first_scores[task]) == has_new_split, "a private task splits its dataset again"
         assert task == "own-loop" or "local-only" in [score["kind"] for score in scores]
 
     for index, score in enumerate(scores):

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.specification import Combination, TaskSpecification
-from bflnode.consensus.chain.terms import Terms, is_masked
+from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.record_json import RecordJsonError, parse_record
 from bflnode.fl.train.clipping import variances
 from bflnode.node.api.learning_types import Task
-from bflnode.node.task_profile import training_text
+from bflnode.node.task_profile import profile_of, training_text
 from bflnode.node.tasks.assembly import lost_steps_warning
 from bflnode.node.tasks.publish import Draft
 
@@ -31,11 +31,11 @@ def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
     """Warnings about a draft that is published under these rules."""
     if draft.settings is not None and (warning := lost_steps_warning(draft.settings, rules)):
         yield warning
-    recipe = draft.model.manifest.recipe
-    if recipe is None or not variances(recipe.statistics):
+    profile = profile_of(draft.body)
+    if profile.defines_inputs or not variances(draft.model.roles.statistics):
         return
     remedy = "If a BatchNorm layer sees raw values, such as incomes, divide them by a constant first."
-    if is_masked(draft.body.terms):
+    if profile.colluders is not None:
         yield f"Secure aggregation cannot sum the variance of a standard deviation above about 8,000. {remedy}"
     if draft.body.specification.combination in _BY_DISTANCE:
         yield f"Krum and norm clipping compare BatchNorm statistics too, and large ones hide the weights. {remedy}"

@@ -95,10 +95,10 @@ def training_settings(
     if not table.keys() & _INPUT_KEYS and "/" not in str(table.get("architecture")):
         table = _with_inputs(table, DatasetStore.of(home).path(name) if name else None)
     label = table.get("recipe", str(table.get("architecture", "")).partition("/")[0])
-    site = RecipeSite()
-    if name and "recipe" in table:
+    site, code = RecipeSite(), str(table.get("recipe", ""))
+    if name and code:
         is_chosen = bool(data) or callable(model)
-        site = RecipeSite(data=draft_data(home, name, str(table["recipe"]), home.root / DRAFTS, is_chosen=is_chosen))
+        site = RecipeSite(data=draft_data(home, name, code, home.root / DRAFTS, is_chosen=is_chosen))
     return {"name": _task_name(Path(str(label)).name), **table}, site
 
 

@@ -205,7 +205,7 @@ def with_network_defaults(settings: TaskSettings, counts: SiteCounts) -> TaskSet
         active = min(active, MOST_COUNTED_SITES)
     if settings.min_participants or settings.participants <= active or settings.participants < floor:
         return settings
-    fewest = max(floor, active if settings.analysis else default_minimum(active))
+    fewest = max(floor, default_minimum(active) if settings.has_model else active)
     return settings.model_copy(update={"min_participants": fewest})
 
 

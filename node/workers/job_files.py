@@ -18,6 +18,7 @@ from bflnode.fl.tensors.weights import InvalidWeights, Tensors, TensorTable, che
 from bflnode.fl.train.clipping import clipped, variances
 from bflnode.fl.train.interpolation import between
 from bflnode.fl.train.momentum import looked_ahead
+from bflnode.node.task_profile import defines_inputs
 from bflnode.storage.blob_files import Version, version_of
 from bflnode.storage.durable import atomic_file
 from bflnode.storage.errors import disk_errors
@@ -158,7 +159,7 @@ def lazily_combined(path: str, other: LookAhead | Memory | None, chosen: TaskMod
         return second
     combine = partial(looked_ahead, statistics=chosen.roles.statistics) if isinstance(other, LookAhead) else between
     # Only a recipe's process knows which of its tensors may be large, and it clips the others.
-    exempt = variances(received) if chosen.manifest.recipe is None else frozenset(received)
+    exempt = variances(received) if defines_inputs(chosen.id) else frozenset(received)
 
     def combined(part: Part) -> Tensors:
         return combine(clipped(part_of(received, part), exempt), clipped(part_of(second, part), exempt), other.share)

@@ -19,7 +19,7 @@ from bflnode.fl.serving.own_model import OwnModel, RecipeRun
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY
-from bflnode.node.task_profile import Personalisation
+from bflnode.node.task_profile import Personalisation, defines_inputs
 
 from .job_files import combined_model, write_result
 from .learners import site_model_for
@@ -34,7 +34,8 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
     model = task_model(job.architecture_id, job.manifest)
     rows: list[ModelMetrics] = []
     servable: dict[str, Assessment] = {}
-    for one, weights, found in _test_recipe(job, model, threads) if job.recipe else _test_built_in(job, model):
+    tested = _test_built_in(job, model) if defines_inputs(model.id) else _test_recipe(job, model, threads)
+    for one, weights, found in tested:
         if metrics := tuple(found.metrics.items()):
             identifier = manifest_of([weights]).id.hex()
             rows.append(ModelMetrics(one.kind, identifier, one.round, one.class_rates, metrics, found.samples))

@@ -17,8 +17,10 @@ def starts_from_supplied_weights(task: TaskView) -> bool:
     """Whether a training task's initial model is neither agreed by all founders nor its architecture's default."""
     if task.is_founding:
         return False
+    if task.profile.needs_code_approval:
+        return True
     specification = task.specification
-    return task.has_recipe or specification.initial_model not in _default_models(specification.architecture)
+    return specification.initial_model not in _default_models(specification.architecture)
 
 
 @lru_cache(maxsize=MAX_REMEMBERED)

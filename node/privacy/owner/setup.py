@@ -81,7 +81,7 @@ def give_named_consents(home: Home, genesis: Genesis) -> None:
     for task in (one for one in context.tasks if one.profile.needs_exact_consent or selection_of(one.terms)):
         if FIRST not in gate.store.names():
             continue
-        waits = task.is_analysis and candidates(gate, context, task).get(FIRST)  # such as for empty cells
+        waits = not task.profile.has_model and candidates(gate, context, task).get(FIRST)  # such as for empty cells
         if (named := needed_consents(gate.store, task)) or small_filters(gate.store, task, FIRST) or waits:
             with gate.ledger.locked():  # the registration still has to pass the gate
                 gate.ledger.append(approval_entry(gate, context, task, FIRST, Consent.EXACT, named=named))

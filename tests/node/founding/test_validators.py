@@ -161,7 +161,9 @@ def test_a_client_drafts_and_approves_a_change_of_validators(tmp_path: Path, mon
 
 @pytest.mark.slow
 def test_the_default_dataset_is_enough_for_64_nodes(tmp_path: Path) -> None:
-    assert run("testnet", "init", "-v", 4, "--clients", 60, "-o", tmp_path / "net").exit_code == 0
+    assert (
+        run("testnet", "init", "-v", 4, "--clients", 60, "--base-port", 30_000, "-o", tmp_path / "net").exit_code == 0
+    )
 
     homes = load_testnet(tmp_path / "net").homes
     assert (len(homes), load_configuration(homes[0]).p2p.max_connections_per_address) == (64, 128)

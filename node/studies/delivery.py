@@ -10,7 +10,7 @@ from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.selection_types import BEST
 from bflnode.node.api.site_model_types import CHOICES, GLOBAL, ModelScore, SiteModels
-from bflnode.node.config.home import Home
+from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
 from bflnode.node.formatting import printable
 from bflnode.node.operations.local_models import chosen_kind, column_mapping, current_model, stored_path
@@ -45,10 +45,10 @@ class Delivery:
         self._counts: dict[Path, tuple[int, ...]] = {}
 
     def module(
-        self, site: str | None, which: str, best: bool, rates: GivenRates | None, code: Path | None
+        self, site: str | None, which: str, best: bool, rates: GivenRates | None, code: str | Path | None
     ) -> "LoadedModel":
         """The model, which reads tables as its site does. A testnet's global model has no site."""
-        model = self._module(site, which, best, rates, code or self._code)
+        model = self._module(site, which, best, rates, expanded(code) if code else self._code)
         if model.schema is not None and (site is not None or len(self._sites.homes) == 1):
             model.column_mapping = column_mapping(self._home(site, which, best), self._task["id"])
         return model

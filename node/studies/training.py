@@ -183,7 +183,7 @@ class TrainingResults:
             recipe: the folder of an own model's code, if this home has not approved it, or only for a sandbox.
         """
         with translated():
-            return self._delivery.module(site, which, best, class_rates, None if recipe is None else expanded(recipe))
+            return self._delivery.module(site, which, best, class_rates, recipe)
 
     def save(
         self,

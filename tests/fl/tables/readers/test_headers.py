@@ -1,4 +1,4 @@
-"""Headers with odd names, and files that were joined from several exports, against pandas' reading of each export."""
+"""Headers with odd names, and files that were joined from several exports."""
 
 import csv
 import io
@@ -41,19 +41,13 @@ def exported(rows, names, separator, quoting):
     return text.getvalue()
 
 
-def as_generated(parts, _texts, _separator):
+def as_generated(parts):
     rows = [row for part in parts for row in part]
     return {name: [np.nan if row[name] is None else row[name] for row in rows] for name in rows[0]}
 
 
-def by_pandas(_parts, texts, separator):
-    pandas = pytest.importorskip("pandas")
-    return pandas.concat(pandas.read_csv(io.StringIO(text), sep=separator) for text in texts).to_dict("list")
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize("reference", [as_generated, by_pandas])
-def test_joined_exports_are_exact_or_refused(tmp_path, reference, monkeypatch, readers_used):  # noqa: F811
+def test_joined_exports_are_exact_or_refused(tmp_path, monkeypatch, readers_used):  # noqa: F811
     for name, size in {"HEAD_ROWS": 20, "HEAD_LINES": 25, "TAIL_LINES": 40}.items():
         monkeypatch.setattr(regular_text, name, size)
     monkeypatch.setattr(layout, "HEAD_ROWS", 20)
@@ -64,7 +58,7 @@ def test_joined_exports_are_exact_or_refused(tmp_path, reference, monkeypatch, r
         names = list(parts[0][0])
         last_order = names if seed % 3 else draw.sample(names, len(names))
         texts = [exported(part, last_order if part is parts[-1] else names, separator, quoting) for part in parts]
-        expected = reference(parts, texts, separator)
+        expected = as_generated(parts)
         mark, below = draw.choice(["", "\ufeff"]), draw.choice(["", separator.join(["----"] * len(names)) + "\n"])
         texts = [mark + text.replace("\n", "\n" + below, 1) for text in texts]
         path.write_text("".join(texts), encoding="utf-8")

@@ -59,7 +59,10 @@ class ClassRates:
         elif hasattr(rates, "items"):  # also a pandas Series, which `value_counts` orders by frequency
             numbers = _in_class_order([(str(name), rate) for name, rate in rates.items()], names)
         else:
-            numbers = list(rates) if np.iterable(rates) else [rates]
+            try:
+                numbers = list(rates)
+            except TypeError:  # a single number
+                numbers = []
         if len(numbers) != len(names):
             raise ValueError(f"the model has {len(names)} classes, and needs a rate for each: {_advice(names)}")
         return cls(_proportions([_positive(*pair) for pair in zip(names, numbers, strict=True)]), GIVEN)

@@ -269,7 +269,8 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
     files, task = site_files(store, part), part.task
     stored = load_scores(store.home, files)
     scores = SiteScores() if stored is None else stored.scores
-    best = scores.best or files.default
+    has_new_split = bool(scores.models) and not found["schema"] and _may_have_new_split(store, files)
+    best = scores.best if scores.best and not has_new_split else files.default  # an overfitted model would win
     site: SiteModels = {
         "status": "none" if stored is None else stored.outcome,
         "scores": [_score_json(one, files) for one in scores.models],
@@ -286,7 +287,7 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
     elif files.version and part.round and stored is None:
         site["status"] = "pending"
     site["warnings"] = _warnings(site)
-    if site["scores"] and not found["schema"] and _may_have_new_split(store, files):
+    if has_new_split:
         site["warnings"].append(
             "The dataset has changed or was split again since this task, so its test samples may have been trained "
             "on, and these scores may be too high: check the models with `bflnode model eval --data` on new samples."

@@ -101,6 +101,7 @@ def test_every_way_out_gives_the_reported_score(network: Network, event: str, ta
     if event != "early-backup":
         has_new_split = any("split again" in warning for warning in site["warnings"])
         assert (scores != network.first_scores[task]) == has_new_split, "a private task splits its dataset again"
+        assert site["served"] == site["default"] or not has_new_split
         assert task == "own-loop" or "local-only" in [score["kind"] for score in scores]
 
     for index, score in enumerate(scores):

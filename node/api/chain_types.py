@@ -555,7 +555,7 @@ class AccountLine(TypedDict):
 
 
 class Participation(TypedDict):
-    """What an account does in a task; `histogram` has its samples, spread evenly over its classes."""
+    """An account's participation in a task; `histogram` has its samples, spread evenly over its classes."""
 
     task: str
     name: str

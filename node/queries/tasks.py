@@ -280,7 +280,7 @@ class Roster:
         return {"members": len(self.members()), "sites": sites, "active_sites": seen if has_history else sites}
 
     def attendance(self, task: Task) -> Attendance:
-        """Who is missing from a task: before its start the awaited sites, and after a round the absent ones."""
+        """A task's missing members: before its start the awaited sites, and after a round the absent ones."""
         found: Attendance = {"start": "", "awaited": [], "declined": [], "absent": []}
         entries = [(current_key(self.state, one.account), one) for one in registrations(self.state, task.id)]
         if _has_ended_a_round(task):

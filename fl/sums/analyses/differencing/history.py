@@ -74,7 +74,7 @@ def newly_isolated(
     *,
     apart: Mask | None = None,
 ) -> Isolated:
-    """What the leverage rule would find if this site were alone. Other sites' people may hide these.
+    """The leverage rule's findings for this site alone. Other sites' people may hide these.
 
     `apart` marks present rows that empty cells are already known to set apart.
     """

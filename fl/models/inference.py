@@ -1,4 +1,4 @@
-"""Running a model forward on the CPU, in a fixed way, and the torch settings that make it repeatable.
+"""Running a model forward without gradients, and the torch settings that make it repeatable.
 
 Here belongs what training, prototypes and evaluation share of torch. Importing this imports torch.
 """
@@ -15,8 +15,11 @@ import torch
 from numpy.typing import NDArray
 from torch import nn
 
-from bflnode.fl.data.samples import Inputs, as_float
+from bflnode.fl.data.samples import Inputs
+from bflnode.fl.support.devices import current_batching
 
+from .batches import as_tensor as as_tensor
+from .batches import full_precision, load_batches, mixed_precision
 from .networks import Classifier
 
 INFERENCE_BATCH = 256
@@ -121,23 +124,33 @@ def finite(found: NDArray[np.float32]) -> NDArray[np.float64]:
     return np.nan_to_num(found, nan=0.0).astype(np.float64)
 
 
-def as_tensor(inputs: NDArray[Any]) -> torch.Tensor:
-    """A copy of inputs as a model takes them: `as_float`, but int64 values, such as token ids, stay."""
-    copied = inputs.copy()  # before the conversion, which makes pixels four times as large
-    return torch.from_numpy(copied if copied.dtype == np.int64 else as_float(copied))
-
-
 def inference_batch(module: nn.Module, inputs: Inputs) -> int:
-    """`INFERENCE_BATCH`, or fewer samples if a user's model has large inputs."""
-    limit = next((part.max_batch_values for part in module.modules() if isinstance(part, Classifier)), 0)
-    return min(INFERENCE_BATCH, max(1, limit // prod(inputs.shape[1:]))) if limit else INFERENCE_BATCH
+    """`INFERENCE_BATCH`, or fewer samples if a user's model has large inputs, and at a site the task's batch size.
+
+    A built-in network on the CPU ignores the batch size: its memory is known, and small batches would slow it down.
+    """
+    max_values = next((part.max_batch_values for part in module.modules() if isinstance(part, Classifier)), 0)
+    size, task_size = INFERENCE_BATCH, current_batching().batch_size
+    if max_values:
+        size = min(size, max(1, max_values // prod(inputs.shape[1:])))
+    if task_size and (max_values or next(module.parameters()).is_cuda):
+        size = min(size, task_size)
+    return size
 
 
-def forward_in_batches(module: nn.Module, layer: nn.Module, inputs: Inputs) -> NDArray[np.float32]:
-    """The outputs of a part of a module, or of the module itself, in evaluation mode."""
+def forward_in_batches(
+    module: nn.Module, layer: nn.Module, inputs: Inputs, chosen: NDArray[np.int64] | None = None
+) -> NDArray[np.float32]:
+    """The outputs of a part of a module, or of the module itself, in evaluation mode, for all or the chosen inputs."""
     device = next(module.parameters()).device
     module.eval()
     size = inference_batch(module, inputs)
+    parts = [slice(start, start + size) for start in range(0, len(inputs if chosen is None else chosen), size)]
+    results = []
     with torch.no_grad():  # a user's model may cache tensors, and those of `inference_mode` would break training
-        results = [layer(as_tensor(inputs[start : start + size]).to(device)) for start in range(0, len(inputs), size)]
-        return torch.cat(results).cpu().numpy()
+        for batch in load_batches(inputs, parts if chosen is None else [chosen[part] for part in parts], device):
+            with mixed_precision(device):
+                output = layer(batch)
+            # A view, such as the first token's embedding, would keep the whole activation in memory.
+            results.append(full_precision(output).to("cpu", copy=True))
+        return torch.cat(results).numpy()

@@ -9,11 +9,13 @@ import re
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass
 from itertools import takewhile
 from typing import Literal, TypeAlias, cast, get_args
 
 DeviceSetting: TypeAlias = Literal["auto", "cpu", "cuda"]
+Precision: TypeAlias = Literal["float32", "bfloat16"]
 
 SETTING_VARIABLE = "BFLNODE_TRAINING__DEVICE"
 VISIBLE_VARIABLE = "CUDA_VISIBLE_DEVICES"
@@ -48,6 +50,41 @@ class DeviceUse:
     def is_unknown(self) -> bool:
         """Whether a recipe without torch chose the device."""
         return self.device == "recipe"
+
+
+@dataclass(frozen=True, slots=True)
+class Batching:
+    """How `models.batches` feeds a model. The defaults are the fixed form of passes that validators compare.
+
+    Attributes:
+        batch_size: the task's, which bounds passes without gradients too; 0 for no such bound.
+        loader_workers: processes that read a user's `Dataset`; with 0, the training process reads it.
+        precision: "bfloat16" runs forward passes under autocast. Weights and results stay float32.
+    """
+
+    batch_size: int = 0
+    loader_workers: int = 0
+    precision: Precision = "float32"
+
+
+FIXED_BATCHING = Batching()
+
+_batching = ContextVar("batching", default=FIXED_BATCHING)
+
+
+@contextmanager
+def batching(settings: Batching) -> Iterator[None]:
+    """Apply the settings to all passes of the enclosed code."""
+    token = _batching.set(settings)
+    try:
+        yield
+    finally:
+        _batching.reset(token)
+
+
+def current_batching() -> Batching:
+    """The innermost `batching`."""
+    return _batching.get()
 
 
 @contextmanager

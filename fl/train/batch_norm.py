@@ -5,7 +5,8 @@ is left, and the model predicts at chance although its weights have learned. Pri
 the statistics would publish the data without noise.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from typing import Any
 
 import numpy as np
 import torch
@@ -13,8 +14,24 @@ from numpy.typing import NDArray
 from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm
 
+from bflnode.fl.models.batches import Tree, load_batches, mixed_precision
+
 MAX_SAMPLES = 1024
 """Samples from which the statistics are estimated: the error of a mean is then 3 % of a standard deviation."""
+
+
+def recalibrate_on(
+    module: nn.Module, forward: Callable[[Tree], object], samples: Any, batch_size: int, seed: int
+) -> None:
+    """`recalibrate` with `load_batches`: `forward` gets each batch of the samples on the module's device."""
+    device = next(module.parameters()).device
+
+    def run(batch: Tree) -> None:
+        with mixed_precision(device):
+            forward(batch)
+
+    if order := _order(module, len(samples), batch_size, seed):
+        _estimate(module, run, load_batches(samples, order, device))
 
 
 def recalibrate(
@@ -31,19 +48,29 @@ def recalibrate(
         batch_size: of training. Single samples are trained with the running statistics, which then stay.
         seed: chooses the samples.
     """
+    if order := _order(module, samples, batch_size, seed):
+        _estimate(module, forward, order)
+
+
+def _order(module: nn.Module, samples: int, batch_size: int, seed: int) -> list[NDArray[np.int64]]:
+    """Batches of nearly equal size, below twice the training's; without gradients they still need less memory."""
     if not _layers(module) or min(samples, batch_size) < 2:
-        return
+        return []
+    chosen = np.random.default_rng(seed).permutation(samples)[:MAX_SAMPLES]
+    return np.array_split(chosen, max(1, len(chosen) // batch_size))
+
+
+def _estimate(module: nn.Module, forward: Callable[[Tree], object], batches: Iterable[Tree]) -> None:
     module.train()
     layers = [layer for layer in _layers(module) if layer.training and layer.track_running_stats]
     if not layers:
         return
-    chosen = np.random.default_rng(seed).permutation(samples)[:MAX_SAMPLES]
     settings = [(layer.momentum, layer.num_batches_tracked) for layer in layers]
     module.eval()  # dropout would inflate the variances, which are for prediction
     for layer in layers:
         layer.training = True
     try:
-        for number, batch in enumerate(np.array_split(chosen, max(1, len(chosen) // batch_size)), 1):
+        for number, batch in enumerate(batches, 1):
             for layer in layers:
                 layer.momentum, layer.num_batches_tracked = 1 / number, None
             with torch.no_grad():

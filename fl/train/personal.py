@@ -12,11 +12,11 @@ import torch
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import LabelledData
-from bflnode.fl.models.inference import as_tensor, inference_batch, representations
+from bflnode.fl.models.inference import forward_in_batches
 from bflnode.fl.models.networks import get_tensors, set_tensors
 from bflnode.fl.tensors.weights import Tensors
 
-from .batch_norm import recalibrate
+from .batch_norm import recalibrate_on
 from .fine_tuning import MAX_SAMPLES
 from .fitting import TrainingConfig
 from .interpolation import between
@@ -120,21 +120,13 @@ def _subsample(model: WithPrior, samples: int, seed: int) -> NDArray[np.int64]:
 
 def _load(model: WithPrior, tensors: Tensors, data: LabelledData, config: TrainingConfig) -> None:
     """Set the weights, and estimate their BatchNorm statistics: averaged statistics do not suit averaged weights."""
-
-    def forward(batch: NDArray[np.int64]) -> None:
-        model(as_tensor(data.inputs[batch]).to(model.log_prior.device))
-
     set_tensors(model.classifier, tensors)
-    recalibrate(model, forward, len(data), config.batch_size, config.seed)
+    recalibrate_on(model, model, data.inputs, config.batch_size, config.seed)
 
 
 def _head_data(model: WithPrior, data: LabelledData, chosen: NDArray[np.int64]) -> _HeadData:
     head = model.classifier.decision
-    embeddings = np.empty((len(chosen), head.in_features))
-    size = inference_batch(model, data.inputs)
-    for first in range(0, len(chosen), size):
-        batch = slice(first, first + size)
-        embeddings[batch] = representations(model.classifier, data.inputs[chosen[batch]])
+    embeddings = forward_in_batches(model, model.classifier.representation, data.inputs, chosen).astype(np.float64)
     tensors, log_prior = get_tensors(head), model.log_prior.numpy(force=True)
     weight, bias = tensors["weight"], tensors.get("bias", np.zeros_like(log_prior))
     classes = np.flatnonzero(np.isfinite(log_prior))

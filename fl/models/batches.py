@@ -1,0 +1,132 @@
+"""The one path from samples to a device: batching, loader workers, pinned memory and mixed precision.
+
+A batch is a tree: a tensor, or mappings, sequences and dataclasses of trees. The site's settings come from
+`devices.current_batching`. Importing this imports torch.
+"""
+
+import copy
+import dataclasses
+from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any, TypeAlias
+
+import numpy as np
+import torch
+from numpy.typing import NDArray
+from torch.nn.utils.rnn import PackedSequence
+from torch.utils.data import DataLoader, Dataset
+
+from bflnode.fl.data.samples import LabelledData, as_float
+from bflnode.fl.support.devices import current_batching
+
+Tree: TypeAlias = Any
+
+Indices: TypeAlias = NDArray[np.int64] | slice
+"""The samples of one batch."""
+
+
+def load_batches(
+    samples: Any, order: Iterable[Indices], device: torch.device, augment: Callable[[Tree], Tree] | None = None
+) -> Iterator[Tree]:
+    """The batches of a pass, on the device.
+
+    Args:
+        samples: `LabelledData`, whose `batch` gives (inputs, targets), or inputs alone, which are indexed. Inputs that
+            are one NumPy array go through `as_tensor`; all others keep their types. Loader workers read all but arrays.
+        order: the indices of each batch. Workers start once per call and read ahead, so give all epochs at once.
+        device: of the model.
+        augment: changes each batch on the CPU, in this process and in order.
+    """
+    reader, workers = _Reader(samples), current_batching().loader_workers
+    pins = device.type == "cuda" and torch.accelerator.is_available()
+    batches = _read_by_workers(reader, order, workers, pins) if workers and reader.is_lazy else map(reader.read, order)
+    for batch in batches if augment is None else map(augment, batches):
+        yield to_device(map_tensors(_pinned, batch) if pins else batch, device)
+
+
+def in_order(samples: int, size: int) -> list[NDArray[np.int64]]:
+    """The indices of consecutive batches."""
+    return [np.arange(start, min(start + size, samples)) for start in range(0, samples, size)]
+
+
+def to_device(tree: Tree, device: torch.device) -> Tree:
+    """The tree on a device. Only a copy to a GPU may be asynchronous: the CPU would read unfinished values."""
+    return map_tensors(lambda tensor: tensor.to(device, non_blocking=device.type == "cuda"), tree)
+
+
+def map_tensors(function: Callable[[torch.Tensor], Any], tree: Tree) -> Tree:
+    """A tree of the same types, with the function applied to each tensor. Other leaves stay."""
+    if isinstance(tree, torch.Tensor):
+        return function(tree)
+    if isinstance(tree, PackedSequence):  # its batch sizes must stay on the CPU
+        data, *indices = map_tensors(function, (tree.data, tree.sorted_indices, tree.unsorted_indices))
+        return PackedSequence(data, tree.batch_sizes, *indices)
+    if isinstance(tree, tuple | list):
+        items = [map_tensors(function, item) for item in tree]
+        return type(tree)(*items) if hasattr(tree, "_fields") else type(tree)(items)
+    if isinstance(tree, Mapping):
+        mapping = copy.copy(tree) if isinstance(tree, MutableMapping) else {}
+        for key, value in tree.items():
+            mapping[key] = map_tensors(function, value)
+        return mapping
+    if dataclasses.is_dataclass(tree) and not isinstance(tree, type):
+        record = copy.copy(tree)
+        for field in dataclasses.fields(tree):
+            object.__setattr__(record, field.name, map_tensors(function, getattr(tree, field.name)))
+        return record
+    return tree
+
+
+def mixed_precision(device: torch.device) -> AbstractContextManager[object]:
+    """The site's autocast, for one forward pass and its loss. bfloat16 has float32's range, so it needs no scaler."""
+    if current_batching().precision == "float32":
+        return nullcontext()
+    return torch.autocast(device.type, torch.bfloat16)
+
+
+def full_precision(tensor: torch.Tensor) -> torch.Tensor:
+    """A 16-bit float as float32; any other tensor as it is."""
+    return tensor.float() if tensor.dtype in (torch.bfloat16, torch.float16) else tensor
+
+
+def as_tensor(inputs: NDArray[Any]) -> torch.Tensor:
+    """A copy of inputs as a model takes them: `as_float`, but int64 values, such as token ids, stay."""
+    copied = inputs.copy()  # before the conversion, which makes pixels four times as large
+    return torch.from_numpy(copied if copied.dtype == np.int64 else as_float(copied))
+
+
+class _Reader(Dataset[Tree]):
+    """A dataset whose items are whole batches on the CPU."""
+
+    def __init__(self, samples: Any) -> None:
+        self._samples = samples
+        self.is_lazy = not isinstance(samples.inputs if isinstance(samples, LabelledData) else samples, np.ndarray)
+
+    def read(self, indices: Any) -> Tree:
+        if not isinstance(self._samples, LabelledData):
+            return _as_inputs(self._samples[indices])
+        inputs, targets = self._samples.batch(indices)
+        return _as_inputs(inputs), torch.from_numpy(targets) if isinstance(targets, np.ndarray) else targets
+
+    __getitem__ = read
+
+
+def _as_inputs(inputs: Tree) -> Tree:
+    return as_tensor(inputs) if isinstance(inputs, np.ndarray) else inputs
+
+
+def _read_by_workers(reader: _Reader, order: Iterable[Indices], workers: int, pins: bool) -> Iterable[Tree]:
+    """Workers are forked, so the user's dataset need not be picklable."""
+    return DataLoader(
+        reader,
+        batch_size=None,
+        sampler=order,
+        num_workers=workers,
+        collate_fn=lambda batch: batch,
+        pin_memory=pins,
+        multiprocessing_context="fork",
+    )
+
+
+def _pinned(tensor: torch.Tensor) -> torch.Tensor:
+    return tensor.contiguous().pin_memory() if tensor.is_cpu and tensor.layout == torch.strided else tensor

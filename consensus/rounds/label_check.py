@@ -1,0 +1,60 @@
+"""The label check on the chain: the sites' one-byte reports, and the rule that decides which sites fail.
+
+A site measures how the other sites' joint model ranks its classes; see `fl.scoring.label_check`. Nobody can verify a
+report, so the rule stops accidents, not liars.
+"""
+
+from collections.abc import Sequence
+from statistics import median_low
+
+from bflnode.consensus.chain.selection_terms import REPORT_BYTES
+from bflnode.consensus.chain.task import Revealed
+
+NO_REPORT = 0
+
+MAX_GRADE = 10
+"""A grade is the lead of an AUC over 0.5, in steps of 0.05."""
+
+CONFUSED = 0x10
+"""The bit of a report that says that two classes are ranked backwards. The lower bits are the grade plus 1."""
+
+MIN_REPORTS = 3
+"""Of two sites that contradict each other, either could be the mistaken one."""
+
+LEARNED_GRADE = 3
+"""Below this median grade, the model has learned too little to judge anybody's labels."""
+
+GRADE_DIVISOR = 4
+"""A site fails below this fraction of the median grade. Shuffled labels have a grade close to 0."""
+
+
+def encode_report(auc: float, *, is_confused: bool) -> int:
+    """A site's report. It has one of 22 values, and names no class."""
+    grade = min(MAX_GRADE, max(0, round(2 * MAX_GRADE * (auc - 0.5))))
+    return grade + 1 + CONFUSED * is_confused
+
+
+def grade_of(report: int) -> int:
+    """The grade in a report; outside 0 to `MAX_GRADE` if the byte is no report."""
+    return (report & ~CONFUSED) - 1
+
+
+def split_report(data: bytes) -> tuple[bytes, bytes]:
+    """The metric and the label report in a REVEAL's report. Either may be empty."""
+    return (data[:-1], data[-1:]) if len(data) % REPORT_BYTES == 1 else (data, b"")
+
+
+def label_report(revealed: Revealed | None) -> int:
+    """A client's label report, or `NO_REPORT`."""
+    return NO_REPORT if revealed is None else int.from_bytes(split_report(revealed.report)[1])
+
+
+def failing(reports: Sequence[int]) -> list[bool]:
+    """Whether each of a round's sites fails the check. A site without a report passes."""
+    grades = [grade_of(report) for report in reports if report != NO_REPORT]
+    if len(grades) < MIN_REPORTS or (typical := median_low(grades)) < LEARNED_GRADE:
+        return [False] * len(reports)
+    return [
+        report != NO_REPORT and (bool(report & CONFUSED) or GRADE_DIVISOR * grade_of(report) < typical)
+        for report in reports
+    ]

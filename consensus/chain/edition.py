@@ -217,6 +217,9 @@ class Rules:
     has_complete_rows: bool = False
     """A plan may give all its analyses the same complete rows. Else each model keeps its own complete cases."""
 
+    adapts_clusters: bool = False
+    """A task may let the data choose its number of clusters, from similarities that last over rounds."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -295,6 +298,7 @@ _SEVENTH = replace(
     keeps_minimum_steps=True,
     serves_best_model=True,
     has_complete_rows=True,
+    adapts_clusters=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

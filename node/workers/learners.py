@@ -52,6 +52,7 @@ from .worker_protocol import (
     EvaluateJob,
     EvaluateResult,
     Job,
+    LabelJob,
     LookAhead,
     Memory,
     PersonalFiles,
@@ -116,7 +117,7 @@ def learner_for(job: TrainJob | EvaluateJob | CoalitionsJob) -> Learner:
     return learner(model, model.manifest.recipe, job.recipe)
 
 
-def has_external_learner(job: TrainJob | ScoreJob | SiteScoreJob) -> bool:
+def has_external_learner(job: TrainJob | LabelJob | ScoreJob | SiteScoreJob) -> bool:
     """Whether a recipe's own process does the job, and so reports its device and any GPU error itself."""
     return job.recipe is not None
 
@@ -125,6 +126,8 @@ def may_use_gpu(job: Job) -> bool:
     """Whether a job asks for a GPU. DP-SGD, and everything that other nodes recompute, runs on the CPU."""
     if isinstance(job, TrainJob):
         return job.device != "cpu" and job.noise is None
+    if isinstance(job, LabelJob):
+        return job.device != "cpu"
     return isinstance(job, ScoreJob | SiteScoreJob) and job.device != "cpu" and has_external_learner(job)
 
 

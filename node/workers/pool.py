@@ -21,6 +21,7 @@ from .worker_protocol import (
     CompressJob,
     EvaluateJob,
     Job,
+    LabelJob,
     Result,
     ScoreJob,
     SiteScoreJob,
@@ -51,6 +52,7 @@ class Lane(Enum):
 _LANES: dict[type, Lane] = {
     TrainJob: Lane.TRAINING,
     ScoreJob: Lane.TRAINING,  # shares a recipe's process
+    LabelJob: Lane.TRAINING,
     SiteScoreJob: Lane.TRAINING,
     CompressJob: Lane.STATISTICS,
     StatisticJob: Lane.STATISTICS,

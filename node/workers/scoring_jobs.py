@@ -1,29 +1,33 @@
-"""The jobs that compare a site's models on its test data. Their results stay at the site."""
+"""The jobs that compare a site's models on its test data, and that check its labels. Their results stay at the site."""
 
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
+from typing import Literal, cast
 
 from bflnode.consensus.codec.blob import manifest_of
+from bflnode.fl.aggregate.leave_one_out import leave_one_out
 from bflnode.fl.data.class_rates import SITE, ClassRates
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.task_model import TaskModel, task_model
+from bflnode.fl.recipes.label_check import request_label_check
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_processes
 from bflnode.fl.scoring.comparison import compare
 from bflnode.fl.scoring.evaluation import evaluation_of
+from bflnode.fl.scoring.label_check import LabelCheck
 from bflnode.fl.scoring.model_choice import choose_model
 from bflnode.fl.scoring.site_scores import Assessment, ModelMetrics, SiteScores
 from bflnode.fl.serving.baseline import Baseline, baseline_network, fit_baseline
 from bflnode.fl.serving.own_model import OwnModel, RecipeRun
 from bflnode.fl.serving.site_model import SiteModel
-from bflnode.fl.tensors.weights import parse
+from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY
 from bflnode.node.task_profile import Personalisation, defines_inputs
 
-from .job_files import combined_model, write_result
+from .job_files import combined_model, read_models, write_result
 from .learners import site_model_for
-from .worker_protocol import Candidate, CompareJob, CompareResult, SiteScoreJob
+from .worker_protocol import Candidate, Clip, CompareJob, CompareResult, JointModel, LabelJob, SiteScoreJob
 
 _Tested = tuple[Candidate, bytes, Assessment]
 """A model with the class rates that were applied, the weights that identify it, and its test."""
@@ -96,6 +100,31 @@ def _test_recipe(job: SiteScoreJob, model: TaskModel, threads: int) -> Iterator[
 def _weights(candidate: Candidate, model: TaskModel) -> bytes:
     with combined_model(candidate.path, candidate.memory, model) as weights:
         return bytes(weights)
+
+
+def run_label_check(job: LabelJob, threads: int) -> LabelCheck:
+    """Do a `LabelJob`. A recipe's model runs in the process that trains it."""
+    model, data, known = task_model(job.architecture_id, job.manifest), Path(job.data_path), job.joint.known_classes
+    joint, run, spec = joint_tensors(job.joint, model), job.recipe, model.manifest.recipe
+    if run is not None and spec is not None:
+        call = RecipeConfig(
+            round=run.round, device=job.device, threads=threads, timeout_s=run.timeout_s, rounds=run.rounds
+        )
+        return request_label_check(recipe_learner(run.installation, spec), joint, data, call, known)
+    from bflnode.fl.train.fitting import TrainingConfig
+    from bflnode.fl.train.label_check import check_labels
+
+    config = TrainingConfig(device=cast(Literal["auto", "cpu", "cuda"], job.device), threads=threads)
+    return check_labels(model.network, joint, load_shard(data, exact=False).train, known, config)
+
+
+def joint_tensors(joint: JointModel, model: TaskModel) -> Tensors:
+    """The weights of the other sites' joint model."""
+    (common,), _ = read_models([joint.global_path], model)
+    if (own := joint.own) is None:
+        return common
+    (sent,), (base,) = read_models([own.path], model, [own.start.base_path], [Clip(0, own.start, own.factor)])
+    return leave_one_out(common, sent, base, own.influence, model.roles)
 
 
 def run_comparison(job: CompareJob) -> CompareResult:

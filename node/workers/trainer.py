@@ -20,6 +20,7 @@ from typing import Protocol, TypeVar, overload
 
 import trio
 
+from bflnode.fl.scoring.label_check import LabelCheck
 from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY
 
@@ -44,6 +45,7 @@ from .worker_protocol import (
     Job,
     JobDone,
     JobRefused,
+    LabelJob,
     MatrixJob,
     MatrixResult,
     OwnProbeJob,
@@ -209,6 +211,8 @@ class JobRunner(ABC):
     @overload
     async def run(self, job: CompareJob, on_progress: OnProgress | None = None) -> CompareResult: ...
     @overload
+    async def run(self, job: LabelJob, on_progress: OnProgress | None = None) -> LabelCheck: ...
+    @overload
     async def run(self, job: SiteScoreJob, on_progress: OnProgress | None = None) -> SiteScores: ...
     @overload
     async def run(self, job: PredictJob, on_progress: OnProgress | None = None) -> PredictResult: ...
@@ -288,7 +292,7 @@ class Trainer(JobRunner):
             self._is_kept_warm |= isinstance(job, WarmUpJob)
             try:
                 await self._gpus.discover()
-                if isinstance(job, (TrainJob, ScoreJob, SiteScoreJob)) and may_use_gpu(job):
+                if isinstance(job, (TrainJob, LabelJob, ScoreJob, SiteScoreJob)) and may_use_gpu(job):
                     answer = await self._run_on_gpu(job, on_progress)
                 else:
                     answer = await self._run_once(job, self._gpu or self._gpus.choose(None), on_progress)
@@ -299,7 +303,7 @@ class Trainer(JobRunner):
         return answer.result
 
     async def _run_on_gpu(
-        self, job: TrainJob | ScoreJob | SiteScoreJob, on_progress: OnProgress | None
+        self, job: TrainJob | LabelJob | ScoreJob | SiteScoreJob, on_progress: OnProgress | None
     ) -> JobDone | JobRefused:
         """Try `GPU_ATTEMPTS` processes, and then the CPU if the job's device is "auto"."""
         failed, fault = None, ""

@@ -38,7 +38,7 @@ from .job_files import (
 )
 from .learners import Report, learner_for, run_score
 from .optimiser_jobs import take_step
-from .scoring_jobs import run_comparison, run_site_scores
+from .scoring_jobs import run_comparison, run_label_check, run_site_scores
 from .sum_jobs import run_statistic, run_sum, run_sum_coalitions
 from .valuation_jobs import run_coalitions
 from .worker_protocol import (
@@ -53,6 +53,7 @@ from .worker_protocol import (
     InitialModelJob,
     InitialModelResult,
     Job,
+    LabelJob,
     MatrixJob,
     MatrixResult,
     OwnProbeJob,
@@ -123,6 +124,8 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
             return learner_for(job).evaluate(job)
         case ScoreJob():
             return run_score(job, threads)
+        case LabelJob():
+            return run_label_check(job, threads)
         case CompareJob():
             return run_comparison(job)
         case SiteScoreJob():

@@ -18,10 +18,12 @@ Here are the messages alone; `worker` runs jobs, `trainer` is the node's side.
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from bflnode.fl.aggregate.leave_one_out import Influence
 from bflnode.fl.aggregate.registry import ServerOptimiser
 from bflnode.fl.recipes.installation import Installation, Sandbox
 from bflnode.fl.scoring.comparison import BestAlone, CalibrationBin, Comparison, Score
 from bflnode.fl.scoring.evaluation import Evaluation
+from bflnode.fl.scoring.label_check import LabelCheck
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.task import SumTask
@@ -504,6 +506,37 @@ class ScoreResult:
 
 
 @dataclass(frozen=True, slots=True)
+class OwnContribution:
+    """A site's revealed file, and how it entered a global model: scaled by `factor` from `start`, then averaged."""
+
+    path: str
+    start: Start
+    factor: float
+    influence: Influence
+
+
+@dataclass(frozen=True, slots=True)
+class JointModel:
+    """A global model without a site's `own` contribution, and the classes that the other sites have trained it on."""
+
+    global_path: str
+    known_classes: tuple[int, ...]
+    own: OwnContribution | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class LabelJob:
+    """Check a site's training labels; see `bflnode.fl.scoring.label_check`."""
+
+    architecture_id: str
+    joint: JointModel
+    data_path: str
+    device: str = "cpu"
+    manifest: bytes = field(default=b"", repr=False)
+    recipe: RecipeRun | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class CompareJob:
     """Evaluate a tabular model, its personalised form and the local-only baseline; see `fl.serving.site_model`."""
 
@@ -659,6 +692,7 @@ class WarmUpResult:
 Job = (
     TrainJob
     | ScoreJob
+    | LabelJob
     | AggregateJob
     | MatrixJob
     | UpdateMatrixJob
@@ -679,6 +713,7 @@ Job = (
 Result = (
     TrainResult
     | ScoreResult
+    | LabelCheck
     | AggregateResult
     | MatrixResult
     | UnsettledResult
@@ -780,6 +815,7 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation, Sandbox),
     *(SiteRules, DeviceUse, PersonalFiles, StopRecipe),
+    *(LabelJob, JointModel, OwnContribution, Influence, LabelCheck),
     *(Start, ScreenJob, ScreenResult, Clip),
     *(SumTask, SumRound, SumJob, SumResult, StatisticJob, StatisticResult, CompressJob, CompressResult),
 )

@@ -85,6 +85,7 @@ class JoinClient:
         request = JoinMessage(step, invitation.proof, key.account, signature, offset).to_bytes()
         failure = ""
         for address in invitation.addresses * ATTEMPTS:
+            peer = None
             try:
                 peer = await network.dial(address)
                 return await network.request(
@@ -98,6 +99,8 @@ class JoinClient:
                 raise HomeError(f"the inviting node refuses the invitation, because {fault}: {remedy}") from refusal
             except TransportError as error:
                 failure = failure or str(error)
+                if peer is not None:
+                    await network.disconnect(peer)  # or the next attempt would use the same connection
         raise InviterUnreachableError(
             f"the inviting node does not answer ({failure}): ask its operator whether it runs, its port is open and "
             "the invitation is current. Behind an HTTP proxy, set BFLNODE_P2P__PROXY"

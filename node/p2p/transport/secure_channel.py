@@ -9,6 +9,7 @@ In a private network all of it is encrypted once more.
 """
 
 import os
+import threading
 from collections.abc import Iterable
 from typing import Any
 
@@ -27,8 +28,18 @@ WAITING_BYTES = 256 * 1024
 """With more than this on their way to the system, writers wait."""
 
 RECEIVED = bytearray(640 * 1024)
-"""Where the system puts what has come: for all connections, since it is decrypted before anybody else's turn. It
-takes the start of a message from the last read, and two chunks of a model."""
+"""The receive buffer of the main thread. It holds the start of a message from the last read, and two model chunks."""
+
+
+class _ReceiveBuffer(threading.local):
+    """One buffer per thread. The connections of an event loop share it, since each decrypts before it yields."""
+
+    def __init__(self) -> None:
+        is_main = threading.current_thread() is threading.main_thread()
+        self.data = RECEIVED if is_main else bytearray(len(RECEIVED))
+
+
+_buffer = _ReceiveBuffer()
 
 
 class SecureChannel:
@@ -130,7 +141,7 @@ class SecureChannel:
         """
         while self._socket.fileno() >= 0:
             await trio.lowlevel.wait_readable(self._socket)
-            buffer, begun = memoryview(RECEIVED), len(self._begun)
+            buffer, begun = memoryview(_buffer.data), len(self._begun)
             try:
                 size = os.readv(self._socket.fileno(), [buffer[begun:]])
             except BlockingIOError:

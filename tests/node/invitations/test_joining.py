@@ -18,8 +18,9 @@ from bflnode.node.commands.operations.new_home import JoinRequest
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.invitations.invitation import Invitation
 from bflnode.node.p2p import discovery
-from bflnode.node.p2p.messages import BLOCKS, CHUNKS, DECISIONS, FOLLOW, MANIFESTS, PENDING, SNAPSHOTS
+from bflnode.node.p2p.messages import BLOCKS, CHUNKS, DECISIONS, FOLLOW, JOIN, MANIFESTS, PENDING, SNAPSHOTS
 from bflnode.node.p2p.network import RemoteRefusal
+from bflnode.node.p2p.transport.streams import PeerSession, TransportError
 from bflnode.node.privacy.datasets.rebuilt_home import is_on_hold
 from bflnode.node.runtime.node import Node
 from bflnode.node.state.decision_file import DecisionFile
@@ -272,3 +273,22 @@ async def test_a_validator_that_lost_its_home_returns_by_one_invitation(founder:
             await until_decided(heir, 4)
             await until(heir, lambda: heir.key.account in current_validators(heir.chain.tree))
             assert is_on_hold(home)
+
+
+@pytest.mark.slow
+async def test_failed_join_request_is_repeated_on_a_new_connection(
+    founder: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    request, broken = PeerSession.request, []
+
+    async def fail_in_first_session(session: PeerSession, protocol: str, *arguments: Any) -> bytes:
+        if protocol == JOIN and broken in ([], [session]):
+            broken[:] = [session]
+            raise TransportError("the stream was reset")
+        return await request(session, protocol, *arguments)
+
+    monkeypatch.setattr(PeerSession, "request", fail_in_first_session)
+    async with running([founder], **IDLE) as (north,):
+        await join("south", await invite(north, "south"))
+    assert broken
+    assert list(codes(founder)) == ["south"]

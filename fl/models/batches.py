@@ -6,7 +6,7 @@ A batch is a tree: a tensor, or mappings, sequences and dataclasses of trees. Th
 
 import copy
 import dataclasses
-from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, Sequence, Sized
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, TypeAlias
 
@@ -24,6 +24,9 @@ Tree: TypeAlias = Any
 Indices: TypeAlias = NDArray[np.int64] | slice
 """The samples of one batch."""
 
+MAX_KEPT_BYTES = 2**28
+"""The decoded batches of a `RepeatedPass`: 445 colour images of 224 x 224 pixels."""
+
 
 def load_batches(
     samples: Any, order: Iterable[Indices], device: torch.device, augment: Callable[[Tree], Tree] | None = None
@@ -38,10 +41,37 @@ def load_batches(
         augment: changes each batch on the CPU, in this process and in order.
     """
     reader, workers = _Reader(samples), current_batching().loader_workers
-    pins = device.type == "cuda" and torch.accelerator.is_available()
-    batches = _read_by_workers(reader, order, workers, pins) if workers and reader.is_lazy else map(reader.read, order)
+    pins = device.type == "cuda" and torch.cuda.device_count() > 0
+    uses_workers = workers and is_lazy(samples) and not (isinstance(order, Sized) and len(order) < 2)
+    batches = _read_by_workers(reader, order, workers, pins) if uses_workers else map(reader.read, order)
     for batch in batches if augment is None else map(augment, batches):
         yield to_device(map_tensors(_pinned, batch) if pins else batch, device)
+
+
+def is_lazy(samples: Any) -> bool:
+    """Whether reading the samples runs a user's `Dataset`, which may decode files."""
+    return not isinstance(samples.inputs if isinstance(samples, LabelledData) else samples, np.ndarray)
+
+
+class RepeatedPass:
+    """Batches that several passes need. The first ones are read only once, and keep their augmentation."""
+
+    def __init__(self, samples: Any, order: Sequence[Indices], device: torch.device) -> None:
+        self._samples, self._order, self._device = samples, order, device
+        self._kept: list[Tree] = []
+        self._room_bytes = MAX_KEPT_BYTES if is_lazy(samples) else 0
+
+    def batches(self, count: int | None = None) -> Iterator[Tree]:
+        """All batches or the first `count`, on the device. They are copies, because a model may change its inputs."""
+        for batch in self._kept[:count]:
+            yield to_device(map_tensors(torch.clone, batch), self._device)
+        yield from load_batches(self._samples, self._order[len(self._kept) : count], self._device, self._keep)
+
+    def _keep(self, batch: Tree) -> Tree:
+        self._room_bytes -= _size_bytes(batch) or MAX_KEPT_BYTES  # the size of other objects is unknown
+        if self._room_bytes > 0:
+            self._kept.append(map_tensors(torch.clone, batch))
+        return batch
 
 
 def in_order(samples: int, size: int) -> list[NDArray[np.int64]]:
@@ -100,7 +130,6 @@ class _Reader(Dataset[Tree]):
 
     def __init__(self, samples: Any) -> None:
         self._samples = samples
-        self.is_lazy = not isinstance(samples.inputs if isinstance(samples, LabelledData) else samples, np.ndarray)
 
     def read(self, indices: Any) -> Tree:
         if not isinstance(self._samples, LabelledData):
@@ -109,6 +138,17 @@ class _Reader(Dataset[Tree]):
         return _as_inputs(inputs), torch.from_numpy(targets) if isinstance(targets, np.ndarray) else targets
 
     __getitem__ = read
+
+
+def _size_bytes(tree: Tree) -> int:
+    sizes = []
+
+    def note(tensor: torch.Tensor) -> torch.Tensor:
+        sizes.append(tensor.numel() * tensor.element_size())
+        return tensor
+
+    map_tensors(note, tree)
+    return sum(sizes)
 
 
 def _as_inputs(inputs: Tree) -> Tree:
@@ -124,6 +164,7 @@ def _read_by_workers(reader: _Reader, order: Iterable[Indices], workers: int, pi
         num_workers=workers,
         collate_fn=lambda batch: batch,
         pin_memory=pins,
+        worker_init_fn=current_batching().start_worker,
         multiprocessing_context="fork",
     )
 

@@ -5,7 +5,7 @@ Here belongs what training, prototypes and evaluation share of torch. Importing 
 
 import copy
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from math import prod
 from typing import Any
@@ -18,8 +18,8 @@ from torch import nn
 from bflnode.fl.data.samples import Inputs
 from bflnode.fl.support.devices import current_batching
 
+from .batches import Tree, full_precision, load_batches, mixed_precision
 from .batches import as_tensor as as_tensor
-from .batches import full_precision, load_batches, mixed_precision
 from .networks import Classifier
 
 INFERENCE_BATCH = 256
@@ -125,30 +125,42 @@ def finite(found: NDArray[np.float32]) -> NDArray[np.float64]:
 
 
 def inference_batch(module: nn.Module, inputs: Inputs) -> int:
-    """`INFERENCE_BATCH`, or fewer samples if a user's model has large inputs, and at a site the task's batch size.
+    """`INFERENCE_BATCH`, or fewer samples if a user's model has large inputs, and at most `batch_limit`."""
+    size = min(INFERENCE_BATCH, batch_limit(module) or INFERENCE_BATCH)
+    max_values = _max_batch_values(module)
+    return min(size, max(1, max_values // prod(inputs.shape[1:]))) if max_values else size
 
-    A built-in network on the CPU ignores the batch size: its memory is known, and small batches would slow it down.
+
+def batch_limit(module: nn.Module) -> int:
+    """The task's batch size, if it bounds the module's passes; otherwise 0.
+
+    A built-in network on the CPU has no bound: its memory is known, and small batches would slow it down.
     """
-    max_values = next((part.max_batch_values for part in module.modules() if isinstance(part, Classifier)), 0)
-    size, task_size = INFERENCE_BATCH, current_batching().batch_size
-    if max_values:
-        size = min(size, max(1, max_values // prod(inputs.shape[1:])))
-    if task_size and (max_values or next(module.parameters()).is_cuda):
-        size = min(size, task_size)
-    return size
+    size = current_batching().batch_size
+    return size if size and (_max_batch_values(module) or next(module.parameters()).is_cuda) else 0
+
+
+def _max_batch_values(module: nn.Module) -> int:
+    return next((part.max_batch_values for part in module.modules() if isinstance(part, Classifier)), 0)
 
 
 def forward_in_batches(
     module: nn.Module, layer: nn.Module, inputs: Inputs, chosen: NDArray[np.int64] | None = None
 ) -> NDArray[np.float32]:
     """The outputs of a part of a module, or of the module itself, in evaluation mode, for all or the chosen inputs."""
-    device = next(module.parameters()).device
-    module.eval()
     size = inference_batch(module, inputs)
     parts = [slice(start, start + size) for start in range(0, len(inputs if chosen is None else chosen), size)]
+    order = parts if chosen is None else [chosen[part] for part in parts]
+    return forward_batches(module, layer, load_batches(inputs, order, next(module.parameters()).device))
+
+
+def forward_batches(module: nn.Module, layer: nn.Module, batches: Iterable[Tree]) -> NDArray[np.float32]:
+    """`forward_in_batches` for batches that are on the module's device."""
+    device = next(module.parameters()).device
+    module.eval()
     results = []
     with torch.no_grad():  # a user's model may cache tensors, and those of `inference_mode` would break training
-        for batch in load_batches(inputs, parts if chosen is None else [chosen[part] for part in parts], device):
+        for batch in batches:
             with mixed_precision(device):
                 output = layer(batch)
             # A view, such as the first token's embedding, would keep the whole activation in memory.

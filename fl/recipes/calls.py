@@ -7,15 +7,15 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 
-from bflnode.fl.support.devices import DeviceUse
+from bflnode.fl.support.devices import DeviceUse, mixes_devices
 
 from .installation import Installation, RecipeConfig, RecipeError
 from .process import RecipeProcess
-from .runner.channel import Arrays, Failure, Fault
+from .runner.channel import ALERT_PREFIX, Arrays, Failure, Fault
 from .settings import resolve_settings
 from .state import is_current, renew_state
 
@@ -30,6 +30,16 @@ TAIL_BYTES = 64 * 2**10
 
 _SANDBOX_HINT = b"The recipe ran in the sandbox, without a network. --sandbox-read PATH lets it read further files.\n"
 
+_HUB_HINT = (
+    b"For a Hugging Face model, run `hf download NAME`, and give the path that it prints to `bflnode recipe add` or "
+    b"`recipe check` as --sandbox-read.\n"
+)
+
+_CPU_TENSORS = (
+    "the recipe mixes CPU and GPU tensors, so it can run only on the CPU: store a model's constants with "
+    "register_buffer, and move other tensors with .to(inputs.device)"
+)
+
 Result = TypeVar("Result")
 
 _processes: dict[tuple[object, ...], RecipeProcess] = {}
@@ -41,10 +51,14 @@ _GPU_TESTS = {
     "passed": DeviceUse("cuda", "used by a recipe"),
     "failed": DeviceUse("cpu", "the recipe's torch cannot compute on the GPU", has_gpu_failed=True),
     "absent": DeviceUse("cpu", "the recipe's torch finds no usable GPU"),
+    "mixed": DeviceUse("cpu", "the recipe mixes CPU and GPU tensors"),
     "untested": DeviceUse("recipe", "the recipe does not import torch, and chooses its own device"),
 }
 
 _last_gpu_test = "untested"
+
+_cpu_only: set[str] = set()
+"""The logs of the installations that have mixed CPU and GPU tensors."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +82,8 @@ class Request:
 def call(installation: Installation, request: Request, parse: Callable[[dict[str, Any], Arrays], Result]) -> Result:
     """Run a request, and return the response as `parse` reads it. After any failure the next call starts afresh.
 
+    With the device "auto", a recipe that fails by mixing CPU and GPU tensors runs on the CPU from then on.
+
     Args:
         installation: the recipe.
         request: the call.
@@ -76,6 +92,24 @@ def call(installation: Installation, request: Request, parse: Callable[[dict[str
     Raises:
         RecipeError: the recipe cannot start, or failed.
     """
+    global _last_gpu_test
+    if request.config.device != "auto":
+        return _logged_call(installation, request, parse)
+    if installation.log not in _cpu_only:
+        try:
+            return _logged_call(installation, request, parse)
+        except RecipeError as error:
+            if not mixes_devices(error.output):
+                raise
+        _cpu_only.add(installation.log)
+    result = _logged_call(installation, replace(request, config=replace(request.config, device="cpu")), parse)
+    _last_gpu_test = "mixed"
+    return result
+
+
+def _logged_call(
+    installation: Installation, request: Request, parse: Callable[[dict[str, Any], Arrays], Result]
+) -> Result:
     try:
         for folder in (Path(installation.state), Path(installation.log).parent):
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -89,8 +123,11 @@ def call(installation: Installation, request: Request, parse: Callable[[dict[str
             except Failure as failure:
                 if str(failure):
                     log.write(f"{failure}\n".encode(errors="replace"))
-                if installation.sandbox is not None and failure.fault is not Fault.UNTRAINABLE:
-                    log.write(_SANDBOX_HINT)
+                output = _tail(log, start).decode(errors="replace")
+                if mixes_devices(output):
+                    log.write(f"{ALERT_PREFIX}{_CPU_TENSORS}\n".encode())
+                elif installation.sandbox is not None and failure.fault is not Fault.UNTRAINABLE:
+                    log.write(_SANDBOX_HINT + (_HUB_HINT if "huggingface" in output else b""))
                 raise RecipeError(
                     f"the recipe {failure.fault.value} in {request.action}: see {installation.log}",
                     _tail(log, start).decode(errors="replace"),

@@ -59,3 +59,8 @@ def _linked_packages(folder: Path) -> Iterator[Path]:
         for link in filter(Path.is_symlink, folder.iterdir()):
             target = folder / link.readlink()
             yield target.parent if target.parent.name == "site-packages" and not target.is_symlink() else link
+        # With uv's `--link-mode symlink`, each file is a link into an unpacked wheel in uv's cache.
+        for metadata in filter(Path.is_symlink, folder.glob("*.dist-info/METADATA")):
+            wheel = (metadata.parent / metadata.readlink()).parent.parent
+            if Path(os.path.realpath(wheel)).parent.name.startswith("archive-v"):
+                yield wheel

@@ -83,6 +83,8 @@ class RecipeConfig:
         entropy: a secret from which these generators are seeded for training and evaluation; empty for none.
         rounds: the task's number of rounds; 0 without a task.
         is_published: other members can read the trained model, because the task has no secure aggregation.
+        loader_workers: as in `devices.Batching`, for a recipe without `train`.
+        precision: likewise.
     """
 
     round: int = 1
@@ -96,3 +98,5 @@ class RecipeConfig:
     entropy: str = field(default="", repr=False)
     rounds: int = 0
     is_published: bool = False
+    loader_workers: int = 0
+    precision: str = "float32"

@@ -14,6 +14,7 @@ from functools import cache
 from pathlib import Path
 
 from .environment import QUERY_S, environment_paths
+from .hub_cache import hub_variables, model_paths, token_paths
 from .installation import RecipeError, Sandbox
 
 NOBODY = 65534
@@ -74,7 +75,8 @@ def sandboxed_python(
     """
     require_sandbox(sandbox)
     devices = [path for pattern in _GPU_DEVICES for path in Path("/dev").glob(pattern)] if has_gpu else []
-    readable = [*map(Path, (*_SYSTEM, *sandbox.readable)), *environment_paths(python, variables, work)]
+    named = [Path(name) for name in sandbox.readable]
+    readable = [*map(Path, _SYSTEM), *named, *model_paths(named), *environment_paths(python, variables, work)]
     readable += map(Path, _GPU_FILES if devices else ())
     # A validation set is in the state folder, where the recipe could replace it by a link to any file.
     dataset = [] if data is None or data.absolute().is_relative_to(state.absolute()) else [data]
@@ -87,12 +89,15 @@ def sandboxed_python(
         **_mounts(other_data, _Mount.EMPTY),
         **own_data,
         **_mounts(map(Path, sandbox.hidden), _Mount.EMPTY),
+        **_mounts(token_paths(named, variables), _Mount.EMPTY),
         **_mounts([work, state], _Mount.WRITE),
     }
     options = _file_options(mounts, [*readable, *dataset, work, state])
     if (home := variables.get("HOME")) and _enclosing(_real(home), mounts) not in _BINDS:
         options += ["--dir", str(_real(home))]
-    options += ["--setenv", "TMPDIR", "/tmp", "--setenv", "HF_HUB_OFFLINE", "1", "--unsetenv", "SSL_CERT_FILE"]
+    for name, value in hub_variables(named, variables).items():
+        options += ["--setenv", name, value]
+    options += ["--setenv", "TMPDIR", "/tmp", "--unsetenv", "SSL_CERT_FILE"]
     return [*_launcher(_bubblewrap()), *options, "--chdir", str(work), python]
 
 

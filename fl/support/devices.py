@@ -15,7 +15,6 @@ from itertools import takewhile
 from typing import Literal, TypeAlias, cast, get_args
 
 DeviceSetting: TypeAlias = Literal["auto", "cpu", "cuda"]
-Precision: TypeAlias = Literal["float32", "bfloat16"]
 
 SETTING_VARIABLE = "BFLNODE_TRAINING__DEVICE"
 VISIBLE_VARIABLE = "CUDA_VISIBLE_DEVICES"
@@ -28,6 +27,11 @@ GPU_OUT_OF_MEMORY = "the GPU ran out of memory"
 
 _MEMORY_ERROR = re.compile(r"(CUDA|HIP)( driver)?( error:)? out of memory|CU[A-Z]+_STATUS_ALLOC_FAILED")
 _DEVICE_ERROR = re.compile(r"(CUDA|HIP|cuDNN|cuFFT|cusolver)( driver| unknown)? error\b.{0,120}")
+_MIXED_DEVICES = re.compile(
+    r"Expected all tensors to be on the same device|can't convert cuda:\d+ device type tensor to numpy"
+    r"|Input type \(torch\.(cuda\.\w+\) and weight type \(torch\.\w+|\w+\) and weight type \(torch\.cuda\.\w+)\)"
+    r"|Expected a 'cuda' device type for generator|indices should be either on cpu|CPU int64 tensor, but got 1D cuda"
+)
 
 _settings: list[Callable[[], DeviceSetting]] = []
 
@@ -60,11 +64,13 @@ class Batching:
         batch_size: the task's, which bounds passes without gradients too; 0 for no such bound.
         loader_workers: processes that read a user's `Dataset`; with 0, the training process reads it.
         precision: "bfloat16" runs forward passes under autocast. Weights and results stay float32.
+        start_worker: runs in each new loader worker, with its number.
     """
 
     batch_size: int = 0
     loader_workers: int = 0
-    precision: Precision = "float32"
+    precision: str = "float32"
+    start_worker: Callable[[int], None] | None = None
 
 
 FIXED_BATCHING = Batching()
@@ -130,6 +136,11 @@ def visible_gpus() -> tuple[str, ...]:
 def make_gpu_checks_fork_safe() -> None:
     """Keep `torch.cuda.is_available` from initialising CUDA. Call this before importing code that may ask it."""
     os.environ.setdefault("PYTORCH_NVML_BASED_CUDA_CHECK", "1")
+
+
+def mixes_devices(message: str) -> bool:
+    """Whether an error message or traceback comes from code that works only while all its tensors are on the CPU."""
+    return _MIXED_DEVICES.search(message) is not None
 
 
 def gpu_error(message: str) -> str:

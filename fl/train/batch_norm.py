@@ -15,6 +15,7 @@ from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm
 
 from bflnode.fl.models.batches import Tree, load_batches, mixed_precision
+from bflnode.fl.models.inference import batch_limit
 
 MAX_SAMPLES = 1024
 """Samples from which the statistics are estimated: the error of a mean is then 3 % of a standard deviation."""
@@ -24,14 +25,8 @@ def recalibrate_on(
     module: nn.Module, forward: Callable[[Tree], object], samples: Any, batch_size: int, seed: int
 ) -> None:
     """`recalibrate` with `load_batches`: `forward` gets each batch of the samples on the module's device."""
-    device = next(module.parameters()).device
-
-    def run(batch: Tree) -> None:
-        with mixed_precision(device):
-            forward(batch)
-
-    if order := _order(module, len(samples), batch_size, seed):
-        _estimate(module, run, load_batches(samples, order, device))
+    if order := calibration_order(module, len(samples), batch_size, seed):
+        estimate_statistics(module, forward, load_batches(samples, order, next(module.parameters()).device))
 
 
 def recalibrate(
@@ -48,19 +43,22 @@ def recalibrate(
         batch_size: of training. Single samples are trained with the running statistics, which then stay.
         seed: chooses the samples.
     """
-    if order := _order(module, samples, batch_size, seed):
-        _estimate(module, forward, order)
+    if order := calibration_order(module, samples, batch_size, seed):
+        estimate_statistics(module, forward, order)
 
 
-def _order(module: nn.Module, samples: int, batch_size: int, seed: int) -> list[NDArray[np.int64]]:
-    """Batches of nearly equal size, below twice the training's; without gradients they still need less memory."""
+def calibration_order(module: nn.Module, samples: int, batch_size: int, seed: int) -> list[NDArray[np.int64]]:
+    """Batches of nearly equal size; none if the module needs no recalibration."""
     if not _layers(module) or min(samples, batch_size) < 2:
         return []
     chosen = np.random.default_rng(seed).permutation(samples)[:MAX_SAMPLES]
+    if batch_limit(module):
+        return [batch for batch in np.array_split(chosen, -(-len(chosen) // batch_size)) if len(batch) > 1]
     return np.array_split(chosen, max(1, len(chosen) // batch_size))
 
 
-def _estimate(module: nn.Module, forward: Callable[[Tree], object], batches: Iterable[Tree]) -> None:
+def estimate_statistics(module: nn.Module, forward: Callable[[Tree], object], batches: Iterable[Tree]) -> None:
+    """`recalibrate` on the batches of `calibration_order`."""
     module.train()
     layers = [layer for layer in _layers(module) if layer.training and layer.track_running_stats]
     if not layers:
@@ -73,7 +71,7 @@ def _estimate(module: nn.Module, forward: Callable[[Tree], object], batches: Ite
         for number, batch in enumerate(batches, 1):
             for layer in layers:
                 layer.momentum, layer.num_batches_tracked = 1 / number, None
-            with torch.no_grad():
+            with torch.no_grad(), mixed_precision(next(module.parameters()).device):
                 forward(batch)
     finally:
         module.train()

@@ -21,7 +21,7 @@ from torch import nn
 from bflnode.fl.data.samples import Inputs, LabelledData, Shard, as_float
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.inference import INFERENCE_BATCH, finite, logits, repeatable_torch
-from bflnode.fl.models.networks import Classifier, interpolated, load_classifier
+from bflnode.fl.models.networks import Classifier, load_classifier, set_tensors
 from bflnode.fl.scoring.decision_rule import Prediction, prediction_of
 from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluate_outputs, evaluations_of
 from bflnode.fl.support.devices import DeviceUse, gpu_error
@@ -158,10 +158,10 @@ def measured_round(
             return load_classifier(architecture, tensors).to(device)
 
         start = bounded(architecture, base)
-        classifier = loaded(start)
-        received = measure(
-            site.predictor(classifier if before is None else loaded(bounded(architecture, before))), test
-        )
+        classifier = loaded(start if before is None else bounded(architecture, before))
+        received = measure(site.predictor(classifier), test)
+        if before is not None:  # a second module would put its frozen weights on the GPU again
+            set_tensors(classifier, start)
         (outcome,) = together([site.work(classifier, start, average, on_progress)])
         classifier.zero_grad()  # frees the gradients before the weights are copied
         try:
@@ -169,8 +169,9 @@ def measured_round(
             trained = serialize(dict(outcome.trained)) if personalises else final
         except InvalidWeights as error:
             raise TrainingError(diverged(f"after epoch {len(outcome.losses)}: {error.detail}", site.config)) from error
-        origin = outcome.model if share == 1 or personalises else site.predictor(loaded(start))
-        post = measure(interpolated(origin, outcome.model, share), test)
+        if share != 1 and not personalises:
+            _interpolate(classifier, start, share)
+        post = measure(outcome.model, test)
     return TrainingResult(
         model=trained,
         received_accuracy=received.accuracy,
@@ -183,6 +184,13 @@ def measured_round(
         personal=final if personalises else b"",
         average=serialize(dict(outcome.average)) if personalises else b"",
     )
+
+
+def _interpolate(trained: Classifier, start: Tensors, share: float) -> None:
+    """`networks.interpolated` in place, which copies no frozen weights."""
+    for name, tensor in trained.state_dict().items():
+        if tensor.is_floating_point():
+            tensor.lerp_(torch.tensor(start[name], device=tensor.device), 1 - share)
 
 
 def trainable(architecture: Architecture, model: bytes) -> bytes:

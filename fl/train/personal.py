@@ -12,11 +12,12 @@ import torch
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import LabelledData
-from bflnode.fl.models.inference import forward_in_batches
+from bflnode.fl.models.batches import RepeatedPass, is_lazy
+from bflnode.fl.models.inference import batch_limit, forward_batches, inference_batch
 from bflnode.fl.models.networks import get_tensors, set_tensors
 from bflnode.fl.tensors.weights import Tensors
 
-from .batch_norm import recalibrate_on
+from .batch_norm import calibration_order, estimate_statistics
 from .fine_tuning import MAX_SAMPLES
 from .fitting import TrainingConfig
 from .interpolation import between
@@ -77,6 +78,37 @@ class _HeadData:
     prior: _Matrix
 
 
+class _Passes:
+    """The passes over the training data, up to four. At a site, all read the same batches of a user's `Dataset`.
+
+    Attributes:
+        labels: those of the subsample, in the order of `embeddings`.
+    """
+
+    def __init__(self, model: WithPrior, data: LabelledData, config: TrainingConfig) -> None:
+        device, size = model.log_prior.device, inference_batch(model, data.inputs)
+        chosen = _subsample(model, len(data), config.seed)
+        calibration = calibration_order(model, len(data), config.batch_size, config.seed)
+        shared = calibration if is_lazy(data) and batch_limit(model) and len(chosen) == len(data) else []
+        rest = np.setdiff1d(chosen, np.concatenate(shared)) if shared else chosen
+        order = [*shared, *(rest[start : start + size] for start in range(0, len(rest), size))]
+        self.labels = data.labels[np.concatenate(order)]
+        self._model, self._calibration_batches = model, len(calibration)
+        self._head = RepeatedPass(data.inputs, order, device)
+        self._calibration = self._head if shared else RepeatedPass(data.inputs, calibration, device)
+
+    def load(self, tensors: Tensors) -> None:
+        """Set the weights, and estimate their BatchNorm statistics: averaged ones do not suit averaged weights."""
+        set_tensors(self._model.classifier, tensors)
+        if self._calibration_batches:
+            estimate_statistics(self._model, self._model, self._calibration.batches(self._calibration_batches))
+
+    def embeddings(self) -> _Matrix:
+        """The head's inputs under the present weights."""
+        model = self._model
+        return forward_batches(model, model.classifier.representation, self._head.batches()).astype(np.float64)
+
+
 def personalise(
     model: WithPrior, start: Tensors, previous: MovingAverage | None, data: LabelledData, config: TrainingConfig
 ) -> Tensors:
@@ -91,16 +123,16 @@ def personalise(
     """
     trained = get_tensors(model.classifier)
     average = trained if previous is None else between(trained, previous.tensors, DECAY**previous.age)
-    chosen = _subsample(model, len(data), config.seed)
+    passes = _Passes(model, data, config)
     # Absurd received weights overflow. The statistic is then NaN, and the refit is discarded.
     with np.errstate(all="ignore"):
-        _load(model, start, data, config)
-        if _misfit(_head_data(model, data, chosen), config.label_smoothing) <= MAX_MISFIT:
-            _load(model, between(start, average, 0.5), data, config)
+        passes.load(start)
+        if _misfit(_head_data(model, passes), config.label_smoothing) <= MAX_MISFIT:
+            passes.load(between(start, average, 0.5))
         else:
-            _load(model, average, data, config)
-            if len(chosen) >= min(len(data), MIN_SUBSAMPLE) and not _has_tied_head(model):
-                _refit_head(model, _head_data(model, data, chosen))
+            passes.load(average)
+            if len(passes.labels) >= min(len(data), MIN_SUBSAMPLE) and not _has_tied_head(model):
+                _refit_head(model, _head_data(model, passes))
     if not all(tensor.isfinite().all() for tensor in model.classifier.state_dict().values()):
         set_tensors(model.classifier, average)
     return average
@@ -118,22 +150,15 @@ def _subsample(model: WithPrior, samples: int, seed: int) -> NDArray[np.int64]:
     return np.sort(np.random.default_rng(seed).choice(samples, min(samples, limit), replace=False))
 
 
-def _load(model: WithPrior, tensors: Tensors, data: LabelledData, config: TrainingConfig) -> None:
-    """Set the weights, and estimate their BatchNorm statistics: averaged statistics do not suit averaged weights."""
-    set_tensors(model.classifier, tensors)
-    recalibrate_on(model, model, data.inputs, config.batch_size, config.seed)
-
-
-def _head_data(model: WithPrior, data: LabelledData, chosen: NDArray[np.int64]) -> _HeadData:
-    head = model.classifier.decision
-    embeddings = forward_in_batches(model, model.classifier.representation, data.inputs, chosen).astype(np.float64)
+def _head_data(model: WithPrior, passes: _Passes) -> _HeadData:
+    head, embeddings = model.classifier.decision, passes.embeddings()
     tensors, log_prior = get_tensors(head), model.log_prior.numpy(force=True)
     weight, bias = tensors["weight"], tensors.get("bias", np.zeros_like(log_prior))
     classes = np.flatnonzero(np.isfinite(log_prior))
     logits = embeddings @ weight[classes].T + bias[classes] + log_prior[classes]
     mean = embeddings.mean(axis=0)
     embeddings -= mean
-    one_hot = (data.labels[chosen, None] == classes).astype(np.float64)
+    one_hot = (passes.labels[:, None] == classes).astype(np.float64)
     return _HeadData(classes, mean, embeddings, logits, one_hot, np.exp(log_prior[classes]))
 
 

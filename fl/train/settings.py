@@ -28,7 +28,7 @@ RESNET_WARM_UP_STEPS = 50
 """A ResNet's step costs over ten times as much, and with BatchNorm it fits a small dataset in fewer."""
 
 LARGE_MODEL_BYTES = 2**22
-"""A user's own model of more than a million weights takes a ResNet's steps."""
+"""A user's own model of more than a million weights, frozen ones included, takes a ResNet's steps."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -133,8 +133,14 @@ def baseline_options(task: TrainingOptions, *, is_tabular: bool) -> TrainingOpti
 
 
 def _warm_up_steps(architecture: Architecture) -> int:
-    is_large = architecture.name == OWN and architecture.size_bytes > LARGE_MODEL_BYTES
+    is_large = architecture.name == OWN and _own_bytes(architecture) > LARGE_MODEL_BYTES
     return RESNET_WARM_UP_STEPS if is_large or architecture.name.startswith("resnet") else WARM_UP_STEPS
+
+
+def _own_bytes(architecture: Architecture) -> int:
+    template = getattr(architecture, "template", None)  # only in the recipe's process
+    frozen = [] if template is None else [one.nbytes for one in template.parameters() if not one.requires_grad]
+    return architecture.size_bytes + int(sum(frozen))
 
 
 def _with_steps(config: "TrainingConfig", samples: int, steps: int) -> "TrainingConfig":

@@ -164,6 +164,10 @@ class Training(_Section):
     """The node's own data as .npz, a path from the home on; `data/shard.npz` when empty."""
     device: Literal["auto", "cpu", "cuda"] = "auto"
     threads: Annotated[int, Field(ge=1, le=256)] = 1
+    loader_workers: Annotated[int, Field(ge=0, le=64)] = 0
+    """Processes that read an own model's `Dataset` ahead of training, like a `DataLoader`'s `num_workers`."""
+    precision: Literal["float32", "bfloat16"] = "float32"
+    """With "bfloat16", own models and convolutional networks train in mixed precision."""
     parallel_jobs: Annotated[int, Field(ge=1, le=64)] = 4
     """Tasks that train at the same time, each in a process. Validation and valuation each have the same limit."""
     control: bool = True

@@ -1,7 +1,8 @@
 """What this node measures beside the protocol: a model trained on its own data alone, and accuracy on the global test.
 
 The local-only baseline is a site's ordinary round, started from its own last model, with a longer first round. It runs
-after the COMMIT is sent, in a trainer process of its own with low priority, so that no duty waits for it.
+after the COMMIT is sent, in a trainer process of its own with low priority. Where the two compete for memory, it
+takes turns with training instead; see `workers.pool`.
 """
 
 import logging
@@ -25,7 +26,7 @@ from bflnode.node.task_profile import baseline_training, task_profile
 from bflnode.node.tasks.task_file import DEFAULTS
 from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.trainer import Trainer
-from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, RecipeRun, TrainJob
+from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, TrainJob
 
 from .client import training_job
 from .context import Tools
@@ -111,7 +112,7 @@ class Controls:
         name, home = f"control-{slot.task.hex()[:16]}", tools.open_gate().store.home
         listed = await trio.to_thread.run_sync(load_withdrawals, home)
         job = await self._job(trained, tools.journal.directory / f"{name}.safetensors")
-        trained_alone = await self._trainer.run(job)
+        trained_alone = await tools.trainer.run_baseline(job, self._trainer, specification.deadlines.commit_ms / 1000)
         if (await trio.to_thread.run_sync(load_withdrawals, home)).people != listed.people:
             remove_results(tools.journal.directory.glob(f"{name}.*"))  # the job continued a baseline with those people
         if not is_of_table(trained.terms):
@@ -144,8 +145,9 @@ class Controls:
             raise DatasetError("the task has no dataset any more")
         run = await approved_recipe(tools, slot.task, model, binding.dataset)
         assert run is not None, "the task's model has a recipe"
-        installation = baseline_installation(run.installation)
-        run = RecipeRun(installation, slot.number, RECIPE_TIMEOUT_S, specification.rounds, task=run.task)
+        run = replace(run, round=slot.number, timeout_s=RECIPE_TIMEOUT_S, rounds=specification.rounds)
+        if not run.installation.frozen:  # otherwise it shares the task's process, where each call builds its own module
+            run = replace(run, installation=baseline_installation(run.installation))
         data = await trio.to_thread.run_sync(recipe_input, Path(job.shard_path))
         if not task_profile(specification, trained.terms).trains_module:  # an own loop has only its own techniques
             job = replace(job, training=None, personal=None)

@@ -155,16 +155,19 @@ async def approved_recipe(tools: Tools, task: Hash, model: TaskModel, dataset: s
     view = tools.context().task(task.hex())
     assert view is not None, "a duty's task is on the chain"
     store, requester = tools.open_gate().store, None if view.is_founding else view.requester
-    settings = model.manifest.recipe.settings
+    settings, module = model.manifest.recipe.settings, model.manifest.module
 
     def find() -> Installation:
         found = RecipeStore(store.home).installation(model.id, task, requester, dataset, settings)
+        found = replace(found, frozen=None if module is None else module.frozen)
         return found if dataset is None else replace(found, data_version=store.recipe_version(dataset))
 
     try:
-        return RecipeRun(await trio.to_thread.run_sync(find), task=task)
+        installation = await trio.to_thread.run_sync(find)
     except (DatasetError, HomeError) as error:
         raise DatasetUnusableError(f"task {view.specification.name!r} needs {model.label}: {error}") from error
+    batch_size = view.specification.batch_size
+    return RecipeRun(installation, task=task, batch_size=batch_size, loader_workers=tools.loader_workers)
 
 
 @dataclass(frozen=True, slots=True)

@@ -84,6 +84,13 @@ class Gpus:
             self.device, self.reason = "cpu", 'training.device is "cpu"'
             self._gpus = [Gpu("no GPU", "")]
 
+    @property
+    def has_one_card(self) -> bool:
+        """Whether the last training ran, or may have run, on the only GPU."""
+        if len(self._gpus) != 1:
+            return False
+        return self.device == "cuda" or (self.device == "recipe" and bool(self._gpus[0].selector))
+
     async def discover(self) -> None:
         """List the GPUs, once."""
         if not self._gpus:

@@ -31,6 +31,7 @@ from bflnode.fl.scoring.metrics import Metrics, metrics_of
 from bflnode.fl.scoring.site_metric import bounded_metric, exact_metric
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.sums.private.predictions import held_out_predictions
+from bflnode.fl.support.devices import FIXED_BATCHING, Batching, batching
 from bflnode.fl.tensors.parts import ComputedModel, part_of, parts
 from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.fl.train.momentum import looked_ahead
@@ -154,9 +155,7 @@ def _recipe_score(job: ScoreJob, model: TaskModel, threads: int) -> ScoreResult:
     run, recipe = job.recipe, model.manifest.recipe
     if run is None or recipe is None or job.is_private:
         raise ValueError(f"{model.label} is not approved here, or cannot be scored with differential privacy")
-    config = RecipeConfig(
-        round=run.round, seed=0, device=job.device, threads=threads, timeout_s=run.timeout_s, rounds=run.rounds
-    )
+    config = run.site_config(job.device, threads)
     with mapped_models([job.model_path], model) as (weights,):
         tensors = parse(weights, model.table)
         metrics, samples = recipe_learner(run.installation, recipe).score(tensors, Path(job.data_path), config)
@@ -217,6 +216,7 @@ class BuiltInLearner:
         with (
             combined_model(job.base_path, job.ahead, chosen) as start,
             combined_model(job.base_path, job.memory, chosen) as before,
+            batching(self._batching(job)),
         ):
             if job.noise is not None:
                 privacy = Privacy(job.noise.size, job.noise.secret, job.noise.count)
@@ -246,6 +246,12 @@ class BuiltInLearner:
             received_metrics=tuple(metrics_of(trained.received).items()),
             post_metrics=tuple(metrics_of(trained.post).items()),
         )
+
+    def _batching(self, job: TrainJob) -> Batching:
+        """DP-SGD's clipping needs float32, and dense networks train by kernels that have no other precision."""
+        if job.noise is not None or not any(len(spec.shape) == 4 for spec in self.model.table.tensors):
+            return FIXED_BATCHING
+        return Batching(job.batch_size, precision=job.precision)
 
     def _moving_average(self, files: PersonalFiles | None) -> "MovingAverage | None":
         from bflnode.fl.train.personal import MovingAverage
@@ -333,6 +339,8 @@ class ExternalLearner:
             entropy=secrets.token_hex(32),
             rounds=self.run.rounds,
             is_published=self.run.is_published,
+            loader_workers=self.run.loader_workers,
+            precision=job.precision,
         )
 
     def _write(self, path: str, tensors: Tensors) -> None:
@@ -440,7 +448,8 @@ class ModuleLearner(ExternalLearner):
         if job.prior_path not in ("", job.data_path):
             raise ValueError("a recipe reads one dataset at a time: evaluate on the task's dataset, or without a prior")
         tensors, data = self._combined(job.model_path, job.memory), Path(job.data_path)
-        found = evaluate_model(self._learner, tensors, data, self._reproducible, has_prior=bool(job.prior_path))
+        config = self.run.site_config("cpu", threads=1)
+        found = evaluate_model(self._learner, tensors, data, config, has_prior=bool(job.prior_path))
         accuracy, loss = (found.metrics.get(name, math.nan) for name in ("accuracy", "loss"))
         return EvaluateResult(accuracy, loss, found.samples, found.evaluation, tuple(found.metrics.items()))
 

@@ -12,7 +12,7 @@ from bflnode.fl.data.class_rates import SITE, ClassRates
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.recipes.label_check import request_label_check
-from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_processes
+from bflnode.fl.recipes.learner import recipe_learner, stop_processes
 from bflnode.fl.scoring.comparison import compare
 from bflnode.fl.scoring.evaluation import evaluation_of
 from bflnode.fl.scoring.label_check import LabelCheck
@@ -77,9 +77,7 @@ def _test_recipe(job: SiteScoreJob, model: TaskModel, threads: int) -> Iterator[
     """The task has ended, so the recipe's process ends with this job."""
     recipe, spec, data = job.recipe, model.manifest.recipe, Path(job.data_path)
     assert recipe is not None and spec is not None, "the job is for a recipe"  # noqa: PT018
-    config = RecipeConfig(
-        round=recipe.round, seed=0, device=job.device, threads=threads, timeout_s=recipe.timeout_s, rounds=recipe.rounds
-    )
+    config = recipe.site_config(job.device, threads)
     run = RecipeRun(recipe_learner(recipe.installation, spec), config, "", data)
     try:
         counts = run.class_counts()
@@ -107,9 +105,7 @@ def run_label_check(job: LabelJob, threads: int) -> LabelCheck:
     model, data, known = task_model(job.architecture_id, job.manifest), Path(job.data_path), job.joint.known_classes
     joint, run, spec = joint_tensors(job.joint, model), job.recipe, model.manifest.recipe
     if run is not None and spec is not None:
-        call = RecipeConfig(
-            round=run.round, device=job.device, threads=threads, timeout_s=run.timeout_s, rounds=run.rounds
-        )
+        call = run.site_config(job.device, threads)
         return request_label_check(recipe_learner(run.installation, spec), joint, data, call, known)
     from bflnode.fl.train.fitting import TrainingConfig
     from bflnode.fl.train.label_check import check_labels

@@ -232,6 +232,10 @@ class JobRunner(ABC):
         """
         return await self._execute(job, on_progress)
 
+    async def run_baseline(self, job: TrainJob, background: "JobRunner", deadline_s: float) -> TrainResult:  # noqa: ARG002 - for the pool
+        """Train a local-only baseline, normally in the background. Its task gives a round's training `deadline_s`."""
+        return await background.run(job)
+
     @abstractmethod
     def status(self) -> TrainerStatus:
         """The job in progress."""
@@ -327,6 +331,8 @@ class Trainer(JobRunner):
             self._gpus.show("none", fault, is_fault=True)
             return answer
         self._gpus.show("cpu", f"{fault}; the GPU is tried again later", is_fault=True)
+        if isinstance(job, TrainJob):
+            job = replace(job, precision="float32")  # most CPUs only emulate bfloat16
         return await self._run_once(replace(job, device="cpu"), self._gpu or gpu, on_progress)
 
     async def _run_once(self, job: Job, gpu: Gpu, on_progress: OnProgress | None) -> JobDone | JobRefused:

@@ -20,7 +20,7 @@ from enum import StrEnum
 
 from bflnode.fl.aggregate.leave_one_out import Influence
 from bflnode.fl.aggregate.registry import ServerOptimiser
-from bflnode.fl.recipes.installation import Installation, Sandbox
+from bflnode.fl.recipes.installation import Installation, RecipeConfig, Sandbox
 from bflnode.fl.scoring.comparison import BestAlone, CalibrationBin, Comparison, Score
 from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.fl.scoring.label_check import LabelCheck
@@ -113,6 +113,20 @@ class RecipeRun:
     """The task pays by contribution, so a recipe without a loss must fail before anybody has trained."""
     task: bytes = b""
     """The id of the task with which the recipe's process ends."""
+    batch_size: int = 32
+    loader_workers: int = 0
+
+    def site_config(self, device: str, threads: int) -> RecipeConfig:
+        """The settings of a call on the site's own data."""
+        return RecipeConfig(
+            round=self.round,
+            rounds=self.rounds,
+            batch_size=self.batch_size,
+            device=device,
+            threads=threads,
+            timeout_s=self.timeout_s,
+            loader_workers=self.loader_workers,
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +154,8 @@ class TrainJob:
         update_scale: multiplies the update after training and measuring, to imitate a faulty site.
         training: the site's techniques, which private training does not use. It replaces the three released fields
             that `site_training` reads.
+        precision: the setting `training.precision`.
+        task: the id of the task, whose training and baseline take turns.
     """
 
     architecture_id: str
@@ -163,6 +179,8 @@ class TrainJob:
     min_steps: int = 0
     update_scale: float = 1.0
     training: SiteTraining | None = None
+    precision: str = "float32"
+    task: bytes = b""
 
     @property
     def site_training(self) -> SiteTraining:

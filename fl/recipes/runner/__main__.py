@@ -1,6 +1,7 @@
 """Serves bflnode's requests on the socket that arrives as standard input. The recipe is in the folder `recipe`."""
 
 import faulthandler
+import gc
 import importlib
 import os
 import select
@@ -18,6 +19,7 @@ from .apps import is_nvflare
 from .channel import MAX_MODELS, Arrays, Channel, Failure, Fault, NoEvaluation, OwnedArrays
 from .library import use_library
 from .native import NativeRecipe
+from .splits import reseed_generators
 
 if TYPE_CHECKING:
     from .module import ModuleRecipe
@@ -52,6 +54,7 @@ def main(idle_s: float) -> None:
                 print("The app imports a name that flwr 1.42 lacks: update the app's imports.", file=sys.stderr)
             response = {"fault": _fault(error).name}, {}
         faulthandler.unregister(signal.SIGUSR1)
+        _free_gpu_memory()
         response[0]["gpu"] = _gpu_test
         channel.send(*response)
         del tensors, response  # each may hold a model, which would stay in memory beside the next one
@@ -61,7 +64,11 @@ def main(idle_s: float) -> None:
 
 def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, Any], Arrays]:
     if (module := _module_recipe()) is not None:
-        return module.answer(request, tensors, _config(request))
+        from bflnode.fl.support.devices import Batching, batching
+
+        settings = {name: request["config"][name] for name in ("batch_size", "loader_workers", "precision")}
+        with batching(Batching(**settings, start_worker=lambda _: reseed_generators(sys.modules["recipe"]))):
+            return module.answer(request, tensors, _config(request))
     if request.get("function"):
         raise Failure(Fault.INTERFACE, "The task expects a recipe without its own training loop.")
     return _adapter_answer(_adapter(), request, tensors)
@@ -155,6 +162,15 @@ def _device(wanted: str) -> str:
         return "cpu"
     _gpu_test = "passed"
     return "cuda"
+
+
+def _free_gpu_memory() -> None:
+    """Return cached memory before the response, after which another process may take its turn on the GPU."""
+    torch = sys.modules.get("torch")
+    if torch is not None and torch.cuda.is_initialized():
+        gc.collect()  # an optimiser and its schedule refer to each other
+        with suppress(RuntimeError):  # the next call meets a GPU error again, and reports it
+            torch.cuda.empty_cache()
 
 
 def _fault(error: BaseException) -> Fault:

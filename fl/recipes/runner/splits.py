@@ -12,10 +12,11 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from types import FunctionType, MethodType, ModuleType
 from typing import Any
+from weakref import WeakKeyDictionary
 
 import numpy as np
 
@@ -32,6 +33,9 @@ MAX_OBJECTS = 20_000
 
 MAX_DEPTH = 3
 """Levels of containers that are compared: enough for a loader with a list of (input, label)."""
+
+_loaded: "WeakKeyDictionary[Split, list[Any]]" = WeakKeyDictionary()
+"""The own generators of each split in this process."""
 
 
 class Split:
@@ -52,6 +56,7 @@ class Split:
             hashlib.sha256(_json([index, _state(one)])).hexdigest(): one
             for index, one in enumerate(filter(_is_own_generator, parts))
         }
+        _loaded[self] = list(self._generators.values())
 
     @contextmanager
     def training(self, state: Path) -> Iterator[Any]:
@@ -95,6 +100,22 @@ class Splits:
             self._kept.pop(name, None)  # frees its memory first
             self._kept[name] = Split(load())
         return self._kept[name]
+
+
+def reseed_generators(recipe: ModuleType) -> None:
+    """In a loader worker: seed the datasets' and the recipe's own generators from the worker's global one.
+
+    A worker has copies of them, so all workers would repeat the same augmentation in every round.
+    """
+    in_globals = (part for value in list(vars(recipe).values()) for part in _parts(value))
+    for generator in (*chain.from_iterable(_loaded.values()), *filter(_is_own_generator, in_globals)):
+        seed = random.getrandbits(32)
+        if isinstance(generator, np.random.Generator):
+            generator.bit_generator.state = type(generator.bit_generator)(seed).state
+        elif isinstance(generator, random.Random | np.random.RandomState):
+            generator.seed(seed)
+        elif generator.device.type == "cpu":
+            generator.manual_seed(seed)
 
 
 def _parts(samples: Any) -> Iterator[Any]:

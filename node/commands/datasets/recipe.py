@@ -153,11 +153,14 @@ def recipe_check(
     from bflnode.fl.recipes.check import check_recipe
     from bflnode.fl.recipes.learner import RecipeConfig
     from bflnode.fl.support.devices import current_device_setting
+    from bflnode.node.config.settings import load_configuration
     from bflnode.node.data.recipes import RecipeStore
 
     require_named_home(home)
     if click.get_current_context().get_parameter_source("device") is click.core.ParameterSource.DEFAULT:
         settings["device"] = current_device_setting()
+    training = load_configuration(home).training
+    settings |= {"loader_workers": training.loader_workers, "precision": training.precision}
     trial = RecipeStore(home).trial(folder, python, node_config, sandbox=sandbox, readable=readable)
     with recipe_errors(), trial as plain, _trial_data(home, source, is_sandboxed=plain.sandbox is not None) as data:
         installation = replace(plain, settings=json.dumps(recipe_settings or {}))

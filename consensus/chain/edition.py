@@ -220,6 +220,9 @@ class Rules:
     adapts_clusters: bool = False
     """A task may let the data choose its number of clusters, from similarities that last over rounds."""
 
+    describes_own_training: bool = False
+    """A manifest may name an own model's hooks and class names. Else nodes of version 0.5 must be able to read it."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -299,6 +302,7 @@ _SEVENTH = replace(
     serves_best_model=True,
     has_complete_rows=True,
     adapts_clusters=True,
+    describes_own_training=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

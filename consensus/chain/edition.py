@@ -223,6 +223,9 @@ class Rules:
     describes_own_training: bool = False
     """A manifest may name an own model's hooks and class names. Else nodes of version 0.5 must be able to read it."""
 
+    screens_mistakes: bool = False
+    """Screening of new tasks omits opposed updates, checks labels, and takes the median of BatchNorm statistics."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -303,6 +306,7 @@ _SEVENTH = replace(
     has_complete_rows=True,
     adapts_clusters=True,
     describes_own_training=True,
+    screens_mistakes=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

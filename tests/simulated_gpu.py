@@ -1,14 +1,14 @@
-"""Simulated GPUs: torch computes on the CPU, under CUDA's rules for processes.
+"""A machine with several `strict_gpu` devices, under CUDA's rules for processes.
 
 A process keeps the GPU that it first used. A fatal error breaks its context for good, and so does a fork. The machine
 is a folder, so that a test can change the conditions of other processes and see their use of each GPU.
 """
 
 import os
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-import torch
 import trio
 
 from bflnode.fl.train import local
@@ -16,8 +16,7 @@ from bflnode.node.workers import worker
 from bflnode.node.workers.launcher_messages import StartProcess
 from bflnode.node.workers.worker_start import ForkedWorker
 from tests.fork_server import fork_server
-
-NAME = "Simulated GPU"
+from tests.strict_gpu import StrictGpu
 
 CONDITIONS = {
     "unsupported": "CUDA error: no kernel image is available for execution on the device",
@@ -44,31 +43,14 @@ class Machine:
         file = self.folder / f"gpu-{gpu}-users"
         return list(dict.fromkeys(map(int, file.read_text().split()))) if file.exists() else []
 
-    def install(self, patch: pytest.MonkeyPatch) -> None:
-        """Connect this process to the machine."""
-        patch.setenv("CUDA_VISIBLE_DEVICES", ",".join(map(str, range(self.count))))
-        patch.setattr(local, "_fault_of_gpu", local._until_passed(local._fault_of_gpu.__wrapped__))
-        patch.setattr(local, "_last_fault", local._NO_GPU)
-        patch.setattr(torch.cuda, "is_available", lambda: bool(os.environ["CUDA_VISIBLE_DEVICES"]))
-        patch.setattr(torch.cuda, "is_initialized", lambda: self._context is not None)
-        patch.setattr(torch.cuda, "get_device_name", lambda: NAME)
-        patch.setattr(torch.cuda, "empty_cache", lambda: None)
-        ones, move = torch.ones, torch.Tensor.to
-
-        def simulated_ones(*size, **options):
-            if str(options.get("device")) == "cuda":
-                self._use(is_test=True)
-                del options["device"]
-            return ones(*size, **options)
-
-        def simulated_move(tensor, *targets, **options):
-            if targets and isinstance(targets[0], (str, torch.device)) and str(targets[0]) == "cuda":
-                self._use(is_test=False)
-                targets = ("cpu", *targets[1:])
-            return move(tensor, *targets, **options)
-
-        patch.setattr(torch, "ones", simulated_ones)
-        patch.setattr(torch.Tensor, "to", simulated_move)
+    @contextmanager
+    def installed(self):
+        """Connect this thread to the machine, and yield its `StrictGpu`."""
+        with pytest.MonkeyPatch.context() as patch, StrictGpu(self._use).installed() as gpu:
+            patch.setenv("CUDA_VISIBLE_DEVICES", ",".join(map(str, range(self.count))))
+            patch.setattr(local, "_fault_of_gpu", local._until_passed(local._fault_of_gpu.__wrapped__))
+            patch.setattr(local, "_last_fault", local._NO_GPU)
+            yield gpu
 
     async def start_worker(self, socket: Path, log: Path) -> ForkedWorker:
         """A `StartWorker` for trainer processes on this machine."""
@@ -96,5 +78,5 @@ class Machine:
 
 def run_worker(arguments) -> int:
     folder, count, *rest = arguments
-    Machine(Path(folder), int(count)).install(pytest.MonkeyPatch())
-    return worker.main(rest)
+    with Machine(Path(folder), int(count)).installed():
+        return worker.main(rest)

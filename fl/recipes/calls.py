@@ -161,6 +161,7 @@ def _exchange(
         "arguments": dict(request.arguments),
         "data": None if request.data is None else str(request.data.absolute()),
         "frozen": installation.frozen,
+        "module": json.loads(installation.module or "null"),
         "config": asdict(config),
         "state": str(Path(installation.state).absolute()),
         "node_config": json.loads(installation.node_config),

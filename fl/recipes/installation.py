@@ -52,6 +52,7 @@ class Installation:
         sandbox: None if the recipe runs with the rights of its caller.
         frozen: the task's `ModuleSpec.frozen`, which every call checks; None without a task or such a module.
         client: names a simulated client, which shares its process with no other. Its caller limits their number.
+        module: the task's `ModuleSpec` as JSON, which the model follows; empty without a task or such a module.
     """
 
     folder: str
@@ -65,6 +66,7 @@ class Installation:
     sandbox: Sandbox | None = None
     frozen: tuple[int, ...] | None = None
     client: str = ""
+    module: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -339,6 +339,8 @@ class Node:
             sets=self.home.data_sets,
             scratch=self.home.scratch,
             device=training.device,
+            loader_workers=training.loader_workers,
+            precision=training.precision,
             update_scale=training.update_scale,
             time_ms=lambda: self.agreement.moment.chain_ms,
         )

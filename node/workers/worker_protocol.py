@@ -263,6 +263,7 @@ class ScreenResult:
 
     norms: tuple[int, ...]
     agreements: tuple[int, ...]
+    variance_exponents: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -323,6 +324,7 @@ class AggregateJob:
     manifest: bytes = field(default=b"", repr=False)
     step: OptimiserStep | None = None
     clips: tuple[Clip, ...] = ()
+    uses_median_statistics: bool = False
 
 
 def has_common_model(job: AggregateJob) -> bool:

@@ -444,9 +444,10 @@ def _metrics_text(metrics: Mapping[str, float]) -> str:
 def _module_facts(module: "ModuleSpec | None") -> list[tuple[str, str]]:
     if module is None:
         return []
+    hooks = [("hooks", ", ".join(module.hooks))] if module.hooks else []
     if not module.head:
-        return [("head", "none: bflnode trains the model with the recipe's loss")]
-    return [("head", f"{module.head[0]}, {module.classes} classes")]
+        return [("head", "none: bflnode trains the model with the recipe's loss"), *hooks]
+    return [("head", f"{module.head[0]}, {module.classes} classes"), *hooks]
 
 
 def _strategy_facts(declaration: "Declaration") -> list[tuple[str, str]]:

@@ -17,10 +17,10 @@ def spec(tmp_path, monkeypatch):
 
 
 @pytest.fixture
-def machine(tmp_path, monkeypatch):
+def machine(tmp_path):
     made = Machine(tmp_path, 1)
-    made.install(monkeypatch)
-    return made
+    with made.installed():
+        yield made
 
 
 @pytest.mark.slow

@@ -14,10 +14,10 @@ from tests.waiting import eventually
 
 
 @pytest.fixture
-def machine(tmp_path, monkeypatch):
+def machine(tmp_path):
     made = Machine(tmp_path, 2)
-    made.install(monkeypatch)
-    return made
+    with made.installed():
+        yield made
 
 
 def use_gpu(report=lambda *_: None):

@@ -18,7 +18,8 @@ from bflnode.node.workers.device_jobs import gpu_failure
 from bflnode.node.workers.gpus import Gpus
 from bflnode.node.workers.trainer import JobError, make_trainer
 from bflnode.node.workers.worker_protocol import Noise, RefusalReason, TrainJob, WarmUpJob
-from tests.simulated_gpu import CONDITIONS, NAME, Machine
+from tests.simulated_gpu import CONDITIONS, Machine
+from tests.strict_gpu import NAME
 from tests.waiting import DEADLINE_S
 
 ARCHITECTURE = "linear/1x8x8/10"

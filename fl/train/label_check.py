@@ -6,7 +6,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.architectures import Architecture
-from bflnode.fl.models.inference import inference_batch, logits, repeatable_torch
+from bflnode.fl.models.inference import finite, forward_in_batches, repeatable_torch
 from bflnode.fl.models.networks import load_classifier
 from bflnode.fl.scoring.label_check import LabelCheck, checked_samples, rank_classes
 from bflnode.fl.tensors.weights import Tensors
@@ -24,10 +24,9 @@ def check_labels(
     if not len(chosen):
         return LabelCheck()
     module = load_classifier(network, joint).to(choose_device(config.device))
-    size = inference_batch(module, data.inputs)
     with repeatable_torch(config.threads):
-        found = [logits(module, data.inputs[chosen[first : first + size]]) for first in range(0, len(chosen), size)]
-    return rank_classes(np.concatenate(found), data.labels[chosen])
+        logits = finite(forward_in_batches(module, module, data.inputs, chosen))
+    return rank_classes(logits, data.labels[chosen])
 
 
 def check_own_labels(site: OwnSite, tensors: Tensors, *, known: list[int]) -> Response:

@@ -53,6 +53,7 @@ from bflnode.storage.errors import MissingError, QuotaError, disk_errors
 
 from .context import Tools, Work, look_at_data
 from .errors import CannotFulfilError
+from .label_check import LabelChecking
 from .models import complete_training, fetch_sum_round, fetch_task_model
 from .output_steps import Output, OutputSteps, Step
 from .reporting import Reporting
@@ -83,6 +84,7 @@ class ClientWork(Work):
         """By task: what a recipe's last training did differently from its author's intent."""
         self._steps = steps = OutputSteps(replace(tools, gate=self._gate))
         self._reporting = Reporting(replace(tools, gate=self._gate))
+        self._labels = LabelChecking(replace(tools, gate=self._gate))
         self._pipelines: dict[UpdateFormat, tuple[_Source, tuple[Step, ...]]] = {
             UpdateFormat.MODEL: (self._trained_model, ()),
             UpdateFormat.COMPRESSED: (self._trained_model, (steps.compression,)),
@@ -149,6 +151,7 @@ class ClientWork(Work):
                 return Commit(duty.slot, await self._commitment(duty.slot, NO_BLOB, report))
             model = await self._released_before(duty) or await self._steps.send(await source(duty, last), steps)
             assert model is not None, "only masking holds an update"
+            await self._labels.check(duty)
             return Commit(duty.slot, await self._commitment(duty.slot, model, report))
         if await self._steps.is_held(duty):
             self._copy_measurements(duty.slot)
@@ -426,4 +429,6 @@ def training_job(
         learning_rate=specification.learning_rate_micro / 10**6,
         seed=seed,
         device=tools.device,
+        precision=tools.precision,
+        task=slot.task,
     )

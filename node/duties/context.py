@@ -16,6 +16,7 @@ from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.keys import AccountKey
 from bflnode.consensus.codec.types import BlobId, ChainId, Hash
+from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.clock import now_ms
@@ -69,6 +70,10 @@ class Tools:
     """The setting `training.update_scale`."""
     report_problems: dict[bytes, str] = field(default_factory=dict, compare=False)
     """By task, why the site reported no metric in its last round; for the owner only."""
+    state: Callable[[], StateReader] | None = None
+    """The chain's state as of now; without it, labels are not checked."""
+    loader_workers: int = 0
+    precision: str = "float32"
 
     def scratch_file(self, purpose: str, slot: Slot) -> Path:
         """A path for a job's output that no other task or attempt uses."""

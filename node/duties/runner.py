@@ -183,7 +183,7 @@ class DutyRunner:
             self.gate.store.record_offers()
         except HomeError as error:  # the node still validates
             _log.error("%s", error)
-        tools = replace(tools, gate=self.gate, context=self.context)
+        tools = replace(tools, gate=self.gate, context=self.context, state=lambda: chain.tree)
         self._work = DutyWork(tools)
         self._valuer = Valuer(tools)
         self._acceptance = Acceptance(tools)

@@ -43,6 +43,7 @@ class Cause(StrEnum):
     TRAINING_LATE = "training-late"
     LEFT_OUT = "left-out"
     SCREENED = "screened"
+    LABELS = "labels"
     TASK_CANCELLED = "task-cancelled"
     RECIPE = "recipe"
     EVALUATION = "evaluation"

@@ -29,6 +29,7 @@ from bflnode.node.keys.async_signing import KeyWatch
 from bflnode.node.p2p.network import Network
 from bflnode.node.p2p.peers import Peer, Peers
 from bflnode.node.p2p.protection.handler_failures import EXPIRY_S
+from bflnode.node.privacy.outputs.label_warnings import label_warning
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.participation import task_label
@@ -38,7 +39,15 @@ from bflnode.node.sync.following import Follower
 from bflnode.node.sync.synchroniser import Synchroniser
 from bflnode.storage.blob_store import BlobStore
 
-from .duty_health import Rated, account_findings, failure_finding, jail_findings, missing_site_findings, task_findings
+from .duty_health import (
+    Rated,
+    account_findings,
+    failure_finding,
+    jail_findings,
+    label_findings,
+    missing_site_findings,
+    task_findings,
+)
 from .health import Cause, Facts, Finding, Voter, diagnose
 from .round_log import RoundLog
 from .screening_health import ScreeningLog
@@ -167,6 +176,7 @@ class Watch:
             remedy = "correct the cause in the error; only this node's own metrics are affected"
             yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
         for task in recent_tasks(state) if is_owner else ():
+            yield from label_findings(label_warning(node.home, task.id), task, now_ms())
             for warning in node.participant.recipe_warnings(task.id):
                 remedy = "correct the recipe, or tell its author; other members cannot see this warning"
                 yield Rated(Finding(Cause.RECIPE, "the recipe's author", f"{task_label(task)}: {warning}", remedy))

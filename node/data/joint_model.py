@@ -1,0 +1,78 @@
+"""Derives the other sites' joint model from a settled round, for the label check of nodes and experiments."""
+
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from bflnode.consensus.chain.specification import PERMILLE, Combination, TaskSpecification, Weighting
+from bflnode.consensus.chain.task import SettledClient, SettledRound, held_classes
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, optimiser_of
+from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.rounds.screening import verdicts_of
+from bflnode.fl.aggregate.leave_one_out import Influence
+from bflnode.fl.train.momentum import share_of_last_round
+from bflnode.node.workers.aggregation_jobs import strategy_of
+from bflnode.node.workers.worker_protocol import JointModel, LookAhead, OwnContribution, Start
+
+
+@dataclass(frozen=True, slots=True)
+class JointSource:
+    """A settled round as one site sees it."""
+
+    specification: TaskSpecification
+    terms: Terms | None
+    settled: SettledRound
+    account: AccountId
+
+    @property
+    def others(self) -> list[SettledClient]:
+        """The other sites whose updates were aggregated. Without any, there is no joint model."""
+        included = self.settled.included if self.settled.aggregation else ()
+        return [self.settled.clients[at] for at in included if self.settled.clients[at].account != self.account]
+
+    def files(self) -> list[BlobId]:
+        """The files that `model` names."""
+        named: list[BlobId] = []
+
+        def note(blob: BlobId) -> str:
+            named.append(blob)
+            return ""
+
+        self.model(note)
+        return named
+
+    def model(self, path_of: Callable[[BlobId], str]) -> JointModel:
+        """The joint model in terms of stored files."""
+        assert self.settled.aggregation is not None, "there are other sites"
+        class_weights: Counter[int] = Counter()
+        for other in self.others:
+            class_weights.update(dict.fromkeys(held_classes(other.classes), self._weight(other)))
+        common = path_of(self.settled.aggregation.outputs[-1])
+        return JointModel(common, tuple(sorted(class_weights)), self._contribution(path_of, class_weights))
+
+    def _contribution(self, path_of: Callable[[BlobId], str], class_weights: Counter[int]) -> OwnContribution | None:
+        """None if the site's update was left out, or entered by a rule that is not linear."""
+        settled, specification = self.settled, self.specification
+        position = next((at for at in settled.included if settled.clients[at].account == self.account), None)
+        if position is None or specification.combination is not Combination.MEAN or optimiser_of(self.terms):
+            return None
+        own, verdict = settled.clients[position], verdicts_of(settled).get(position)
+        assert own.revealed is not None, "its update was aggregated"
+        factor, ahead = 1.0 if verdict is None else verdict.factor, None
+        if factor != 1 and settled.screen and (previous := settled.screen.sites[position].previous_base) != NO_BLOB:
+            share = share_of_last_round(specification.momentum_permille / PERMILLE, settled.slot.number)
+            ahead = LookAhead(path_of(previous), share)
+        start = Start(path_of(own.base), ahead)
+        return OwnContribution(path_of(own.revealed.model), start, factor, self._influence(own, class_weights))
+
+    def _influence(self, own: SettledClient, class_weights: Counter[int]) -> Influence:
+        weight, shared = self._weight(own), class_weights.keys() & held_classes(own.classes)
+        classes = range(self.specification.classes if strategy_of(self.specification).needs_class_rows else 0)
+        return Influence(
+            ratio=weight / sum(map(self._weight, self.others)),
+            server_step=self.specification.step_permille / PERMILLE,
+            class_ratios=tuple(weight / class_weights[one] if one in shared else 0.0 for one in classes),
+        )
+
+    def _weight(self, client: SettledClient) -> int:
+        return client.samples if self.specification.weighting is Weighting.SAMPLES else 1

@@ -1,0 +1,100 @@
+"""A client's label check: it scores the other sites' joint model, and tells its operator of confused classes."""
+
+import logging
+from dataclasses import replace
+from functools import partial
+
+import trio
+
+from bflnode.consensus.chain.terms import checks_labels
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.rounds.duties import Train
+from bflnode.consensus.store.tables import SETTLED, settled_key
+from bflnode.fl.models.task_model import TaskModel, manifest_bytes
+from bflnode.fl.scoring.label_check import LabelCheck, confusion_text
+from bflnode.node.data.datasets import recipe_input, summary
+from bflnode.node.data.joint_model import JointSource
+from bflnode.node.privacy.gate import Plan
+from bflnode.node.privacy.outputs.label_warnings import REMEDY, record_check
+from bflnode.node.workers.trainer import TrainerError
+from bflnode.node.workers.worker_protocol import JointModel, LabelJob
+from bflnode.storage.errors import MissingError, QuotaError
+
+from .context import Tools, Work, look_at_data
+from .models import approved_recipe, fetch_task_model
+
+_log = logging.getLogger(__name__)
+
+DOWNLOAD_SHARE = 0.5
+"""The part of the time until the deadline that downloads may take, while the finished update waits."""
+
+MAX_DOWNLOAD_S = 60.0
+"""Once the others have committed, the round soon goes on without this site."""
+
+
+class LabelChecking(Work):
+    """The label checks of one account. Methods raise `CannotFulfilError` if the gate refuses."""
+
+    def __init__(self, tools: Tools) -> None:
+        super().__init__(tools)
+        self._lock = trio.Lock()  # a training may outlive its attempt
+
+    async def check(self, duty: Train) -> None:
+        """Check the labels if the task and the round allow it. The update is sent even if that fails."""
+        if (source := self._source(duty)) is None:
+            return
+        async with self._lock:
+            try:
+                await self._check(duty, source)
+            except (TrainerError, MissingError, QuotaError, Rejection) as error:
+                _log.warning("learning round %d: the label check is skipped: %s", duty.slot.number, error)
+
+    def _source(self, duty: Train) -> JointSource | None:
+        if self._tools.state is None or not checks_labels(duty.specification, duty.terms):
+            return None
+        settled = SETTLED.get(self._tools.state(), settled_key(duty.slot.task, duty.slot.number - 1))
+        if settled is None:
+            return None
+        source = JointSource(duty.specification, duty.terms, settled, self._tools.key.account)
+        return source if source.others else None
+
+    async def _check(self, duty: Train, source: JointSource) -> None:
+        specification, joint = duty.specification, await self._fetch(duty, source)
+        model = await fetch_task_model(self._tools, specification, duty.terms)
+        context, task = self._task(duty.slot.task, specification, duty.terms)
+        plan = await look_at_data(specification, partial(self._gate.plan_model, context, task, duty.slot.number))
+        found = await self._tools.trainer.run(await self._job(duty, model, joint, plan))
+        if found.auc is None:
+            _log.info("learning round %d: too few samples of shared classes for the label check", duty.slot.number)
+            return
+        await look_at_data(specification, partial(self._tell_operator, duty, model, plan, found))
+
+    async def _fetch(self, duty: Train, source: JointSource) -> JointModel:
+        """Only the global model is usually missing, and only if there are several clusters."""
+        remaining_s = max(0, duty.deadline_ms - self._tools.time_ms()) / 1000
+        with trio.move_on_after(min(MAX_DOWNLOAD_S, DOWNLOAD_SHARE * remaining_s)):
+            for blob in source.files():
+                await self._tools.exchange.attempt(blob, max_bytes=duty.specification.model_bytes)
+        return await trio.to_thread.run_sync(source.model, lambda blob: str(self._tools.blobs.path(blob)))
+
+    async def _job(self, duty: Train, model: TaskModel, joint: JointModel, plan: Plan) -> LabelJob:
+        specification = duty.specification
+        job = LabelJob(specification.architecture, joint, str(plan.path), self._tools.device, manifest_bytes(model))
+        recipe = await approved_recipe(self._tools, duty.slot.task, model, plan.entry.dataset)
+        if recipe is None:
+            return job
+        data = await look_at_data(specification, partial(recipe_input, plan.path))
+        timeout_s = specification.deadlines.commit_ms / 1000
+        recipe = replace(recipe, round=duty.slot.number, timeout_s=timeout_s, rounds=specification.rounds)
+        return replace(job, data_path=str(data), recipe=recipe)
+
+    def _tell_operator(self, duty: Train, model: TaskModel, plan: Plan, found: LabelCheck) -> None:
+        plan.require_unchanged()
+        module, text = model.manifest.module, ""
+        if found.confused:
+            names = module.class_names if module and module.loads_data else summary(plan.path).class_names
+            text = f"in dataset {plan.entry.dataset}, {confusion_text(found.confused, names)}"
+        if record_check(self._gate.store.home, duty.slot, plan.entry.version, text):
+            _log.warning(
+                "learning round %d of task %r: %s: %s", duty.slot.number, duty.specification.name, text, REMEDY
+            )

@@ -1,0 +1,60 @@
+"""The label check's warning for a site's operator. It names classes, so it stays here: `data/own/TASK.labels`."""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from pydantic import TypeAdapter, ValidationError
+
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.types import Hash
+from bflnode.node.clock import now_ms
+from bflnode.node.config.home import Home
+from bflnode.node.privacy.held import HeldFiles, ensure_folder
+from bflnode.storage.errors import disk_errors
+
+CLEAN_ROUNDS = 3
+"""Rounds without confused classes that end an episode, so that a borderline site is not warned again and again."""
+
+REMEDY = (
+    "check whether the folders, names or numbers of these classes are swapped; if they are right here, another site "
+    "may have swapped them; if the sites label differently on purpose, ask for a task with label_check = false"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class LabelWarning:
+    """The latest finding of an episode, and the version of the dataset that it concerns."""
+
+    round: int
+    time_ms: int
+    version: str
+    text: str
+
+
+_WARNING = TypeAdapter(LabelWarning)
+
+
+def label_warning(home: Home, task: Hash) -> LabelWarning | None:
+    """The warning of a task's current episode. A damaged file counts as none, and the next finding replaces it."""
+    content = HeldFiles(home).read(_path(home, task))
+    try:
+        return _WARNING.validate_json(content) if content else None
+    except ValidationError:
+        return None
+
+
+def record_check(home: Home, slot: Slot, version: str, text: str) -> bool:
+    """Store a round's finding, or with an empty text its absence. Returns whether an episode begins."""
+    path, last = _path(home, slot.task), label_warning(home, slot.task)
+    if text:
+        ensure_folder(path.parent)
+        HeldFiles(home).write(path, _WARNING.dump_json(LabelWarning(slot.number, now_ms(), version, text)))
+        return last is None or last.version != version
+    if last is not None and (last.version != version or slot.number >= last.round + CLEAN_ROUNDS):
+        with disk_errors(path, "removing a warning"):
+            path.unlink(missing_ok=True)
+    return False
+
+
+def _path(home: Home, task: Hash) -> Path:
+    return home.own_models / f"{task.hex()}.labels"

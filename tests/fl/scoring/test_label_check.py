@@ -1,0 +1,46 @@
+"""The statistics of the label check."""
+
+import numpy as np
+import pytest
+from sklearn.metrics import roc_auc_score
+
+from bflnode.fl.scoring.label_check import LabelCheck, checked_samples, confusion_text, rank_classes
+
+LABELS = np.repeat(np.arange(4), [20, 30, 40, 50])
+LOGITS = 3 * np.eye(4)[LABELS] + np.random.default_rng(0).normal(size=(len(LABELS), 4))
+
+
+def test_exactly_the_swapped_classes_are_confused_whatever_the_offsets():
+    swapped = np.array([0, 3, 2, 1])[LABELS]
+    for logits in (LOGITS, LOGITS + np.array([0, 50, -50, 9])):
+        assert rank_classes(logits, LABELS).confused == ()
+        assert rank_classes(logits, swapped).confused == ((1, 3),)
+
+
+def test_the_auc_of_two_classes_is_scikit_learns_also_with_ties():
+    logits, labels = np.round(LOGITS[50:] / 4), LABELS[50:]
+    assert rank_classes(logits, labels).auc == pytest.approx(roc_auc_score(labels, logits[:, 3] - logits[:, 2]))
+
+
+def test_a_rare_second_class_gives_no_result():
+    assert rank_classes(LOGITS[85:], LABELS[85:]) == LabelCheck()
+
+
+@pytest.mark.parametrize(
+    ("counts", "known", "expected"),
+    [
+        ([1000, 30, 4, 30], range(3), [200, 30]),
+        ([1000], range(3), []),
+        ([24, 25], range(3), []),
+        ([50] * 300, range(300), [20] * 100),
+    ],
+)
+def test_the_sample_is_capped_and_has_only_classes_that_others_know(counts, known, expected):
+    labels = np.repeat(np.arange(len(counts)), counts)
+    assert np.bincount(labels[np.unique(checked_samples(labels, known))]).tolist() == expected
+
+
+def test_a_long_list_of_classes_is_shortened():
+    text = confusion_text([(0, other) for other in range(1, 8)], ["cat", "dog"])
+    assert "'cat' with 'dog', 'cat' with class 2" in text
+    assert text.endswith("class 5 (7 pairs in all)")

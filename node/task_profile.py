@@ -237,7 +237,8 @@ def training_text(specification: TaskSpecification, terms: Terms | None) -> str:
     loop = f"epochs {specification.epochs}, batch size {specification.batch_size}, {rate}"
     if profile.needs_code_approval and not profile.trains_module:
         return f"the recipe's own loop, which may ignore the task's {loop}"
-    return f"Adam, {loop}; {site_training(specification, terms).text(has_classes=profile.has_classes)}"
+    optimiser = "Adam or the recipe's own optimiser" if profile.trains_module else "Adam"
+    return f"{optimiser}, {loop}; {site_training(specification, terms).text(has_classes=profile.has_classes)}"
 
 
 def recipe_training(recipe: RecipeSpec | None) -> RecipeTraining:

@@ -40,6 +40,25 @@ _SHA256 = re.compile(r"[0-9a-f]{64}")
 _REPOSITORY = re.compile(r"\w[\w.-]{0,95}(/\w[\w.-]{0,95})?", re.ASCII)
 _WORD = re.compile(r"\w[\w.-]{0,63}", re.ASCII)
 
+HOOKS = (
+    "collate",
+    "step",
+    "optimiser",
+    "training_step",
+    "configure_optimizers",
+    "model_loss",
+    "cross_entropy",
+    "float_targets",
+)
+
+SEVERAL_INPUTS = (
+    "this needs a model whose input is one tensor, but the recipe's takes several: use `bflnode.load_model`, or "
+    "`bflnode model get --format state-dict`"
+)
+
+MAX_SCORES = 2**20
+"""Classes of a model with its own loss, whose tensors do not bound them."""
+
 
 class ManifestError(ValueError):
     """A manifest that is malformed, missing, or inconsistent with its task."""
@@ -89,6 +108,12 @@ class ModuleSpec:
         input_shape: the shape of one sample; empty if it is unknown or varies.
         loads_data: whether the recipe has its own `load_data`. Otherwise it trains on an imported dataset.
         frozen: the fingerprint of the tensors that are not sent (`models.frozen`); empty if there are none.
+        hooks: the parts of training that the user's code replaces, besides `loss`; see `models.own_hooks`.
+        labels: with an own loss, the class names by which every site numbers its labels.
+        scores: with an own loss, the number of classes that the outputs score; 0 if they are no class scores.
+        sample_shape: the shape in which the model takes a stored input, if that is not `input_shape`.
+        has_several_inputs: whether the model's input is known not to be one tensor.
+        has_probabilities: whether the class scores of `forward` are probabilities instead of logits.
     """
 
     head: tuple[str, ...] = ()
@@ -97,6 +122,12 @@ class ModuleSpec:
     input_shape: tuple[int, ...] = ()
     loads_data: bool = False
     frozen: tuple[int, ...] = ()
+    hooks: tuple[str, ...] = ()
+    labels: tuple[str, ...] = ()
+    scores: int = 0
+    sample_shape: tuple[int, ...] = ()
+    has_several_inputs: bool = False
+    has_probabilities: bool = False
 
     def __post_init__(self) -> None:
         _require(type(self.classes) is int and type(self.loads_data) is bool, "the module's description is malformed")
@@ -112,6 +143,28 @@ class ModuleSpec:
         _require(is_bounded, "the model's input shape is not supported")
         are_sums = all(type(one) is int and abs(one) < 2**53 for one in self.frozen)
         _require(are_sums and len(self.frozen) in (0, FINGERPRINT_SUMS), "the frozen tensors' fingerprint is malformed")
+        _require(all(one in HOOKS for one in self.hooks), "the model's hooks need a newer version of bflnode")
+        _require(_are_names(self.labels), "classes need unique, printable names")
+        is_count = type(self.scores) is int and 0 <= self.scores <= MAX_SCORES
+        are_flags = type(self.has_several_inputs) is type(self.has_probabilities) is bool
+        _require(is_count and are_flags, "the module's description is malformed")
+        is_suffix = self.sample_shape in ((), self.input_shape[-len(self.sample_shape) :])
+        _require(is_suffix and all(type(one) is int for one in self.sample_shape), "the sample shape is malformed")
+
+    @property
+    def predicted_classes(self) -> tuple[str, ...]:
+        """The names of the classes that the model predicts, whatever its loss; empty if it is no classifier."""
+        names = self.class_names or self.labels
+        count = self.classes or self.scores
+        if names:
+            return names if len(names) == count else ()
+        return tuple(map(str, range(count)))
+
+    @classmethod
+    def from_json(cls, fields: dict[str, Any]) -> Self:
+        """From the fields by name, with lists for tuples."""
+        values: dict[str, Any] = {name: tuple(one) if isinstance(one, list) else one for name, one in fields.items()}
+        return cls(**values)
 
     @property
     def head_name(self) -> str:
@@ -300,7 +353,8 @@ def _recipe_document(recipe: RecipeSpec) -> dict[str, Any]:
 
 
 def _module_document(module: ModuleSpec) -> dict[str, Any]:
-    return {key: value for key, value in asdict(module).items() if value or key != "frozen"}
+    always = ("head", "classes", "class_names", "input_shape", "loads_data")
+    return {key: value for key, value in asdict(module).items() if value or key in always}
 
 
 def _recipe(document: dict[str, Any]) -> RecipeSpec:
@@ -317,7 +371,7 @@ def _recipe(document: dict[str, Any]) -> RecipeSpec:
 
 
 def _module(document: dict[str, Any]) -> ModuleSpec:
-    lists = ("head", "class_names", "input_shape", "frozen")
+    lists = ("head", "class_names", "input_shape", "frozen", "hooks", "labels", "sample_shape")
     return ModuleSpec(**document | {key: tuple(document.get(key, ())) for key in lists})
 
 

@@ -4,35 +4,51 @@ Tensors keep the user's names. A model file holds the trained parameters and the
 the statistics of frozen normalisation layers, and the second name of a tied tensor. Importing this imports torch.
 """
 
-import copy
 import inspect
 import random
-import warnings
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Self, cast
 
 import numpy as np
 import torch
-from numpy.typing import NDArray
 from torch import nn
 from torch.nn.modules.batchnorm import _NormBase
 
+from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.tensors.weights import Tensors, expected_size, serialize, table_of
 
 from .architectures import OWN, Architecture
+from .batches import Tree, map_tensors, to_device
 from .frozen import frozen_fingerprint
 from .inference import allow_nondeterministic_kernels, as_tensor
 from .networks import Classifier, set_tensors
-from .own_head import OwnModelError, find_head, logits_of, verify_head
+from .own_batches import Arguments, BatchForm, call_model, tree_text
+from .own_head import NoHeadError, OwnModelError, copied_model, find_head, logits_of, verify_head
+from .own_hooks import (
+    CROSS_ENTROPY,
+    MODEL_LOSS,
+    USER_ERRORS,
+    Hooks,
+    find_hooks,
+    is_transformers_classifier,
+    named_hooks,
+    transformers_model,
+)
+from .own_lightning import TrainerStandIn, is_lightning
+from .own_optimiser import OptimiserConfig, OwnOptimiser, TaskProgress, call_optimiser
+from .own_scores import ClassScores, class_labels
 from .roles import TensorRoles
 
 __all__ = ["OwnClassifier", "OwnModelError", "OwnNetwork", "own_network", "seeded"]
 
 Loss = Callable[[Any, torch.Tensor], torch.Tensor]
 """The mean loss of a batch, from the model's outputs and the targets."""
+
+Examples = Callable[[BatchForm], Sequence[tuple[Tree, Tree]]]
+"""Gives one batch's inputs and targets in each shape that the model may expect; nothing without data."""
 
 
 class OwnClassifier(Classifier):
@@ -42,15 +58,24 @@ class OwnClassifier(Classifier):
 
     Attributes:
         model: an instance of the user's class.
+        hooks: the user's parts of training.
+        progress: the task's, for a learning-rate schedule.
+        sample_shape: the shape in which the model takes a stored input; empty for the stored one.
     """
 
     max_batch_values = 2**21
+    progress = TaskProgress()
+    sample_shape: tuple[int, ...] = ()
+    _trainer: TrainerStandIn | None = None
 
-    def __init__(self, model: nn.Module, head: str | None, names: tuple[str, ...], loss: Loss | None) -> None:
+    def __init__(
+        self, model: nn.Module, head: str | None, names: tuple[str, ...], loss: Loss | None, hooks: Hooks | None = None
+    ) -> None:
         nn.Module.__init__(self)
         self.model = model
         self._head, self._names = head, names
-        self.own_objective = None if loss is None else partial(_objective, loss)
+        self.hooks = hooks or Hooks(loss=loss)
+        self.own_objective = self.hooks.objective if self.hooks.has_own_loss else None
 
     def __getattr__(self, name: str) -> Any:
         """`decision` and `representation` are views: as children, they would list each tensor twice."""
@@ -59,12 +84,65 @@ class OwnClassifier(Classifier):
         if self._head is None:
             raise OwnModelError("a model with its own loss has no classifier head: use a method that needs none")
         head = self.model.get_submodule(self._head)
-        return head if name == "decision" else _FeatureExtractor(self.model, head)
+        return head if name == "decision" else _FeatureExtractor(self, head)
 
-    def forward(self, inputs: torch.Tensor) -> torch.Tensor:
+    def forward(self, inputs: Tree) -> torch.Tensor:
         """Logits (batch, classes)."""
-        output: torch.Tensor = self.model(inputs)
-        return output if self._head is None else logits_of(output)
+        output: torch.Tensor = call_model(self.model, self.shaped(inputs))
+        return output if self._head is None else _in_sample_order(logits_of(output), inputs)
+
+    def shaped(self, inputs: Tree) -> Tree:
+        """Inputs without the axes that storing them has added."""
+        return without_added_axes(inputs, self.sample_shape)
+
+    def targets_of(self, inputs: Tree, targets: Tree) -> Tree:
+        """A batch's targets, also where a step takes the batch as a whole."""
+        return self.hooks.form.split(inputs)[1] if targets is None and self.hooks.form.is_whole else targets
+
+    def start_round(self, trained: Sequence[torch.Tensor], config: OptimiserConfig, epoch_steps: int) -> OwnOptimiser:
+        """The round's own optimisers, of which there may be none; raises `OwnModelError`."""
+        optimiser = OwnOptimiser(self.model, trained, config)
+        optimiser.is_manual = self._is_manual
+        self._trainer = TrainerStandIn(optimiser, epoch_steps)
+        name = "optimiser" if self.hooks.optimiser else "configure_optimizers"
+        if name not in self.hooks.names:
+            return optimiser
+        try:
+            if self.hooks.optimiser:
+                result = call_optimiser(self.hooks.optimiser, self.model, trained, config)
+            else:
+                result = self._trainer.configure_optimizers(self.model)
+        except USER_ERRORS as error:
+            raise OwnModelError(f"{name} fails: {error}") from error
+        optimiser.adopt(result)
+        return optimiser
+
+    def start_trial(self, learning_rate: float = 0.001) -> OwnOptimiser:
+        """`start_round` outside training. It is the same in every round, so test losses stay comparable."""
+        steps, progress = 1000, TaskProgress(epochs=100, settings=self.progress.settings)
+        trained = [one for one in self.parameters() if one.requires_grad]
+        return self.start_round(trained, OptimiserConfig(progress, learning_rate, steps), steps)
+
+    def trainer(self) -> TrainerStandIn:
+        """The stand-in for Lightning's trainer."""
+        if self._trainer is None:
+            self.start_trial()
+        return cast(TrainerStandIn, self._trainer)
+
+    @property
+    def _is_manual(self) -> bool:
+        return "training_step" in self.hooks.names and not getattr(self.model, "automatic_optimization", True)
+
+    def __getstate__(self) -> dict[str, Any]:
+        """A copy has other parameters, and so needs its own optimiser."""
+        return vars(self) | {"_trainer": None}
+
+    def _apply(self, fn: Any, recurse: bool = True) -> Self:
+        """Lightning updates `self.device` only when its own `to` is called."""
+        super()._apply(fn, recurse)  # type: ignore[no-untyped-call]
+        for part in filter(is_lightning, self.model.modules()):
+            vars(part)["_device"] = next(self.parameters()).device
+        return self
 
     def train(self, mode: bool = True) -> Self:
         """Frozen normalisation layers stay in evaluation mode, so that their statistics never move."""
@@ -87,11 +165,11 @@ class _FeatureExtractor(nn.Module):
         super().__init__()
         self.model, self.head = model, head
 
-    def forward(self, inputs: torch.Tensor) -> torch.Tensor:
+    def forward(self, inputs: Tree) -> torch.Tensor:
         seen: list[torch.Tensor] = []
         with self.head.register_forward_pre_hook(lambda _, arguments: seen.append(arguments[0])):
             self.model(inputs)
-        return seen[-1].flatten(1)
+        return _in_sample_order(seen[-1].reshape(-1, seen[-1].shape[-1]), inputs)
 
     def parameters(self, recurse: bool = True) -> Iterator[nn.Parameter]:
         in_head = {id(one) for one in self.head.parameters()}
@@ -106,11 +184,16 @@ class OwnNetwork(Architecture):
         builder: makes a new module.
         template: built with seed 0. Every loaded module is a copy that shares its frozen parameters.
         names: the exchanged tensors, in the module's order.
-        head: the path of the classifier head; None with `loss`, and `classes` is 1 then.
+        head: the path of the classifier head; None with an own loss, and `classes` is 1 then.
         loss: the user's own.
-        label_names: the user's `CLASSES`; possibly none.
+        label_names: the user's `CLASSES`, or else the task's; possibly none.
         frozen: the fingerprint of the template's tensors that are not exchanged.
         is_channels_last: whether modules use that memory layout, which is faster for convolutions.
+        hooks: the user's parts of training.
+        progress: the task's, for a learning-rate schedule.
+        sample_shape: the shape in which the model takes a stored input; empty for the stored one.
+        lazy_shape: that of the input which has given lazy layers their sizes; empty without such layers.
+        scores: with an own loss, the class scores that a trial has found.
     """
 
     builder: Callable[[], nn.Module]
@@ -121,6 +204,39 @@ class OwnNetwork(Architecture):
     label_names: tuple[str, ...]
     frozen: tuple[int, ...]
     is_channels_last: bool = False
+    hooks: Hooks = field(default_factory=Hooks)
+    progress: TaskProgress = field(default_factory=TaskProgress, compare=False)
+    sample_shape: tuple[int, ...] = ()
+    lazy_shape: tuple[int, ...] = ()
+    scores: ClassScores | None = None
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "hooks", replace(self.hooks, loss=self.loss))
+
+    def description(self, *, loads_data: bool) -> ModuleSpec:
+        """The description for a task's manifest."""
+        has_labels = self.head is None and (self.scores is not None or not loads_data)
+        return ModuleSpec(
+            head=self.head_tensors,
+            classes=0 if self.head is None else self.classes,
+            class_names=self.class_names,
+            input_shape=self.input_shape or self.lazy_shape,
+            loads_data=loads_data,
+            frozen=self.frozen,
+            hooks=self.hooks.names,
+            labels=self.label_names if has_labels else (),
+            scores=self.scores.classes if self.scores else 0,
+            sample_shape=self.sample_shape,
+        )
+
+    def optimiser_notes(self) -> list[str]:
+        """Make any own optimiser once, and return the warnings about it; raises `OwnModelError`."""
+        if {"optimiser", "configure_optimizers"}.isdisjoint(self.hooks.names):
+            return []
+        first, second = map(self.build().start_trial, (0.001, 0.002))
+        if first.base_rates() != second.base_rates():
+            return first.notes
+        return [*first.notes, "the optimiser has its own learning rate, so the task's learning_rate has no effect"]
 
     @property
     def class_names(self) -> tuple[str, ...]:
@@ -151,12 +267,14 @@ class OwnNetwork(Architecture):
         frozen = (one for one in self.template.parameters() if not one.requires_grad)
         shared = {id(one): nn.Parameter(one.detach(), requires_grad=False) for one in frozen}
         try:
-            model = copy.deepcopy(self.template, shared)
+            model = copied_model(self.template, shared)
         except (RuntimeError, TypeError) as error:
             raise OwnModelError(f"copy.deepcopy fails for the model: repair that, or define train ({error})") from error
         for layer in _convolutions(model) if self.is_channels_last else ():
             layer.weight.data = layer.weight.data.to(memory_format=torch.channels_last)
-        return OwnClassifier(model, self.head, self.names, self.loss)
+        classifier = OwnClassifier(model, self.head, self.names, self.loss, self.hooks)
+        classifier.progress, classifier.sample_shape = self.progress, self.sample_shape
+        return classifier
 
     def with_tensors(self, tensors: Tensors) -> OwnClassifier:
         """A module with copies of the tensors; those that do not belong to it are left out."""
@@ -175,41 +293,73 @@ class OwnNetwork(Architecture):
                 raise OwnModelError(f"training changes the buffer {name}: to send it, make it finite float32 or int64")
         return Architecture.dump(self, classifier)
 
-    def checked(self, inputs: NDArray[Any]) -> "OwnNetwork":
-        """The network for inputs like these, after a trial on the first two; raises `OwnModelError`."""
-        batch, classifier = as_tensor(inputs[:2]), replace(self, is_channels_last=False).build().eval()
-        shape = tuple(batch.shape[1:])
-        if self.head is not None and self.input_shape not in ((), shape):
+    def checked(self, inputs: Tree, device: str = "cpu", targets: Tree = None) -> "OwnNetwork":
+        """The network for inputs like these, after a trial; raises `OwnModelError`.
+
+        `inputs` is a batch, or an array whose first two samples are used. A step runs with the `targets`.
+        """
+        is_array = isinstance(inputs, np.ndarray)
+        batch = to_device(as_tensor(inputs[:2]) if is_array else inputs, torch.device(device))
+        shape = tuple(batch.shape[1:]) if isinstance(batch, torch.Tensor) else ()
+        if self.head is not None and is_array and self.input_shape not in ((), shape):
             raise OwnModelError(f"a sample has the shape {shape}, but the model takes {self.input_shape}: resize it")
+        runs_step = not is_array and (self.hooks.form.is_whole or MODEL_LOSS in self.hooks.names)
+
+        def run(module: OwnClassifier, *, with_loss: bool = False) -> object:
+            copies = map_tensors(torch.clone, (batch, targets))
+            return self.hooks.objective(module, *copies) if runs_step or with_loss else module(copies[0])
+
+        classifier = replace(self, is_channels_last=False).build().to(device).eval()
         with seeded(0), torch.no_grad(), ExitStack() as hooks:
             for layer in self.template.modules():
                 if not isinstance(layer, torch.jit.ScriptModule):
                     hooks.enter_context(layer.register_forward_pre_hook(_refuse_template))
             try:
-                classifier(batch.clone())
-            except (RuntimeError, IndexError, AssertionError, TypeError) as error:
+                run(classifier)
+            except (OwnModelError, torch.cuda.OutOfMemoryError):
+                raise
+            except USER_ERRORS as error:
+                given = classifier.shaped(batch)
+                text = f"{given.dtype} inputs of shape {tuple(given.shape)}" if shape else tree_text(given)
                 raise OwnModelError(
-                    f"the model fails on {batch.dtype} inputs of shape {tuple(batch.shape)} ({error}): "
-                    "adapt the model, or give it other data"
+                    f"the model fails on {text} ({error}): adapt the model, give it other data, or define "
+                    "step(model, batch)"
                 ) from error
             if self.head is not None:
-                verify_head(classifier.model, self.head, batch.clone())
-        return replace(self, input_shape=cast(Any, shape), is_channels_last=self._allows_channels_last(batch))
+                verify_head(classifier.model, self.head, classifier.shaped(map_tensors(torch.clone, batch)))
+        del classifier
+        is_allowed = self._allows_channels_last(partial(run, with_loss=self.head is None and not is_array), device)
+        return replace(self, input_shape=cast(Any, shape), is_channels_last=is_allowed)
 
-    def _allows_channels_last(self, batch: torch.Tensor) -> bool:
-        """A model that calls `view` on a feature map does not."""
+    def _allows_channels_last(self, run: Callable[[OwnClassifier], object], device: str) -> bool:
+        """A model or a loss that calls `view` on a feature map does not."""
         if not _convolutions(self.template):
             return False
         try:
             with seeded(0), torch.no_grad():
-                replace(self, is_channels_last=True).build().train()(batch[[0, -1]])
-        except (RuntimeError, ValueError):
+                run(replace(self, is_channels_last=True).build().to(device).train())
+        except USER_ERRORS:
             return False
         return True
 
 
-def own_network(code: Any, settings: Mapping[str, object] | None = None, architecture_id: str = "") -> OwnNetwork:
-    """The network of an imported recipe.py, or of any object with its attributes; raises `OwnModelError`."""
+def without_added_axes(inputs: Tree, sample_shape: tuple[int, ...]) -> Tree:
+    """Stored inputs, which have four axes, in the user's shape. Others stay as they are."""
+    is_stored = sample_shape and isinstance(inputs, torch.Tensor) and inputs.ndim == 4
+    return inputs.reshape(inputs.shape[0], *sample_shape) if is_stored else inputs
+
+
+def own_network(
+    code: Any,
+    settings: Mapping[str, object] | None = None,
+    architecture_id: str = "",
+    spec: ModuleSpec | None = None,
+    examples: Examples = lambda _: (),
+) -> OwnNetwork:
+    """The network of an imported recipe.py, or of any object with its attributes; raises `OwnModelError`.
+
+    It follows a task's `spec`. Without one, the code decides, and `examples` where the code leaves doubt.
+    """
     for name in ("get_weights", "set_weights"):
         if hasattr(code, name):
             raise OwnModelError(f"{name} needs the recipe's own train: remove it, since frozen parameters are not sent")
@@ -220,7 +370,15 @@ def own_network(code: Any, settings: Mapping[str, object] | None = None, archite
         raise OwnModelError("loss must be a function of outputs and targets, and rules out HEAD: remove one of them")
     allow_nondeterministic_kernels()
     template = _built(builder, 0)
-    head = find_head(template, named) if loss is None else None
+    hooks = named_hooks(code, template, find_hooks(code, template) if spec is None else spec.hooks)
+    lazy_shape: tuple[int, ...] = ()
+    if _lazy_name(template):
+        stated = _declared(code, "INPUT_SHAPE", int) if spec is None else spec.sample_shape or spec.input_shape
+        builder, lazy_shape = _sized_builder(builder, [stated] if stated else _shapes(examples(hooks.form)))
+        template = _built(builder, 0)
+    if spec is None and named is None and not hooks.has_own_loss:
+        hooks = replace(hooks, names=hooks.names + _default_loss(template, hooks.form, examples))
+    head = None if hooks.has_own_loss else find_head(template, named)
     classes, code_length = (1, 0) if head is None else cast(nn.Linear, template.get_submodule(head)).weight.shape
     names = _exchanged_names(template, head)
     table = table_of(_arrays(template, names))
@@ -238,9 +396,63 @@ def own_network(code: Any, settings: Mapping[str, object] | None = None, archite
         names=names,
         head=head,
         loss=loss,
-        label_names=_class_names(code, None if head is None else classes),
+        label_names=_task_labels(spec) or _class_names(code, None if head is None else classes),
         frozen=frozen_fingerprint(template, names),
+        hooks=hooks,
+        progress=TaskProgress(settings=settings or {}),
+        sample_shape=spec.sample_shape if spec else (),
+        lazy_shape=lazy_shape,
     )
+
+
+def _task_labels(spec: ModuleSpec | None) -> tuple[str, ...]:
+    """With `load_data`, a classifier's labels are numbered by the recipe's `CLASSES` alone."""
+    return () if spec is None else spec.labels or (() if spec.loads_data else spec.class_names)
+
+
+def _default_loss(model: nn.Module, form: BatchForm, examples: Examples) -> tuple[str, ...]:
+    """The hook that gives the loss of a recipe without one; none for a classifier that bflnode's own loss suits."""
+    library, forward = transformers_model(model), form.forward
+    if library is not None and not is_transformers_classifier(library):
+        return (MODEL_LOSS,)
+    if forward.target in forward.names[: forward.required]:
+        return (MODEL_LOSS,)
+    for inputs, targets in examples(form) if forward.target else ():
+        if class_labels(targets, 2**31) is None or (library is None and isinstance(inputs, Arguments)):
+            return (MODEL_LOSS,)
+    try:
+        find_head(model)
+    except NoHeadError:
+        return (MODEL_LOSS if forward.target else CROSS_ENTROPY,)
+    return ()
+
+
+def _lazy_name(model: nn.Module) -> str:
+    tensors = (*model.named_parameters(), *model.named_buffers())
+    return next((name for name, tensor in tensors if nn.parameter.is_lazy(tensor)), "")
+
+
+def _shapes(batches: Sequence[tuple[Tree, Tree]]) -> list[tuple[int, ...]]:
+    return [tuple(inputs.shape[1:]) for inputs, _ in batches if isinstance(inputs, torch.Tensor)]
+
+
+def _sized_builder(
+    builder: Callable[[], nn.Module], shapes: Sequence[tuple[int, ...]]
+) -> tuple[Callable[[], nn.Module], tuple[int, ...]]:
+    """A builder that gives lazy layers their sizes with the first shape that works. It uses zeros, never records."""
+
+    def build(inputs: torch.Tensor) -> nn.Module:
+        model = builder().cpu().eval()
+        with torch.no_grad():
+            model(inputs.clone())
+        return model.train()
+
+    for shape in shapes:
+        for dtype in (torch.float32, torch.int64):
+            with suppress(*USER_ERRORS):
+                if not _lazy_name(_built(sized := partial(build, torch.zeros(2, *shape, dtype=dtype)), 0)):
+                    return sized, shape
+    raise OwnModelError(f"{_lazy_name(_built(builder, 0))} has no shape yet: call the model once in build_model")
 
 
 def _declared(code: Any, name: str, kind: type) -> Any:
@@ -261,7 +473,7 @@ def _class_names(code: Any, classes: int | None) -> tuple[str, ...]:
 
 @contextmanager
 def seeded(seed: int) -> Iterator[None]:
-    """Seed the global CPU generators, and afterwards restore their state, which may be secret."""
+    """Seed the global generators, and afterwards restore their state, which may be secret."""
     with ExitStack() as restore:
         restore.callback(random.setstate, random.getstate())
         restore.callback(np.random.set_state, np.random.get_state())
@@ -269,6 +481,9 @@ def seeded(seed: int) -> Iterator[None]:
         random.seed(seed)
         np.random.seed(seed % 2**32)
         torch.default_generator.manual_seed(seed % 2**64)
+        if torch.cuda.is_initialized():  # type: ignore[no-untyped-call]
+            restore.callback(torch.cuda.set_rng_state, torch.cuda.get_rng_state())
+            torch.cuda.manual_seed(seed % 2**64)
         yield
 
 
@@ -278,8 +493,6 @@ def _built(builder: Callable[[], object], seed: int) -> nn.Module:
     if not isinstance(model, nn.Module):
         raise OwnModelError(f"build_model returns a {type(model).__name__}: return a torch.nn.Module, or define train")
     for name, parameter in model.named_parameters():
-        if isinstance(parameter, nn.UninitializedParameter):
-            raise OwnModelError(f"{name} has no shape yet: call the model once in build_model")
         if parameter.requires_grad and parameter.dtype != torch.float32:
             raise OwnModelError(f"{name} is {parameter.dtype}: return model.float(), or define train")
     if not any(parameter.requires_grad for parameter in model.parameters()):
@@ -317,7 +530,9 @@ def _frozen_norms(model: nn.Module) -> list[nn.Module]:
 
 
 def _convolutions(model: nn.Module) -> list[nn.Conv2d]:
-    return [layer for layer in model.modules() if isinstance(layer, nn.Conv2d)]
+    """Only trained ones: another layout would copy a frozen weight, which modules share."""
+    layers = (layer for layer in model.modules() if isinstance(layer, nn.Conv2d))
+    return [layer for layer in layers if any(one.requires_grad for one in layer.parameters(recurse=False))]
 
 
 def _is_equal(first: torch.Tensor, second: torch.Tensor) -> bool:
@@ -332,19 +547,5 @@ def _refuse_template(layer: nn.Module, _: object) -> None:
         )
 
 
-def _objective(loss: Loss, module: nn.Module, inputs: torch.Tensor, targets: torch.Tensor) -> torch.Tensor:
-    outputs = module(inputs)
-    if isinstance(loss, nn.Module):
-        loss.to(inputs.device)
-    try:
-        with warnings.catch_warnings():
-            warnings.filterwarnings("error", "Using a target size")  # torch would broadcast, and fit a constant
-            value: object = loss(outputs, targets)
-    except (UserWarning, RuntimeError, ValueError, IndexError, AssertionError) as error:
-        raise OwnModelError(
-            f"loss fails on outputs of shape {tuple(getattr(outputs, 'shape', ()))} and {targets.dtype} targets of "
-            f"shape {tuple(targets.shape)}: {error}"
-        ) from error
-    if not isinstance(value, torch.Tensor) or value.numel() != 1:
-        raise OwnModelError("loss does not return a tensor with one number: return the mean over the batch")
-    return value.reshape(())
+def _in_sample_order(outputs: torch.Tensor, inputs: Tree) -> torch.Tensor:
+    return outputs[inputs.rows] if isinstance(inputs, Arguments) and inputs.rows is not None else outputs

@@ -5,7 +5,7 @@ import math
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, cast
 
@@ -114,9 +114,14 @@ def recipe_learner(installation: Installation, spec: RecipeSpec) -> RecipeLearne
     """The learner for a task's recipe; raises `RecipeError` if another recipe is installed."""
     if installation.digest != spec.digest:
         raise RecipeError(f"the task needs the recipe {spec.digest}: approve it with `bflnode recipe add`")
-    if spec.module is not None:
-        installation = replace(installation, frozen=spec.module.frozen)
-    return RecipeLearner(installation, spec)
+    return RecipeLearner(with_module(installation, spec.module), spec)
+
+
+def with_module(installation: Installation, module: ModuleSpec | None) -> Installation:
+    """The installation whose model must follow a task's description."""
+    if module is None:
+        return installation
+    return replace(installation, frozen=module.frozen, module=json.dumps(asdict(module)))
 
 
 def stated_test_samples(node_config: Mapping[str, object]) -> int:
@@ -197,8 +202,7 @@ def trial(
 
 def _module_spec(fields: Any) -> ModuleSpec:
     try:
-        values: dict[str, Any] = {name: tuple(one) if isinstance(one, list) else one for name, one in fields.items()}
-        return ModuleSpec(**values)
+        return ModuleSpec.from_json(fields)
     except (TypeError, AttributeError) as error:
         raise Failure(Fault.PROTOCOL, repr(error)) from error
 

@@ -49,6 +49,11 @@ def module_samples(content: bytes, module: ModuleSpec) -> Samples:
         raise RecipeError("its arrays are neither float32 nor int64: publish the task with bflnode")
     if module.classes and module.input_shape not in ((), inputs.shape[1:]):
         raise RecipeError(f"its inputs have the shape {inputs.shape[1:]}: give the model's, {module.input_shape}")
+    shapes = (module.input_shape, module.sample_shape)
+    if module.scores and module.input_shape and inputs.ndim - 1 not in map(len, shapes):
+        raise RecipeError(
+            f"its inputs have the shape {inputs.shape[1:]}: give an .npz whose x has {module.input_shape}"
+        )
     are_labels = targets.dtype == np.int64 and targets.ndim == 1
     if module.classes and not (are_labels and 0 <= targets.min() <= targets.max() < module.classes):
         raise RecipeError(f"its labels do not fit the model: give one integer from 0 to {module.classes - 1} per input")

@@ -1,18 +1,21 @@
 """A user's own model with the interface of `LoadedModel`. Importing this imports torch."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, cast
 
 import torch
 
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec
-from bflnode.fl.data.samples import numbered_classes
 from bflnode.fl.models.frozen import require_same_frozen
+from bflnode.fl.models.inference import finite
+from bflnode.fl.models.own_batches import Arguments, call_model
 from bflnode.fl.models.own_head import logits_of
-from bflnode.fl.models.own_network import OwnNetwork, own_network, seeded
+from bflnode.fl.models.own_network import OwnNetwork, own_network, seeded, without_added_axes
+from bflnode.fl.models.own_scores import as_logits, scores_in
 from bflnode.fl.recipes.in_process import imported_recipe, running
 from bflnode.fl.recipes.settings import resolve_settings
+from bflnode.fl.scoring.decision_rule import Threshold, predicted_labels
 
 from .loaded_model import LoadedModel
 from .own_model import read_model_inputs
@@ -23,36 +26,57 @@ def imported_network(folder: Path, spec: RecipeSpec) -> OwnNetwork:
     with seeded(0), imported_recipe(folder, spec.digest) as code:
         settings = resolve_settings(folder, spec.settings)
         with running(code):
-            return own_network(code, settings, spec.architecture_id)
+            return own_network(code, settings, spec.architecture_id, spec.module)
 
 
 class LoadedOwnModel(LoadedModel):
-    """`classifier` is an instance of the recipe's class, with all its tensors. With its own loss it has no classes."""
+    """`classifier` is an instance of the recipe's class, with all its tensors."""
 
     def __init__(self, network: OwnNetwork, spec: ModuleSpec, weights: bytes, identifier: str) -> None:
         require_same_frozen(network.frozen, spec.frozen)
-        super().__init__(network, weights, spec.class_names or numbered_classes(spec.classes), identifier)
+        super().__init__(network, weights, spec.predicted_classes, identifier)
         self.classifier = cast(Any, self.classifier).model
         self.input_shape = cast(Any, spec.input_shape)
-        self._spec = spec
+        self._spec, self._form = spec, network.hooks.form
 
-    def forward(self, inputs: torch.Tensor | str | Sequence[str]) -> torch.Tensor:
-        """Logits, or the output of a model with its own loss. As in training, uint8 inputs are divided by 255."""
-        if not isinstance(inputs, torch.Tensor):
+    def forward(self, inputs: Any = None, *more: Any, **named: Any) -> torch.Tensor:
+        """Logits, or the output of a model with its own loss, for the arguments of the user's `forward` or their dict.
+
+        One uint8 tensor is divided by 255 where training did so.
+        """
+        if isinstance(inputs, str) or (isinstance(inputs, list) and all(isinstance(one, str) for one in inputs)):
             raise ValueError("this model takes a tensor: prepare the inputs as for training")
-        outputs: torch.Tensor = self.classifier(inputs / 255 if inputs.dtype == torch.uint8 else inputs)
-        return self._adjusted(logits_of(outputs)) if self.class_names else outputs
+        if more or named:
+            given = Arguments(() if inputs is None else (inputs, *more), named)
+        elif isinstance(inputs, torch.Tensor):
+            keeps_types = self._form.is_whole or self._form.collate is not None
+            is_scaled = inputs.dtype == torch.uint8 and not (
+                keeps_types and (self._spec.loads_data or not self.input_shape)
+            )
+            given = without_added_axes(inputs / 255 if is_scaled else inputs, self._spec.sample_shape)
+        elif isinstance(inputs, Mapping | tuple | list):
+            given = self._form.split(inputs if isinstance(inputs, Mapping) else [inputs])[0]
+        else:
+            raise ValueError("this model takes a tensor: prepare the inputs as for training")
+        outputs: torch.Tensor = call_model(self.classifier, given)
+        return self._adjusted(logits_of(outputs)) if self._spec.classes else outputs
 
-    def predict(
-        self, inputs: torch.Tensor | str | Sequence[str], *, threshold: float | None = None, positive: str = ""
-    ) -> torch.Tensor:
-        """Each sample's index into `class_names`; without classes, the outputs."""
-        if self.class_names:
+    def predict(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> torch.Tensor:
+        """Each sample's index into `class_names`; without classes, the outputs. Several inputs are a tuple or dict."""
+        if self._spec.classes:
             return super().predict(inputs, threshold=threshold, positive=positive)
-        if threshold is not None or positive:
-            raise ValueError("a model with its own loss has no classes: leave out `threshold` and `positive`")
+        if not self.class_names and (threshold is not None or positive):
+            raise ValueError("this model with its own loss has no classes: leave out `threshold` and `positive`")
         with torch.no_grad():
-            return self.forward(inputs)
+            outputs = self.forward(inputs)
+        if not self.class_names:
+            return outputs
+        scores = scores_in(outputs)
+        if scores is None or max(2, scores[0].numel()) != len(self.class_names):
+            raise ValueError("the model's forward does not return its class scores: call `classifier` yourself")
+        logits = as_logits(scores, are_probabilities=self._spec.has_probabilities)
+        rule = Threshold.of(threshold, positive, self.class_names)
+        return torch.from_numpy(predicted_labels(finite(logits.numpy(force=True)), rule)).to(scores.device)
 
     def read(self, file: str | Path, *, text: str = "") -> torch.Tensor:
         """Images for a model of imported images; otherwise only an .npz whose `inputs` are ready for the model."""

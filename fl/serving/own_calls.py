@@ -4,33 +4,49 @@
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
 import numpy as np
 import torch
 from torch import nn
 
+from bflnode.fl.data.manifest import SEVERAL_INPUTS
 from bflnode.fl.models.architectures import MASKED_BIAS
 from bflnode.fl.models.inference import as_tensor, forward_in_batches, repeatable_torch
-from bflnode.fl.models.own_network import OwnClassifier, OwnModelError
+from bflnode.fl.models.own_batches import Arguments
+from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, without_added_axes
+from bflnode.fl.models.own_scores import as_logits, ends_in_probabilities, scores_in
 from bflnode.fl.tensors.bundles import unbundled
 from bflnode.fl.tensors.weights import Tensors
-from bflnode.fl.train.own_data import uniform_batches
+from bflnode.fl.train.own_data import evaluation_batches
 from bflnode.fl.train.own_site import OwnSite, Response, evaluate_model
 from bflnode.fl.train.prior import WithPrior, folded_tensors, with_prior
 
 from .program import ABOUT, EXAMPLES, Signature, exported_file
 
 
-def predict(site: OwnSite, tensors: Tensors, *, counts: Sequence[int]) -> Response:
-    """The outputs of the bundled `model` for the bundled `samples`."""
+def predict(site: OwnSite, tensors: Tensors, *, counts: Sequence[int], as_classes: bool = False) -> Response:
+    """The outputs of the bundled `model` for the bundled `samples`; with `as_classes`, one logit per class."""
     parts = unbundled(tensors)
     inputs = cast(Any, parts["samples"]["inputs"])
-    site.network = site.network.checked(inputs)
-    module = _module(site, parts["model"], counts).to(site.config.device)
+    _require_one_input(site)
+    site.network = site.network.checked(inputs, site.config.device)
+    module = _module(site, parts["model"], counts, as_classes=as_classes).to(site.config.device)
     with repeatable_torch(site.config.threads):
-        return {}, {"outputs": forward_in_batches(module, module, inputs)}
+        outputs = forward_in_batches(module, module, inputs)
+        if as_classes and site.network.head is None:
+            are_probabilities = ends_in_probabilities(module(as_tensor(inputs[:2]).to(site.config.device)))
+            outputs = as_logits(torch.from_numpy(outputs), are_probabilities=are_probabilities).numpy()
+    return {}, {"outputs": outputs}
+
+
+def _require_one_input(site: OwnSite) -> None:
+    """The requester may have had no samples, so only the site's data can tell."""
+    form = site.network.hooks.form
+    may_have_several = site.path is not None and (form.collate is not None or len(form.forward.names) > 1)
+    if form.forward.required > 1 or (may_have_several and isinstance(site.data("train").inputs[:1], Arguments)):
+        raise OwnModelError(SEVERAL_INPUTS)
 
 
 def assess(site: OwnSite, tensors: Tensors, *, counts: Sequence[int]) -> Response:
@@ -51,9 +67,9 @@ def _sample_losses(site: OwnSite, tensors: Tensors) -> Any:
     module = site.network.with_tensors(tensors).to(device).eval()
     assert module.own_objective is not None, "a model without a head has its own loss"
     losses = []
-    for inputs, targets in uniform_batches(site.data("test"), 1):
+    for _, batch in evaluation_batches(site.data("test"), 1, torch.device(device)):
         try:
-            loss = module.own_objective(module, as_tensor(inputs).to(device), torch.from_numpy(targets).to(device))
+            loss = module.own_objective(module, *batch)
         except (ValueError, RuntimeError, IndexError):
             return np.zeros(0, np.float32)
         losses.append(loss.item())
@@ -85,12 +101,15 @@ def state_dict(site: OwnSite, tensors: Tensors, *, counts: Sequence[int]) -> Res
 
 def export(site: OwnSite, tensors: Tensors, *, counts: Sequence[int], form: str, about: dict[str, Any]) -> Response:
     """A program's file, padded into an int64 array. `about["input_shape"]` is needed only at a site without data."""
+    _require_one_input(site)
     module: nn.Module = _module(site, tensors, counts)
     if site.path is None:
         example = torch.zeros((EXAMPLES, *about["input_shape"]))
     else:  # a program stores its example, so only the type and the shape of a real sample may be used
-        sample = as_tensor(site.data("train").inputs[:1])[0]
+        first = site.data("train").inputs[:1]
+        sample = (as_tensor(first) if isinstance(first, np.ndarray) else first)[0]
         example = sample.new_zeros((EXAMPLES, *sample.shape))
+    example = without_added_axes(example, site.network.sample_shape)
     kind, output = str(example.dtype).removeprefix("torch."), "outputs"
     about |= {"input": f"{kind} (samples, ...), as the recipe's model takes it", "input_shape": example.shape[1:]}
     if site.network.head is not None:
@@ -100,12 +119,16 @@ def export(site: OwnSite, tensors: Tensors, *, counts: Sequence[int], form: str,
     return {"size_bytes": len(content)}, {"file": np.frombuffer(content + bytes(-len(content) % 8), "<i8")}
 
 
-def _module(site: OwnSite, tensors: Tensors, counts: Sequence[int]) -> OwnClassifier | WithPrior:
+def _module(
+    site: OwnSite, tensors: Tensors, counts: Sequence[int], *, as_classes: bool = False
+) -> OwnClassifier | WithPrior:
     classifier = site.network.with_tensors(tensors)
-    classifier.register_forward_hook(_require_tensor)
+    classifier.register_forward_hook(lambda _, __, output: _one_tensor(output, as_classes=as_classes))
     return with_prior(classifier, counts) if counts else classifier
 
 
-def _require_tensor(_module: nn.Module, _inputs: object, output: object) -> None:
-    if not isinstance(output, torch.Tensor):
+def _one_tensor(output: object, *, as_classes: bool) -> torch.Tensor:
+    found = scores_in(output) if as_classes or isinstance(output, Mapping) else output
+    if not isinstance(found, torch.Tensor):
         raise OwnModelError(f"the model returns a {type(output).__name__}, not one tensor: use `bflnode.load_model`")
+    return found

@@ -9,6 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.class_rates import ClassRates
+from bflnode.fl.data.manifest import SEVERAL_INPUTS
 from bflnode.fl.data.samples import DatasetError, as_float, read_npz
 from bflnode.fl.loaders.datasets import PREDICTION_INPUTS
 from bflnode.fl.recipes.installation import RecipeConfig, RecipeError
@@ -76,13 +77,15 @@ class OwnModel:
             raise RecipeError("the model's test results are malformed: try it with `bflnode recipe check`") from error
         return replace(found, metrics=metrics | found.metrics)
 
-    def outputs(self, inputs: NDArray[Any]) -> NDArray[Any]:
-        """The module's output for each sample."""
+    def outputs(self, inputs: NDArray[Any], *, as_classes: bool = False) -> NDArray[Any]:
+        """The module's output for each sample; with `as_classes`, as one logit per class."""
+        self.require_one_input()
         step, parts = max(1, MAX_INPUT_VALUES // inputs[0].size), []
         for start in range(0, len(inputs), step):
             batch = inputs[start : start + step]
             samples = {"inputs": batch if batch.dtype == np.int64 else as_float(batch)}
-            found = self._call("predict", bundled({"model": self.tensors, "samples": samples}))[1].get("outputs")
+            sent = bundled({"model": self.tensors, "samples": samples})
+            found = self._call("predict", sent, as_classes=as_classes)[1].get("outputs")
             if found is None or found.shape[:1] != batch.shape[:1]:
                 raise RecipeError("the model does not return one output for each sample: use `bflnode.load_model`")
             parts.append(found)
@@ -90,8 +93,8 @@ class OwnModel:
 
     def logits(self, inputs: NDArray[Any]) -> Outputs:
         """A classifier's outputs, made finite as for a built-in one."""
-        found, module = self.outputs(inputs), self.run.learner.spec.module
-        if module is None or found.shape[1:] != (module.classes,):
+        found, module = self.outputs(inputs, as_classes=True), self.run.learner.spec.module
+        if module is None or found.shape[1:] != (module.classes or module.scores,):
             raise RecipeError("the model does not return a logit for each class: try it with `bflnode recipe check`")
         return np.asarray(np.nan_to_num(found, nan=0.0), dtype=np.float64)
 
@@ -113,6 +116,7 @@ class OwnModel:
             from safetensors.numpy import save
 
             return save(dict(self._call("state_dict", self.tensors)[1]))
+        self.require_one_input()
         if self.run.path is None and not about["input_shape"]:
             raise RecipeError("the recipe states no INPUT_SHAPE: export at a site with data, or as a state-dict")
         response, arrays = self._call("export", self.tensors, form=form, about=about)
@@ -120,10 +124,17 @@ class OwnModel:
             raise RecipeError(f"the recipe returned no file: see {self.run.learner.installation.log}")
         return arrays["file"].tobytes()[: response["size_bytes"]]
 
+    def require_one_input(self) -> None:
+        """Refuse a model whose input is not one tensor."""
+        if (module := self.run.learner.spec.module) is not None and module.has_several_inputs:
+            raise RecipeError(SEVERAL_INPUTS)
+
     def _call(self, name: str, tensors: Tensors, **arguments: object) -> tuple[dict[str, Any], Tensors]:
         run, function = self.run, f"{__package__}.own_calls:{name}"
         installation = run.learner.installation
-        return run_on_module(installation, function, run.config, run.path, tensors, counts=self._prior, **arguments)
+        # An export runs on the CPU, so a model's global `device` must not find a GPU.
+        config = replace(run.config, device="cpu") if name == "export" else run.config
+        return run_on_module(installation, function, config, run.path, tensors, counts=self._prior, **arguments)
 
 
 def read_model_inputs(path: Path) -> Unlabelled:

@@ -18,11 +18,14 @@ from bflnode.fl.data.samples import DatasetError, Inputs, LabelledData, Shard
 from bflnode.fl.methods.method import Local, MethodError
 from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.models.networks import interpolated
+from bflnode.fl.models.own_batches import BatchForm
 from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwork
+from bflnode.fl.models.own_optimiser import TaskProgress
 from bflnode.fl.recipes.in_process import running
 from bflnode.fl.recipes.runner.adapter import Config, seed_all
 from bflnode.fl.recipes.runner.native import metric_numbers, with_settings
 from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.support.devices import Batching, batching, current_batching
 from bflnode.fl.train.fitting import TrainingError
 from bflnode.fl.train.interpolation import share_of_training
 from bflnode.fl.train.own_classes import with_model_labels
@@ -44,6 +47,7 @@ class LoadedModule:
     settings: Mapping[str, Any]
     network: OwnNetwork
     _labelled: dict[tuple[Path, str], LazyData] = field(default_factory=dict)
+    bounds_batches: bool = False
 
     @property
     def loads_data(self) -> bool:
@@ -67,21 +71,24 @@ class LoadedModule:
     def read(self, paths: Sequence[Path], split: str) -> LabelledData:
         """One split of several datasets together."""
         parts = [self.labelled(path, split) for path in paths]
-        inputs = LazyInputs(ConcatDataset([_Pairs(self.dataset(path, split)) for path in paths]))
-        return LazyData(cast(Inputs, inputs), np.concatenate([part.labels for part in parts]), parts[0].class_names)
+        form = self.network.hooks.form
+        inputs = LazyInputs(ConcatDataset([_Samples(self.dataset(path, split), form) for path in paths]), form)
+        labels = np.concatenate([part.labels for part in parts])
+        inputs.labels = None if self.network.head is None else labels
+        return LazyData(cast(Inputs, inputs), labels, parts[0].class_names)
 
 
-class _Pairs(Dataset[Any]):
-    """Any result of `load_data` as a plain dataset of pairs."""
+class _Samples(Dataset[Any]):
+    """Any result of `load_data` as a plain dataset."""
 
-    def __init__(self, dataset: Any) -> None:
-        self._inputs = LazyInputs(dataset)
+    def __init__(self, dataset: Any, form: BatchForm) -> None:
+        self._inputs = LazyInputs(dataset, form)
 
     def __len__(self) -> int:
         return len(self._inputs)
 
     def __getitem__(self, index: int) -> Any:
-        return self._inputs.pair(index)
+        return self._inputs.sample(index)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -135,11 +142,13 @@ class ModulePlayer(Player):
     def play_all(self, jobs: Sequence[ClientJob]) -> list[ClientResult]:
         """Play the jobs in turn; also raises `RecipeError`."""
         module, play = self._population.module, super().play_all
-        with running(module.code, *EXPLAINED_ERRORS), repeatable_torch(1):
+        limits = Batching(jobs[0].config.batch_size) if jobs and module.bounds_batches else current_batching()
+        with running(module.code, *EXPLAINED_ERRORS), repeatable_torch(1), batching(limits):
             return [self._play_with_loss(job) if module.network.head is None else play([job])[0] for job in jobs]
 
-    def _architecture(self, _job: ClientJob, /) -> OwnNetwork:
-        return self._population.module.network
+    def _architecture(self, job: ClientJob, /) -> OwnNetwork:
+        module = self._population.module
+        return replace(module.network, progress=TaskProgress(job.round, job.rounds, job.config.epochs, module.settings))
 
     def _seed(self, job: ClientJob, /) -> None:
         seed_all(job.config.seed)

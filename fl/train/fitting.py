@@ -6,7 +6,8 @@ Importing this imports torch.
     together([work, ...]):  work --Fit--> fit_all --losses--> work --Fit--> ... --> its result
 """
 
-from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import compress
 from math import isfinite
@@ -18,11 +19,13 @@ from numpy.typing import NDArray
 from torch import nn
 
 from bflnode.fl.data.samples import Inputs, LabelledData, as_float
-from bflnode.fl.models.inference import as_tensor
+from bflnode.fl.models.batches import Tree, load_batches, mixed_precision
 from bflnode.fl.models.networks import laid_out_for_training
+from bflnode.fl.models.own_network import OwnClassifier
+from bflnode.fl.models.own_optimiser import OptimiserConfig, OwnOptimiser
 
 from .augmentation import shift_images
-from .batch_norm import recalibrate, set_training_mode
+from .batch_norm import recalibrate_on, set_training_mode
 from .optimisers import Adam, GradientDescent, Optimiser
 from .prior import WithPrior
 from .stacked import Stack, dense_parameters, slopes
@@ -351,38 +354,59 @@ class _Course:
 
 
 def _fit_alone(one: Fit) -> tuple[Losses, bool]:
-    """Train any module; also returns whether that has changed it."""
+    """Train any module; with `otherwise`, also returns whether that has changed it."""
     module, device = one.module, one.device
-    before = [parameter.detach().clone() for parameter in one.trained]
+    before = [parameter.detach().clone() for parameter in one.trained] if one.otherwise else []
     random = np.random.default_rng(one.config.seed)
     layers = list(module.modules())
-
-    def objective(batch: NDArray[np.int64], *, shifts_images: bool = False) -> torch.Tensor:
-        inputs, labels = one.data.batch(batch)
-        if shifts_images:
-            inputs = shift_images(as_float(inputs), random)
-        return one.objective(module, as_tensor(inputs).to(device), torch.from_numpy(labels).to(device))
-
     course = _Course(one, min(one.config.batch_size, len(one.data)))
+    sizes = course.sizes.tolist()
+
+    def order() -> Iterator[NDArray[np.int64]]:
+        while course.left:
+            yield from (places[:size] for places, size in zip(course.take(len(sizes)), sizes, strict=True))
+
+    def shifted(batch: Tree) -> Tree:
+        return torch.from_numpy(shift_images(as_float(batch[0].numpy()), random).copy()), batch[1]
+
+    def objective(batch: Tree) -> torch.Tensor:
+        return one.objective(module, *batch)
+
     # The distance from an anchor in another memory layout would take half as long as the rest of a step.
     anchors = [one.objective.anchor] if isinstance(one.objective, Near) else []
     with laid_out_for_training(nn.ModuleList([module, *anchors]), one.data.input_shape[1:]):
-        optimiser = _new_optimiser(one.trained, one.config)
-        while course.left:
+        with _round_optimiser(one, len(sizes)) as optimiser:
             losses: list[torch.Tensor] = []
-            order = course.take(len(course.sizes))
-            for places, size in zip(order, course.sizes.tolist(), strict=True):
-                batch = places[:size]
+            for batch in load_batches(one.data, order(), device, shifted if one.config.shifts_images else None):
+                size = sizes[len(losses)]
                 if not losses or size == 1 or not all(layer.training for layer in layers):
                     set_training_mode(module, size)  # slow beside a small model's step
                 optimiser.zero_grad()
-                loss = objective(batch, shifts_images=one.config.shifts_images)
+                with mixed_precision(device):
+                    loss = objective(batch)
                 loss.backward()  # type: ignore[no-untyped-call]  # torch leaves Tensor.backward unannotated
                 optimiser.step()
                 losses.append(loss.detach())
-            course.add(torch.stack(losses).double().cpu().numpy())
-        recalibrate(module, objective, len(one.data), one.config.batch_size, one.config.seed)
+                if len(losses) == len(sizes):
+                    course.add(torch.stack(losses).double().cpu().numpy())
+                    losses.clear()
+        recalibrate_on(module, objective, one.data, one.config.batch_size, one.config.seed)
     return tuple(course.losses), not all(map(torch.equal, before, one.trained))
+
+
+@contextmanager
+def _round_optimiser(one: Fit, epoch_steps: int) -> Iterator[Optimiser | OwnOptimiser]:
+    """The user's optimiser, or else the built-in one."""
+    own = next((part for part in one.module.modules() if isinstance(part, OwnClassifier)), None)
+    if own is None or not own.hooks.names:
+        yield _new_optimiser(one.trained, one.config)
+        return
+    config = OptimiserConfig(own.progress, one.config.learning_rate, one.config.epochs * epoch_steps)
+    optimiser = own.start_round(one.trained, config, epoch_steps)
+    if not optimiser.optimisers:
+        optimiser.fallback = _new_optimiser(one.trained, one.config)
+    yield optimiser
+    optimiser.release()
 
 
 @torch.inference_mode()

@@ -119,4 +119,4 @@ def _in_memory_order(tensors: list[torch.Tensor], parameters: Sequence[torch.Ten
 def _moved(parameters: Sequence[torch.Tensor]) -> tuple[list[torch.Tensor], list[torch.Tensor]]:
     """The parameters that have a gradient, and their gradients."""
     pairs = [(parameter, parameter.grad) for parameter in parameters if parameter.grad is not None]
-    return [parameter for parameter, _ in pairs], [gradient for _, gradient in pairs]
+    return [parameter for parameter, _ in pairs], [one.to_dense() if one.is_sparse else one for _, one in pairs]

@@ -8,6 +8,8 @@ import numpy as np
 import torch
 from torch.utils.data import ConcatDataset, Dataset, Subset
 
+from bflnode.fl.data.samples import numbered_classes
+from bflnode.fl.models.own_batches import TARGET_NAMES
 from bflnode.fl.models.own_network import OwnModelError, OwnNetwork
 
 from .own_data import LazyInputs
@@ -31,10 +33,18 @@ def with_model_labels(dataset: Any, network: OwnNetwork) -> Any:
     return dataset
 
 
+def with_class_names(dataset: Any, names: tuple[str, ...], network: OwnNetwork) -> Any:
+    """Stored samples whose labels index `names`, with labels that index the model's classes instead."""
+    if not network.label_names or names in (network.label_names, numbered_classes(len(names))):
+        return dataset
+    return RenumberedDataset(dataset, list(names), _model_numbers(list(names), network), is_last=True)
+
+
 class RenumberedDataset(Dataset[Any]):
     """Hides the original's attributes, such as `targets`, which have the old numbers."""
 
-    def __init__(self, dataset: Any, names: list[str], numbers: Mapping[str, int]) -> None:
+    def __init__(self, dataset: Any, names: list[str], numbers: Mapping[str, int], *, is_last: bool = False) -> None:
+        self._is_last = is_last
         self._dataset, self._names, self._numbers = dataset, names, numbers
 
     def __len__(self) -> int:
@@ -43,8 +53,13 @@ class RenumberedDataset(Dataset[Any]):
     def __getitem__(self, index: int) -> Any:
         item = self._dataset[index]
         if isinstance(item, Mapping):
-            return {**item, "label": self._renumbered(item["label"])}
-        return item[0], self._renumbered(item[1]), *item[2:]
+            return {key: self._renumbered(one) if key in TARGET_NAMES else one for key, one in item.items()}
+        if self._is_last:
+            return *item[:-1], self._renumbered(item[-1])
+        places = [place for place, one in enumerate(item) if place and _is_number(one)] or [1]
+        if len(places) > 1:
+            raise OwnModelError(f"several items of a sample could be its label: return a dict with `label`, {_OPT_OUT}")
+        return tuple(self._renumbered(one) if place in places else one for place, one in enumerate(item))
 
     def _renumbered(self, label: Any) -> Any:
         """An unknown class is refused only here, because a `Subset` may leave it out."""
@@ -61,9 +76,13 @@ class RenumberedDataset(Dataset[Any]):
         return self._numbers[name] if isinstance(label, int) else np.full_like(label, self._numbers[name])
 
 
+def _is_number(value: Any) -> bool:
+    return isinstance(value, int) or getattr(value, "shape", None) in ((), (1,))
+
+
 def _by_name(dataset: Any, network: OwnNetwork) -> Any:
     names = _class_names(dataset)
-    if not names or (network.head is None and _has_masks(dataset)):
+    if not names or (network.head is None and _has_masks(dataset, network)):
         return dataset
     numbers = _model_numbers(names, network)
     positions = {name: position for position, name in enumerate(names)}
@@ -86,9 +105,12 @@ def _class_names(dataset: Any) -> list[str]:
     return list(map(str, names)) if all(isinstance(name, str) for name in names) else []
 
 
-def _has_masks(dataset: Any) -> bool:
+def _has_masks(dataset: Any, network: OwnNetwork) -> bool:
     """The `classes` of a segmentation describe pixels, whose numbers are stored in the files."""
-    return not hasattr(dataset, "class_to_idx") and LazyInputs(dataset).pair(0)[1].size > 1
+    if hasattr(dataset, "class_to_idx"):
+        return False
+    target = LazyInputs(dataset, network.hooks.form).target(0)
+    return target is None or target.size > 1
 
 
 def _model_numbers(names: list[str], network: OwnNetwork) -> dict[str, int]:

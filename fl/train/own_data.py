@@ -8,52 +8,83 @@ from typing import Any, cast
 import numpy as np
 import torch
 from numpy.typing import NDArray
-from torch.utils.data import DataLoader, IterableDataset, StackDataset, TensorDataset
+from torch.utils.data import DataLoader, IterableDataset, StackDataset, Subset, TensorDataset, default_collate
 
-from bflnode.fl.data.samples import Inputs, LabelledData, Labels
+from bflnode.fl.data.class_names import number_of
+from bflnode.fl.data.samples import Inputs, LabelledData, Labels, numbered_classes
+from bflnode.fl.models.batches import Tree, in_order, load_batches, map_tensors, to_device
 from bflnode.fl.models.inference import as_tensor
-from bflnode.fl.models.own_network import OwnModelError, OwnNetwork
+from bflnode.fl.models.own_batches import Arguments, BatchForm, tree_text
+from bflnode.fl.models.own_hooks import USER_ERRORS
+from bflnode.fl.models.own_network import OwnModelError, OwnNetwork, without_added_axes
 
 Pair = tuple[NDArray[Any], NDArray[Any]]
 """An input and its target, or a batch of each."""
+
+_CHANGING_LABEL = "a sample's label changes between reads: keep it fixed, or define loss"
 
 
 class LazyInputs:
     """A dataset's inputs, indexed like an array. Each access reads the samples again, with new augmentation.
 
     Attributes:
-        shape: the number of samples, and the shape of the first.
+        shape: the number of samples, and for pairs the shape of the first input.
+        has_pairs: whether each sample is one input and one target, which bflnode converts and stacks as arrays. Any
+            other sample is a tree that keeps its types, except that float64 becomes float32.
+        labels: a classifier's, once they are collected.
     """
 
-    def __init__(self, dataset: Any) -> None:
+    def __init__(self, dataset: Any, form: BatchForm | None = None) -> None:
         if isinstance(dataset, DataLoader | IterableDataset | Mapping) or not hasattr(dataset, "__len__"):
             raise OwnModelError(
-                f"load_data returns a {type(dataset).__name__}: return a Dataset of (input, label) with a length and "
+                f"load_data returns a {type(dataset).__name__}: return a Dataset with a length and "
                 "an index, because bflnode draws the batches"
             )
-        is_columns = isinstance(dataset, tuple) and len(dataset) == 2 and hasattr(dataset[0], "shape")
-        if is_columns and len(dataset[0]) != len(dataset[1]):
-            raise OwnModelError(f"load_data returns {len(dataset[0])} inputs and {len(dataset[1])} labels: pair them")
+        is_columns = isinstance(dataset, tuple) and len(dataset) > 0 and hasattr(dataset[0], "shape")
+        if is_columns and (others := set(map(len, dataset)) - {len(dataset[0])}):
+            raise OwnModelError(f"load_data returns {len(dataset[0])} inputs and {min(others)} labels: pair them")
         self._dataset = StackDataset(*dataset) if is_columns else dataset
         if not len(self._dataset):
             raise OwnModelError("load_data returns no samples: both splits need at least one")
-        self.shape: tuple[int, ...] = (len(self._dataset), *self.pair(0)[0].shape)
+        self.form, first = form or BatchForm(), self._dataset[0]
+        self.has_pairs = _is_pair(first, self.form)
+        self.labels: Labels | None = None
+        self.shape: tuple[int, ...] = (len(self._dataset), *(_pair(first, 0)[0].shape if self.has_pairs else ()))
 
     def __len__(self) -> int:
         return self.shape[0]
 
-    def __getitem__(self, indices: slice | NDArray[np.int64]) -> NDArray[Any]:
+    def __getitem__(self, indices: slice | NDArray[np.int64]) -> Tree:
         chosen = range(len(self))[indices] if isinstance(indices, slice) else indices.tolist()
-        return _stacked([self.pair(index)[0] for index in chosen])
+        if self.has_pairs:
+            return _stacked([self.pair(index)[0] for index in chosen])
+        inputs, targets = self.form.split(self.collated(chosen))
+        return inputs if self.labels is None else _aligned(inputs, targets, self.labels[indices])
+
+    def sample(self, index: int) -> Any:
+        """One sample as the dataset gives it."""
+        return self._dataset[index]
 
     def pair(self, index: int) -> Pair:
         """One sample. Floats become float32, and integers int64, except uint8 inputs, which are pixels."""
-        item = self._dataset[index]
-        if isinstance(item, Mapping) and {"image", "label"} <= item.keys():  # MONAI's convention
-            item = item["image"], item["label"]
-        if not isinstance(item, tuple | list) or len(item) != 2:
-            raise OwnModelError(f"sample {index} is a {type(item).__name__}, not a pair: return (input, label)")
-        return _array(item[0], "input", index), _array(item[1], "label", index)
+        return _pair(self._dataset[index], index)
+
+    def collated(self, indices: Sequence[int]) -> Tree:
+        """The batch of these samples; raises `OwnModelError`."""
+        samples, collate = [self._dataset[index] for index in indices], self.form.collate
+        try:
+            batch = collate(samples) if collate else default_collate([_with_arrays(one) for one in samples])
+        except USER_ERRORS as error:
+            advice = "correct collate" if collate else "return tensors of one shape, or define collate(samples)"
+            raise OwnModelError(f"the samples cannot be batched ({error}): {advice}") from error
+        return map_tensors(lambda one: one.float() if one.dtype == torch.float64 else one, batch)
+
+    def target(self, index: int) -> NDArray[Any] | None:
+        """One sample's target; None unless it is one tensor."""
+        if self.has_pairs:
+            return self.pair(index)[1]
+        targets = self.form.split(self.collated([index]))[1]
+        return _array(targets, "label", index) if isinstance(targets, torch.Tensor) else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,27 +99,56 @@ class LazyData(LabelledData):
         """The shape of the first input."""
         return self.inputs.shape[1:]
 
-    def batch(self, indices: NDArray[np.int64]) -> Pair:
-        """Read each sample once, so that an input and its mask get the same augmentation."""
-        inputs, targets = zip(*map(cast(LazyInputs, self.inputs).pair, indices.tolist()), strict=True)
+    def batch(self, indices: NDArray[np.int64]) -> tuple[Tree, Tree]:
+        """Read each sample once, so that an input and its mask get the same augmentation.
+
+        For the user's own step, the whole batch takes the place of the inputs.
+        """
+        samples = cast(LazyInputs, self.inputs)
+        if not samples.has_pairs and self.classes > 1:
+            return samples[indices], self.labels[indices]
+        if not samples.has_pairs:
+            batch = samples.collated(indices.tolist())
+            return (batch, None) if samples.form.is_whole else samples.form.split(batch)
+        inputs, targets = zip(*map(samples.pair, indices.tolist()), strict=True)
         if self.classes == 1:
             return _stacked(inputs), _stacked(targets)
         if not np.array_equal(np.concatenate(targets, axis=None), self.labels[indices]):
-            raise OwnModelError("a sample's label changes between reads: keep it fixed, or define loss")
+            raise OwnModelError(_CHANGING_LABEL)
         return _stacked(inputs), self.labels[indices]
 
 
 def lazy_data(dataset: Any, network: OwnNetwork) -> LazyData:
     """The result of `load_data`. For a classifier, one pass collects the labels; raises `OwnModelError`."""
-    inputs = LazyInputs(dataset)
-    labels = np.zeros(len(inputs), np.int64) if network.head is None else _labels(inputs, network.classes)
-    return LazyData(cast(Inputs, inputs), labels, _numbered(network))
+    if network.head is None:
+        return unlabelled_data(dataset, network.hooks.form)
+    inputs = LazyInputs(dataset, network.hooks.form)
+    listed = listed_labels(dataset) if inputs.has_pairs else None
+    inputs.labels = _labels(inputs, network.classes) if listed is None else listed
+    _require_class(int(inputs.labels.max()), int(inputs.labels.argmax()), network.classes)
+    return LazyData(cast(Inputs, inputs), inputs.labels, _numbered(network))
+
+
+def unlabelled_data(dataset: Any, form: BatchForm) -> LazyData:
+    """A dataset whose batches have its own targets."""
+    inputs = LazyInputs(dataset, form)
+    return LazyData(cast(Inputs, inputs), np.zeros(len(inputs), np.int64), numbered_classes(1))
+
+
+def listed_labels(dataset: Any) -> Labels | None:
+    """The labels of torchvision's `ImageFolder`, without decoding its files; None for any other dataset."""
+    if type(dataset) is Subset:
+        labels = listed_labels(dataset.dataset)
+        return None if labels is None else labels[np.asarray(dataset.indices)]
+    if type(dataset).__module__ != "torchvision.datasets.folder" or dataset.target_transform is not None:
+        return None
+    return np.array([label for _, label in dataset.samples], np.int64)
 
 
 def imported_data(data: LabelledData, network: OwnNetwork) -> LabelledData:
     """Imported samples with all of the network's classes, of which a site may lack some; raises `OwnModelError`."""
     if network.head is None:
-        return data
+        return _by_class_name(data, network.label_names)
     if data.targets is not None:
         raise OwnModelError("the dataset has a numeric target, not classes: define loss(outputs, targets)")
     if len(data):
@@ -96,10 +156,48 @@ def imported_data(data: LabelledData, network: OwnNetwork) -> LabelledData:
     return replace(data, class_names=_numbered(network))
 
 
-def as_dataset(data: LabelledData) -> TensorDataset:
+def as_dataset(data: LabelledData, sample_shape: tuple[int, ...] = ()) -> TensorDataset:
     """Imported samples as the model and its loss get them."""
     inputs, targets = data.batch(np.arange(len(data)))
-    return TensorDataset(as_tensor(inputs), torch.from_numpy(targets))
+    return TensorDataset(without_added_axes(as_tensor(inputs), sample_shape), torch.from_numpy(targets))
+
+
+def first_input(data: LabelledData) -> bytes:
+    """The values of the first sample's inputs, to compare reads."""
+    if isinstance(inputs := data.inputs[:1], np.ndarray):
+        return inputs.tobytes()
+    tensors: list[torch.Tensor] = []
+    map_tensors(tensors.append, inputs)
+    return b"".join(one.to_dense().double().numpy(force=True).tobytes() for one in tensors)
+
+
+def evaluation_batches(data: LabelledData, size: int, device: torch.device) -> Iterator[tuple[int, Tree]]:
+    """All samples in order, as batches on the device with their sizes. Whole test images may differ in shape."""
+    if not isinstance(data.inputs, LazyInputs) or data.inputs.form.collate is not None:
+        order = in_order(len(data), size)
+        yield from zip(map(len, order), load_batches(data, order, device), strict=True)
+        return
+    singles = load_batches(data, in_order(len(data), 1), torch.device("cpu"))
+    for _, alike in groupby(singles, tree_text):
+        while chosen := list(islice(alike, size)):
+            yield len(chosen), to_device(_concatenated(chosen), device)
+
+
+def _concatenated(batches: Sequence[Tree]) -> Tree:
+    """Batches of the default `collate` as one."""
+    first = batches[0]
+    if isinstance(first, torch.Tensor):
+        return torch.cat(list(batches))
+    if isinstance(first, Arguments):
+        return Arguments(*_concatenated([(one.positional, one.named) for one in batches]))
+    if isinstance(first, Mapping):
+        return cast(Any, type(first))({name: _concatenated([one[name] for one in batches]) for name in first})
+    if not isinstance(first, tuple | list) or not first:
+        return first
+    if isinstance(first[0], str | bytes):
+        return [text for one in batches for text in one]
+    items = [_concatenated(parts) for parts in zip(*batches, strict=True)]
+    return type(first)(*items) if hasattr(first, "_fields") else type(first)(items)
 
 
 def uniform_batches(data: LabelledData, size: int) -> Iterator[Pair]:
@@ -122,8 +220,15 @@ def _numbered(network: OwnNetwork) -> tuple[str, ...]:
 def _labels(inputs: LazyInputs, classes: int) -> Labels:
     labels = np.empty(len(inputs), np.int64)
     for index in range(len(inputs)):
-        sample, label = inputs.pair(index)
-        _require_same_shape(sample.shape, inputs.shape[1:])
+        label: NDArray[Any] | None
+        if inputs.has_pairs:
+            sample, label = inputs.pair(index)
+            _require_same_shape(sample.shape, inputs.shape[1:])
+        elif (label := inputs.target(index)) is None:
+            raise OwnModelError(
+                f"sample {index} has no class number: return (input, label) or a dict with `labels`, or define "
+                "loss(outputs, targets) or step(model, batch)"
+            )
         if label.size != 1 or label.item() % 1:
             raise OwnModelError(
                 f"the label of sample {index} is {label.dtype} of shape {label.shape}: give one class number, or for "
@@ -132,6 +237,66 @@ def _labels(inputs: LazyInputs, classes: int) -> Labels:
         _require_class(int(label.item()), index, classes)
         labels[index] = label.item()
     return labels
+
+
+def _by_class_name(data: LabelledData, names: tuple[str, ...]) -> LabelledData:
+    """Labels that index `names`. Those of a dataset without class names already do."""
+    if not names or data.targets is not None or data.class_names == names:
+        return data
+    numbers = [number_of(name, names) for name in data.class_names]
+    unknown = [data.class_names[label] for label in np.unique(data.labels) if numbers[label] is None]
+    if unknown and data.class_names == numbered_classes(data.classes):
+        return data
+    if unknown:
+        raise OwnModelError(
+            f"the dataset has the class {unknown[0]!r}, but the task has {list(names)}: rename or remove that class, "
+            "or publish the task with the classes of all sites"
+        )
+    return replace(data, labels=np.array([one or 0 for one in numbers], np.int64)[data.labels], class_names=names)
+
+
+def _as_items(sample: Any) -> Any:
+    is_monai = isinstance(sample, Mapping) and {"image", "label"} <= sample.keys()
+    return (sample["image"], sample["label"]) if is_monai else sample
+
+
+def _is_pair(sample: Any, form: BatchForm) -> bool:
+    if form.collate is not None or form.is_whole or form.forward.required > 1:
+        return False
+    items = _as_items(sample)
+    is_two = isinstance(items, tuple | list) and len(items) == 2
+    return is_two and not any(isinstance(one, tuple | Mapping) for one in items)
+
+
+def _pair(sample: Any, index: int) -> Pair:
+    items = _as_items(sample)
+    if not isinstance(items, tuple | list) or len(items) != 2:
+        raise OwnModelError(f"sample {index} is a {type(sample).__name__}, not a pair: return (input, label)")
+    return _array(items[0], "input", index), _array(items[1], "label", index)
+
+
+def _with_arrays(sample: Any) -> Any:
+    """A tokeniser's lists of numbers as arrays: torch would make a batch of each position."""
+
+    def converted(part: Any) -> Any:
+        is_numbers = isinstance(part, list) and part and isinstance(part[0], int | float)
+        return np.array(part) if is_numbers or isinstance(part, np.ndarray) else _with_arrays(part)
+
+    if isinstance(sample, Mapping):
+        return {name: converted(part) for name, part in sample.items()}
+    return tuple(map(converted, sample)) if type(sample) in (tuple, list) else sample
+
+
+def _aligned(inputs: Tree, targets: torch.Tensor, labels: Labels) -> Tree:
+    """Inputs whose outputs fit the labels. `collate` may sort a batch, as packed sequences need it."""
+    found = targets.numpy(force=True).ravel()
+    if np.array_equal(found, labels):
+        return inputs
+    if not np.array_equal(np.sort(found), np.sort(labels)):
+        raise OwnModelError(_CHANGING_LABEL)
+    rows = np.empty_like(labels)
+    rows[np.argsort(labels, kind="stable")] = np.argsort(found, kind="stable")
+    return replace(inputs if isinstance(inputs, Arguments) else Arguments((inputs,), {}), rows=torch.from_numpy(rows))
 
 
 def _require_class(label: int, index: int, classes: int) -> None:
@@ -144,7 +309,7 @@ def _require_class(label: int, index: int, classes: int) -> None:
 
 def _require_same_shape(shape: tuple[int, ...], first: tuple[int, ...]) -> None:
     if shape != first:
-        raise OwnModelError(f"samples have the shapes {first} and {shape}: crop, pad or resize them in load_data")
+        raise OwnModelError(f"samples have the shapes {first} and {shape}: crop, pad or resize them, or define collate")
 
 
 def _stacked(arrays: Sequence[NDArray[Any]]) -> NDArray[Any]:

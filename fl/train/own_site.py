@@ -4,21 +4,26 @@ They only unpack arguments and pack results. Training is that of `site_round`. I
 """
 
 from contextlib import ExitStack
-from dataclasses import asdict
+from dataclasses import asdict, dataclass, replace
 from math import nan
 from pathlib import Path
 from typing import Any, Protocol, cast
 
 import numpy as np
 import torch
+from numpy.typing import NDArray
 from torch import nn
 
 from bflnode.fl.data.samples import LabelledData, read_npz
 from bflnode.fl.models.architectures import MASKED_BIAS
-from bflnode.fl.models.inference import as_tensor, inference_batch, repeatable_torch, representations
+from bflnode.fl.models.batches import mixed_precision
+from bflnode.fl.models.inference import finite, inference_batch, repeatable_torch, representations
+from bflnode.fl.models.own_batches import BatchForm
 from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwork
-from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation
+from bflnode.fl.models.own_scores import ClassScores, as_logits, class_labels, scores_in
+from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluation_of
 from bflnode.fl.scoring.metrics import Metrics, metrics_of
+from bflnode.fl.support.devices import FIXED_BATCHING, batching
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import Tensors, parse
 
@@ -26,13 +31,16 @@ from .clipping import bounded
 from .fitting import TrainingConfig, together
 from .interpolation import between
 from .local import measure, measured_round
-from .own_data import lazy_data, uniform_batches
+from .own_data import evaluation_batches, lazy_data
 from .personal import MovingAverage
 from .prior import with_prior
 from .settings import SiteTraining
 from .site_round import SiteRound
 
 Response = tuple[dict[str, Any], Tensors]
+
+MAX_LOGGED, MAX_LOGGED_NAME = 31, 64
+"""Within the limits for a recipe's metrics."""
 
 
 class OwnSite(Protocol):
@@ -115,8 +123,9 @@ def evaluate_model(site: OwnSite, tensors: Tensors, *, has_prior: bool = False) 
     with repeatable_torch(site.config.threads):
         metrics = _own_metrics(site, module, has_prior) if site.has_evaluate else {}
         if site.network.head is None:
-            loss = metrics["loss"] if "loss" in metrics else mean_loss(module, test)
-            return {"metrics": metrics | {"loss": loss}, "samples": len(test)}, {}
+            if "loss" not in metrics or site.network.scores:
+                metrics = own_loss_pass(module, test, site.network.scores).metrics() | metrics
+            return {"metrics": metrics, "samples": len(test)}, {}
         report = _report(measure(with_prior(module, site.data("train").histogram()) if has_prior else module, test))
     return report | {"metrics": metrics | report["metrics"]}, {}
 
@@ -126,9 +135,11 @@ def validation_loss(site: OwnSite, tensors: Tensors, *, worst: float = MAX_SAMPL
     arrays = read_npz(cast(Path, site.path), ("x_test", "y_test", "targets_test"))
     if not {"x_test", "y_test"} <= arrays.keys():
         raise OwnModelError("the validation set lacks x_test or y_test: save the model's inputs and labels so")
-    data = lazy_data((arrays["x_test"], arrays.get("targets_test", arrays["y_test"])), site.network)
+    hooks = replace(site.network.hooks, form=BatchForm())  # the arrays are batches already
+    pairs = arrays["x_test"], arrays.get("targets_test", arrays["y_test"])
+    data = lazy_data(pairs, replace(site.network, hooks=hooks))
     module = site.network.with_tensors(tensors)
-    with repeatable_torch(threads=1):
+    with repeatable_torch(threads=1), batching(FIXED_BATCHING):
         loss = mean_loss(module, data) if site.network.head is None else measure(module, data, worst).loss
     return {"metrics": {"loss": loss}}, {}
 
@@ -141,21 +152,51 @@ def count_classes(site: OwnSite, _: Tensors) -> Response:
 def embed(site: OwnSite, tensors: Tensors) -> Response:
     """The embeddings of the bundled `probe`'s `inputs` under the bundled `model`."""
     parts = unbundled(tensors)
-    with repeatable_torch(threads=1):
+    with repeatable_torch(threads=1), batching(FIXED_BATCHING):
         found = representations(site.network.with_tensors(parts["model"]), cast(Any, parts["probe"]["inputs"]))
     return {}, {"embeddings": found}
 
 
+@dataclass(frozen=True, slots=True)
+class OwnLossPass:
+    """The mean of the user's own loss, and for a classifier the samples' logits and labels."""
+
+    loss: float
+    scored: tuple[NDArray[np.float32], NDArray[np.int64]] | None = None
+
+    def metrics(self) -> Metrics:
+        """The loss, and a classifier's accuracy and AUC."""
+        evaluation = evaluation_of(finite(self.scored[0]), self.scored[1]) if self.scored else None
+        return metrics_of(evaluation) | {"loss": self.loss}
+
+
 def mean_loss(module: OwnClassifier, data: LabelledData) -> float:
-    """The user's own loss, averaged over batches whose size does not depend on the task."""
+    """The user's own loss, averaged over batches."""
+    return own_loss_pass(module, data, None).loss
+
+
+def own_loss_pass(module: OwnClassifier, data: LabelledData, scores: ClassScores | None) -> OwnLossPass:
+    """Run the user's own loss on all samples in evaluation mode, and collect any class scores on the way."""
     assert module.own_objective is not None, "a classifier has an evaluation instead"
-    device, total = next(module.parameters()).device, 0.0
-    module.eval()
-    with torch.no_grad():
-        for inputs, targets in uniform_batches(data, inference_batch(module, data.inputs)):
-            loss = module.own_objective(module, as_tensor(inputs).to(device), torch.from_numpy(targets).to(device))
-            total += loss.item() * len(inputs)
-    return total / len(data) if len(data) else nan
+    device, total = next(module.eval().parameters()).device, 0.0
+    outputs: list[Any] = []
+    logits, labels = [], []
+    with torch.no_grad(), ExitStack() as hooks:
+        if scores is not None:
+            layer = module.model.get_submodule(scores.layer)
+            hooks.enter_context(layer.register_forward_hook(lambda _, __, output: outputs.append(output)))
+        for size, batch in evaluation_batches(data, inference_batch(module, data.inputs), device):
+            with mixed_precision(device):
+                total += module.own_objective(module, *batch).item() * size
+            if scores and (found := class_labels(module.targets_of(*batch), scores.classes)) is not None:
+                values = outputs[-1] if isinstance(outputs[-1], torch.Tensor) else scores_in(outputs[-1])
+                rows = cast(torch.Tensor, values).reshape(len(found), -1)
+                logits.append(as_logits(rows, are_probabilities=scores.are_probabilities).numpy(force=True))
+                labels.append(found.numpy(force=True))
+            outputs.clear()
+    is_scored = labels and sum(map(len, labels)) == len(data)
+    scored = (np.concatenate(logits), np.concatenate(labels)) if is_scored else None
+    return OwnLossPass(total / len(data) if len(data) else nan, scored)
 
 
 def _bounded_start(site: OwnSite, received: Tensors) -> Tensors:
@@ -169,17 +210,31 @@ def _bounded_start(site: OwnSite, received: Tensors) -> Tensors:
 
 
 def _measured_by_own_loss(site: OwnSite, current: SiteRound, start: Tensors, before: Tensors, share: float) -> Response:
-    """A round without classes, whose metrics are the recipe's."""
+    """A round with the user's own loss, which gets no label prior."""
     received, _ = evaluate_model(site, before)
     module, personalises = _loaded(site, start), current.training.personalises
     with repeatable_torch(site.config.threads):
         losses = together([current.work(module, start)])[0].losses
     trained = parse(site.network.dump(module), site.network.table)
+    logged = _logged(site, module)
     del module  # with its gradients, before another copy is loaded
     post, _ = evaluate_model(site, trained if personalises else between(start, trained, share))
     outputs = ("trained", "personal", "average") if personalises else ("trained",)
-    training = {"metrics": {"loss": losses[-1]}, "samples": len(current.data)}
+    training = {"metrics": logged | {"loss": losses[-1]}, "samples": len(current.data)}
     return {"received": received, "training": training, "post": post}, bundled(dict.fromkeys(outputs, trained))
+
+
+def _logged(site: OwnSite, module: OwnClassifier) -> Metrics:
+    """The values of Lightning's `self.log` that a report can hold."""
+    means = module.trainer().logged_means() if "training_step" in module.hooks.names else {}
+    if not 0 <= means.get("accuracy", 0) <= 1:
+        means["accuracy_percent"] = means.pop("accuracy")
+    kept = [name for name in means if name.isprintable() and 0 < len(name) <= MAX_LOGGED_NAME][:MAX_LOGGED]
+    if len(kept) < len(means):
+        site.warn(
+            f"of self.log, only {MAX_LOGGED} values with names of up to {MAX_LOGGED_NAME} characters are reported"
+        )
+    return {name: means[name] for name in kept}
 
 
 def _loaded(site: OwnSite, tensors: Tensors) -> OwnClassifier:

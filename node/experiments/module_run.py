@@ -1,6 +1,7 @@
 """Runs with a recipe that has no `train`: its module takes the place of a built-in network. Imports torch."""
 
 import json
+import logging
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -8,11 +9,13 @@ from dataclasses import replace
 from hashlib import sha256
 from pathlib import Path
 
+from bflnode.consensus.chain.edition import rules_of
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec
 from bflnode.fl.data.partition import HeldOut, subset
 from bflnode.fl.data.recipe_settings import setting_values
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.methods.method import Method
+from bflnode.fl.models.own_hooks import unused_hooks
 from bflnode.fl.models.own_network import own_network
 from bflnode.fl.models.task_model import RecipeModel, manifest_bytes
 from bflnode.fl.recipes.folder import recipe_name
@@ -24,7 +27,8 @@ from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.simulation.module_round import EXPLAINED_ERRORS, LoadedModule, ModulePopulation, unchecked_shard
 from bflnode.fl.simulation.population import Population, PopulationOptions
 from bflnode.fl.support.devices import make_gpu_checks_fork_safe
-from bflnode.fl.train.own_data import LazyData, imported_data
+from bflnode.fl.train.own_data import LazyData, LazyInputs, first_input, imported_data
+from bflnode.fl.train.own_trial import tried_network
 from bflnode.node.config.home import expanded
 from bflnode.node.task_profile import recipe_training
 from bflnode.node.tasks.publish import MOST_PROBE_SAMPLES, MOST_VALIDATION_SAMPLES, recipe_samples
@@ -42,6 +46,10 @@ from .store import ExperimentFolder
 
 Partition = Callable[[PopulationOptions], Population]
 
+_OTHER_KIND = 'the recipe is not of the kind that its source suggests: set recipe_kind = "{}"'
+
+_log = logging.getLogger(__name__)
+
 
 @contextmanager
 def loaded_module(folder: ExperimentFolder, digest: str) -> Iterator[LoadedModule]:
@@ -52,13 +60,17 @@ def loaded_module(folder: ExperimentFolder, digest: str) -> Iterator[LoadedModul
     make_gpu_checks_fork_safe()
     seed_all(0)
     with imported_recipe(path, digest) as code:
-        has_loop, has_loss = (callable(getattr(code, name, None)) for name in ("train", "loss"))
-        kind = "loop" if has_loop else "loss" if has_loss else "classifier"
-        if kind != experiment.recipe_kind:
-            raise ExperimentError(f'the recipe is not of the kind that its source suggests: set recipe_kind = "{kind}"')
+        if callable(getattr(code, "train", None)):
+            raise ExperimentError(_OTHER_KIND.format("loop"))
+        has_hooks = rules_of(experiment.edition).describes_own_training
         with running(code, *EXPLAINED_ERRORS):
-            network = own_network(code, settings)
-        yield LoadedModule(code, settings, network)
+            network = own_network(code, settings, spec=None if has_hooks else ModuleSpec())
+        if (kind := "loss" if network.head is None else "classifier") != experiment.recipe_kind:
+            raise ExperimentError(_OTHER_KIND.format(kind))
+        module = LoadedModule(code, settings, network, bounds_batches=has_hooks)
+        if network.hooks.form.collate is not None and not module.loads_data:
+            raise ExperimentError("in an experiment, collate takes the samples of load_data: define load_data")
+        yield module
 
 
 def with_input_shape(folder: ExperimentFolder, module: LoadedModule) -> ExperimentFolder:
@@ -82,10 +94,12 @@ def module_population(
             datasets = tuple(path.absolute() for path in site_datasets(folder, Path(scratch)))
         else:
             datasets = _client_files(data, Path(scratch)) if module.loads_data else ()
-        module = LoadedModule(module.code, module.settings, module.network)  # forgets the labels of earlier files
+        module = replace(module, _labelled={})  # forgets the labels of earlier files
         with running(module.code, *EXPLAINED_ERRORS):
             held = _held_out(module, data, datasets, Path(scratch))
-            module = replace(module, network=module.network.checked(held.rest.train.inputs[:2]))
+            module = replace(module, network=tried_network(module.network, held.rest.train, "cpu", _log.warning))
+            for note in unused_hooks(module.code, module.network.template, module.network.hooks.names):
+                _log.warning("%s", note)
         _refuse_cached_data(folder, digest, module, datasets)
         spec = _description(folder, digest, module)
         assignments = () if data is None else data.assignments
@@ -116,7 +130,7 @@ def _fingerprint(module: LoadedModule, path: Path, split: str) -> bytes:
     with running(module.code, *EXPLAINED_ERRORS):
         data = module.read([path], split)
         seed_all(0)  # for random augmentation
-        first = data.inputs[:1].tobytes() if len(data) else b""
+        first = first_input(data) if len(data) else b""
     return sha256(data.labels.tobytes() + first).digest()
 
 
@@ -146,7 +160,8 @@ def _held_out(module: LoadedModule, data: Population | None, datasets: tuple[Pat
         probe, validation, test = (
             converted(key, getattr(data.held, key)) for key in ("probe", "validation", "global_test")
         )
-    if datasets:  # prototypes need fixed inputs, and a model without a head needs none
+    if isinstance(probe.inputs, LazyInputs) and probe.inputs.has_pairs:
+        # Prototypes need fixed inputs, and a model without a head needs none.
         probe = subset(probe, 1 if module.network.head is None else min(len(probe), MOST_PROBE_SAMPLES), 0)
     return HeldOut(probe, validation, test, rest)
 
@@ -166,6 +181,7 @@ def _description(folder: ExperimentFolder, digest: str, module: LoadedModule) ->
             input_shape=() if network.head is None else network.input_shape,
             loads_data=module.loads_data,
             frozen=network.frozen,
+            hooks=network.hooks.names,
         ),
     )
     return with_recipe(settings, spec)[1]

@@ -12,6 +12,7 @@ from bflnode.consensus.codec.keys import parse_account
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import ModuleSpec, Preprocessing
 from bflnode.fl.data.samples import DatasetError, Inputs, LabelledData, concatenated, load_shard, numbered_classes
+from bflnode.fl.data.stored_samples import read_samples
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_processes
@@ -89,6 +90,7 @@ class OwnPredictor(Predictor):
 
     def require_inputs(self, inputs: Inputs) -> None:
         """Refuse another shape than a classifier was trained on. The recipe's process tries any other."""
+        self.own.require_one_input()
         shape = (self.input_shape or self.spec.input_shape) if self.spec.classes else ()
         if not inputs.size or shape not in ((), inputs.shape[1:]):
             wanted = ", ".join(map(str, shape)) or "..."
@@ -103,7 +105,7 @@ class OwnPredictor(Predictor):
         rates = self._assumed_rates(content)
         about = {
             **self._about(content),
-            "classes": self.spec.class_names or numbered_classes(self.spec.classes),
+            "classes": self.spec.predicted_classes,
             "class_rates": None if rates is None else rates.to_json(),
             "input_shape": self.spec.input_shape,
         }
@@ -154,7 +156,8 @@ def open_predictor(
         has_prior = is_personal and spec.classes > 0
         counts = class_counts(run.learner.installation, data_path(run), run.config) if has_prior else ()
         source, weights, has_memory = chosen_weights(home, found, kind, memory, notify, has_prior=is_personal)
-        dataset = None if spec.loads_data or run.path is None else load_shard(run.path, exact=False)
+        is_imported = not spec.loads_data and run.path is not None and read_samples(run.path) is None
+        dataset = load_shard(data_path(run), exact=False) if is_imported else None
         rates = ClassRates.of_counts(counts) if kind == GLOBAL and counts and assumes_equal_rates(found) else None
         own = OwnModel(run, parse(weights, model.table), () if kind == GLOBAL else counts, rates)
         yield OwnPredictor(
@@ -210,6 +213,7 @@ def open_recipe(home: Home, found: Model) -> Iterator[RecipeRun]:
         learning_rate=settings["learning_rate_micro"] / 1e6,
         device=training.device,
         threads=training.threads,
+        loader_workers=training.loader_workers,
         rounds=settings["rounds"],
     )
     path = recipe_input(file) if name and (file := dataset_file(home, name)).is_file() else None

@@ -46,6 +46,7 @@ from .recipe_task import (
     RECIPE_HASH,
     SEAL_BYTES,
     RecipeSite,
+    for_older_nodes,
     reading_settings,
     recipe_errors,
     recipe_validation,
@@ -139,6 +140,7 @@ def build_draft(
     if order.needs_code_approval:
         start = start_recipe(order, folder, site or RecipeSite())
         order, spec = with_recipe(order, start.spec)
+        spec, cautions = (spec, ()) if rules.describes_own_training else for_older_nodes(spec)
         declared = declared_settings(start.declaration, order)
         with explaining(declared):
             order = resolve_settings(order.model_copy(update=declared.settings), PUBLISHED, rules)
@@ -146,7 +148,7 @@ def build_draft(
         try_samples(order, folder, site or RecipeSite(), start, {"probe": probe, "validation": validation})
         with explaining(declared):
             task = draft_recipe(order, spec, start.weights, validation, venue=venue, probe=probe)
-        return replace(task, warnings=(*start.warnings, *declared.notes))
+        return replace(task, warnings=(*start.warnings, *cautions, *declared.notes))
     samples = read_samples(order, folder, progress, input_version)
     return draft_with_samples(
         order, folder, samples, has_manifests=rules.has_manifests, input_version=input_version, venue=venue

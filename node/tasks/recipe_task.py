@@ -144,6 +144,8 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
                 save_shard(data := Path(scratch, "data.npz"), shard)
             spec, tensors = describe(installation, config, data)
             declaration = declare(installation, config, data)
+    if spec.module is not None:
+        _check_metric(settings.select, defined_names(code), has_classes=bool(spec.module.classes or spec.module.scores))
     spec = replace(spec, settings=values)
     if not settings.initial:
         return RecipeStart(spec, serialize(tensors), declaration)
@@ -168,7 +170,9 @@ def takes_imported_data(code: Path) -> bool:
 def _imported(images: Path, module: ModuleSpec, classes: tuple[str, ...]) -> Shard:
     """Import a folder for a trial, in the shape and class order that the recipe or the task states."""
     shape = module.input_shape if len(module.input_shape) == 3 else None
-    options = LoadOptions(input_shape=shape, class_names=module.class_names or classes or None, is_for_new_model=True)
+    options = LoadOptions(
+        input_shape=shape, class_names=module.class_names or module.labels or classes or None, is_for_new_model=True
+    )
     shard = read_data(str(images), options)
     if module.classes not in (0, shard.classes):
         raise OrderError(
@@ -185,9 +189,9 @@ def reading_settings(settings: TaskSettings, module: ModuleSpec) -> TaskSettings
     return settings.model_copy(update={"architecture": stand_in})
 
 
-def _check_metric(metric: str, names: frozenset[str]) -> None:
+def _check_metric(metric: str, names: frozenset[str], *, has_classes: bool = True) -> None:
     """Without `evaluate`, a recipe's metrics are known before any site reports them."""
-    known = ("loss",) if "loss" in names else CLASS_METRICS
+    known = CLASS_METRICS if has_classes else ("loss",)
     if metric and "build_model" in names and names.isdisjoint({"train", "evaluate"}) and metric not in known:
         raise OrderError(f"the recipe does not report {metric}: select by {' or '.join(known)}, or define evaluate")
 
@@ -229,8 +233,16 @@ def with_recipe(settings: TaskSettings, spec: RecipeSpec) -> tuple[TaskSettings,
         OrderError: `classes` does not fit the model.
     """
     module = spec.module
-    if module is None or not module.classes:
+    if module is None:
         return settings.with_module(module), spec
+    if module.has_several_inputs and (settings.probe or settings.validation or settings.similarity == "prototypes"):
+        raise OrderError(
+            "prototypes and validation sets need a model whose input is one tensor, but the recipe's takes several: "
+            'leave out probe and validation, and use similarity = "updates" without Shapley pay'
+        )
+    if not module.classes:
+        module = _with_labels(module, settings.classes)
+        return _without_classes(settings).with_module(module), replace(spec, module=module)
     names = settings.classes or module.class_names
     if len(names) not in (0, module.classes):
         raise OrderError(
@@ -240,6 +252,35 @@ def with_recipe(settings: TaskSettings, spec: RecipeSpec) -> tuple[TaskSettings,
         raise OrderError(f"the recipe's model has the classes {', '.join(module.class_names)}: leave out classes")
     module = replace(module, class_names=names)
     return settings.model_copy(update={"classes": names}).with_module(module), replace(spec, module=module)
+
+
+def _with_labels(module: ModuleSpec, classes: tuple[str, ...]) -> ModuleSpec:
+    """A model with its own loss has its class names in the manifest, since the chain knows only a head's classes."""
+    if classes and module.scores not in (0, len(classes)):
+        raise OrderError(
+            f"the recipe's model has {module.scores} classes, but {len(classes)} are named: correct classes"
+        )
+    return replace(module, labels=classes or module.labels)
+
+
+def _without_classes(settings: TaskSettings) -> TaskSettings:
+    result = settings.model_copy(update={"classes": ()})
+    result.model_fields_set.discard("classes")
+    return result
+
+
+def for_older_nodes(spec: RecipeSpec) -> tuple[RecipeSpec, tuple[str, ...]]:
+    """The description for a chain whose nodes may run version 0.5, with warnings. They refuse unknown fields."""
+    if (module := spec.module) is None:
+        return spec, ()
+    if module.hooks or module.sample_shape or module.has_several_inputs:
+        return spec, ("Warning: this model needs bflnode 0.6 at every site and validator.",)
+    warning = (
+        "Warning: before edition 7, each site numbers its own classes for a model with its own loss: make sure that "
+        "all sites have the same classes, or upgrade the chain."
+    )
+    plain = replace(module, labels=(), scores=0, has_probabilities=False)
+    return replace(spec, module=plain), (warning,) if module.labels and not module.loads_data else ()
 
 
 def described_model(spec: RecipeSpec, weights: bytes) -> bytes:

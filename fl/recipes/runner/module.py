@@ -6,25 +6,27 @@ Import this only after `library.use_library`.
 import pkgutil
 import traceback
 from contextlib import ExitStack
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, cast
 
-import numpy as np
 import torch
 
-from bflnode.fl.data.samples import DatasetError, LabelledData, load_shard
-from bflnode.fl.data.splitting import held_out
+from bflnode.fl.data.manifest import ModuleSpec
+from bflnode.fl.data.samples import DatasetError, LabelledData, numbered_classes
 from bflnode.fl.models.frozen import FrozenMismatchError, require_same_frozen
 from bflnode.fl.models.own_network import OwnModelError, OwnNetwork, own_network
+from bflnode.fl.models.own_optimiser import TaskProgress
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.fl.train.fitting import TrainingConfig, TrainingError
 from bflnode.fl.train.own_classes import with_model_labels
-from bflnode.fl.train.own_data import as_dataset, imported_data, lazy_data
+from bflnode.fl.train.own_data import as_dataset, first_input, lazy_data
 from bflnode.fl.train.own_site import evaluate_model, train_round
+from bflnode.fl.train.own_trial import Trial, stored_samples, tried_network
 
 from .adapter import Config, exchanged, seed_all, seed_call
-from .channel import Arrays, Failure, Fault, OwnedArrays, alert
+from .channel import Arrays, Failure, Fault, OwnedArrays, alert, warn
 from .native import metric_numbers, with_settings
 from .splits import Split
 
@@ -41,6 +43,7 @@ class ModuleRecipe:
     def __init__(self, code: Any) -> None:
         self._code = code
         self._built: OwnNetwork | None = None
+        self._spec: ModuleSpec | None = None
         self._site: object = None
         self._data: dict[str, LabelledData] = {}
         self._splits: dict[str, Split] = {}
@@ -53,7 +56,9 @@ class ModuleRecipe:
     def answer(self, request: dict[str, Any], tensors: OwnedArrays, config: Config) -> tuple[dict[str, Any], Arrays]:
         """The response to any request; raises `Failure`, or whatever the recipe raises."""
         try:
-            self._begin(request["data"] and Path(request["data"]), config)
+            path = request["data"] and Path(request["data"])
+            self._build(request, path, config)
+            self._begin(path, config)
             if request.get("frozen") is not None:
                 require_same_frozen(self.network.frozen, request["frozen"])
             with self._uses:
@@ -82,7 +87,9 @@ class ModuleRecipe:
         """Call `evaluate` with the result of `load_data`, or else with a `Dataset` of the imported samples."""
         test = self.data("test")
         samples = (
-            with_model_labels(self._splits["test"].samples, self.network) if self._loads_data else as_dataset(test)
+            with_model_labels(self._splits["test"].samples, self.network)
+            if self._splits
+            else as_dataset(test, self.network.sample_shape)
         )
         return metric_numbers(self._code.evaluate(model, samples, self._call))
 
@@ -90,12 +97,26 @@ class ModuleRecipe:
         """Pass a warning to the node's log and status."""
         alert(text)
 
+    def _build(self, request: dict[str, Any], path: Path | None, config: Config) -> None:
+        """The model follows the task's description. Without a task, a trial makes one."""
+        if request.get("module"):
+            spec = ModuleSpec.from_json(request["module"])
+            if self._built is None or spec != self._spec:
+                self._built, self._site = own_network(self._code, config.settings, spec=spec), None
+            self._spec = spec
+        elif self._built is None or (request["action"] == "describe" and not request["function"]):
+            trial = Trial(self._code, config.settings, path, warn)
+            self._spec = trial.describe(config.device)
+            self._built, self._site = trial.network, None
+
     def _begin(self, path: Path | None, config: Config) -> None:
-        self._built = self._built or own_network(self._code, config.settings)
+        assert self._built is not None, "the model is built first"
         site = (config.state, path, path.stat().st_mtime_ns if path and path.is_file() else None)
         if site != self._site:
             self._site, self.network, self._data, self._splits = site, self._built, {}, {}
         self.state, self.path, self._call, self._used = config.state, path, config, set()
+        progress = TaskProgress(config.round, config.rounds, config.epochs, config.settings)
+        self.network = replace(self.network, progress=progress)
         self.config = TrainingConfig(
             learning_rate=config.learning_rate,
             batch_size=config.batch_size,
@@ -112,7 +133,8 @@ class ModuleRecipe:
             return cast(tuple[dict[str, Any], Arrays], function(self, tensors, **request["arguments"]))
         match request["action"]:
             case "describe":
-                description = {"statistics": sorted(self.network.roles.statistics), "module": self._description()}
+                assert self._spec is not None, "the model is built first"
+                description = {"statistics": sorted(self.network.roles.statistics), "module": asdict(self._spec)}
                 return description, self.network.initial_tensors(self._call.seed)
             case "declare":
                 return {}, {}
@@ -124,47 +146,37 @@ class ModuleRecipe:
         response, _ = evaluate_model(self, tensors)
         return {"metrics": {}} if self._call.is_pooled and self._has_stand_in else response, {}
 
-    def _description(self) -> dict[str, Any]:
-        """The fields of `ModuleSpec`."""
-        network, names = self.network, self.network.class_names
-        if self.path is not None and not self._loads_data:
-            imported = self._imported()
-            network = network.checked(imported_data(imported["train"], network).inputs)
-            if not names and network.head is not None and imported["train"].classes == network.classes:
-                names = imported["train"].class_names
-        return {
-            "head": network.head_tensors,
-            "classes": 0 if network.head is None else network.classes,
-            "class_names": names,
-            "input_shape": network.input_shape,
-            "loads_data": self._loads_data,
-            "frozen": network.frozen,
-        }
-
     def _load(self, split: str) -> None:
-        if not self._loads_data:
-            self._data = {name: imported_data(one, self.network) for name, one in self._imported().items()}
-            self.network = self.network.checked(self._data["train"].inputs)
+        if self._loads_data:
+            seed_all(0)  # a random train/test split must be the same in every process
+            self._add_dataset(split, with_settings(self._code.load_data, self._call, self.path, split))
             return
-        seed_all(0)  # a random train/test split must be the same in every process
-        loaded = self._splits[split] = Split(with_settings(self._code.load_data, self._call, self.path, split))
-        data = self._data[split] = lazy_data(with_model_labels(loaded.samples, self.network), self.network)
+        stored = stored_samples(self.path)
+        self._has_stand_in, names = stored.has_stand_in, stored.class_names
+        if isinstance(samples := stored.split(split, self.network), LabelledData):
+            self._data = {name: stored.split(name, self.network) for name in stored.splits}
+            self._try(self._data["train"])
+        else:
+            self._add_dataset(split, samples)
+        if self.network.scores and not self.network.label_names and names != numbered_classes(len(names)):
+            alert(
+                "the task names no classes, so this site numbers its own: unless all sites have the same classes, "
+                "publish the task again with `classes`"
+            )
+
+    def _add_dataset(self, split: str, samples: Any) -> None:
+        self._splits[split] = Split(samples)
+        data = self._data[split] = lazy_data(with_model_labels(samples, self.network), self.network)
         if split == "test" and _is_random(data):
             alert("the test samples differ between reads, so the metrics are not repeatable: augment only in training")
-        if split == "train" or self.network.head is not None:  # `evaluate` may cut large test images into windows
-            self.network = self.network.checked(data.inputs[: 1 if self.network.head is None else 2])
+        if split == "train" or self.network.head is not None:
+            self._try(data)
+        elif "train" not in self._data:  # `evaluate` may cut large test images into windows, so these are not tried
+            self._load("train")
 
-    def _imported(self) -> dict[str, LabelledData]:
-        if self.path is None or self.path.is_dir():
-            raise OwnModelError(
-                "the recipe has no load_data, so it cannot read a folder: import the data with "
-                "`bflnode data add NAME PATH`, or define load_data(path, split)"
-            )
-        shard = load_shard(self.path, exact=False)
-        self._has_stand_in = not len(held_out(shard))
-        return {"train": shard.train, "test": shard.test}
+    def _try(self, data: LabelledData) -> None:
+        self.network = tried_network(self.network, data, self.config.device, warn)
 
 
 def _is_random(data: LabelledData) -> bool:
-    reads = [data.inputs[:1] for _ in range(4)]
-    return not all(np.array_equal(reads[0], other) for other in reads)
+    return len({first_input(data) for _ in range(4)}) > 1

@@ -133,8 +133,10 @@ def model_predict(
     the features that support it most: "pain 4 (x3.1)" means that the odds of the class are 3.1 times what they would be
     if pain were a missing value. For a numeric target, "(+3.1)" is added to the value.
     """
+    from bflnode.fl.data.manifest import SEVERAL_INPUTS
     from bflnode.fl.scoring.decision_rule import Threshold
     from bflnode.fl.tables.loading import MisfitError
+    from bflnode.node.data.model_files import own_module
     from bflnode.node.data.prediction_file import PredictionFile
 
     if output is not None:
@@ -146,6 +148,10 @@ def model_predict(
     refuse_recipe(found, "`model predict`")
     try:
         names = description(home, found).class_names
+        if (module := own_module(found)) is not None and module.has_several_inputs:
+            raise CommandError(SEVERAL_INPUTS)
+        if module is not None and not names and not (output and output.suffix.lower() == ".npz"):
+            names = module.predicted_classes
         _check_output(output, has_classes=bool(names), needs_classes=threshold is not None or bool(positive or keep))
         rule = Threshold.of(threshold, positive, names)
         if class_rates:

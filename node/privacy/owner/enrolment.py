@@ -13,6 +13,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
 from bflnode.consensus.chain.transaction import TaskRegister
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.recipes.learner import with_module
 from bflnode.fl.tables.views.derivation import NotOfferedError
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.data.datasets import data_commitment, summary, uniform_histogram
@@ -225,8 +226,8 @@ def _loaded_class_counts(gate: Gate, task: TaskView, name: str) -> tuple[int, ..
         raise DatasetError("its manifest has not arrived yet: keep the node running, and try again")
     requester = None if task.is_founding else task.requester
     approved = recipes.installation(model.id, task.id, requester, name, model.manifest.recipe_settings)
-    frozen = None if model.manifest.module is None else model.manifest.module.frozen
-    return recipes.class_counts(replace(approved, data_version=gate.store.recipe_version(name), frozen=frozen), name)
+    approved = with_module(approved, model.manifest.module)
+    return recipes.class_counts(replace(approved, data_version=gate.store.recipe_version(name)), name)
 
 
 def _levelled(histogram: tuple[int, ...]) -> tuple[int, ...]:

@@ -162,10 +162,10 @@ def test_a_named_head_replaces_the_last_layer_of_a_model_that_cannot_be_traced(t
 @pytest.mark.parametrize(
     ("functions", "cause"),
     [
-        ({"build_model": lambda: nn.Conv1d(1, 3, 4)}, "no torch.nn.Linear"),
+        ({"build_model": nn.PReLU, "load_data": lambda *_: (ROWS, ROWS)}, "cross-entropy does not fit"),
         ({"build_model": lambda: nn.Linear(4, 1)}, "has one output"),
         ({"build_model": lambda: nn.Linear(5, 3)}, "inputs of shape (2, 4)"),
-        ({"build_model": lambda: nn.LazyLinear(3)}, "call the model once"),
+        ({"build_model": lambda: nn.LazyConv3d(3, 3)}, "call the model once"),
         ({"build_model": lambda: nn.Sequential(nn.Linear(4, 3), nn.Softmax(1))}, "remove any softmax"),
         ({"build_model": lambda: nn.Sequential(nn.Linear(4, 3), nn.ReLU())}, "remove any softmax"),
         ({"build_model": Untraceable}, 'set HEAD = "head"'),

@@ -1,0 +1,183 @@
+"""A user's own optimiser and learning-rate schedule. Importing this imports torch.
+
+The optimiser is made anew in each round, like a built-in one, so no momentum crosses an aggregation. The schedule spans
+the whole task: each round advances a new scheduler to the round's start. A site that restarts or misses rounds
+therefore has the same learning rate as the others.
+"""
+
+import warnings
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import torch
+from torch import nn
+from torch.optim import lr_scheduler
+
+from .own_batches import Parameters
+from .own_head import OwnModelError
+
+MODEL_NAMES = ("model", "net", "module", "network")
+"""A first parameter with one of these names gets the module instead of its parameters."""
+
+
+@dataclass(frozen=True, slots=True)
+class TaskProgress:
+    """The current round from 1, and the task's rounds, epochs per round and settings."""
+
+    round: int = 1
+    rounds: int = 1
+    epochs: int = 1
+    settings: Mapping[str, object] = field(default_factory=dict)
+
+
+class OptimiserConfig:
+    """The `config` argument of a recipe's `optimiser`. `round_steps` includes any epochs that a small site adds."""
+
+    def __init__(self, progress: TaskProgress, learning_rate: float, round_steps: int) -> None:
+        self.learning_rate, self.settings = learning_rate, dict(progress.settings)
+        self.round = max(1, progress.round)
+        self.rounds = max(self.round, progress.rounds)
+        self.epochs, self.round_steps = progress.epochs, round_steps
+        self.total_epochs = self.rounds * self.epochs
+        self.counts_steps = False
+
+    @property
+    def total_steps(self) -> int:
+        """This site's optimiser steps in the whole task. A schedule that is built from it advances with each step."""
+        self.counts_steps = True
+        return self.rounds * self.round_steps
+
+
+@dataclass(slots=True)
+class _Schedule:
+    scheduler: Any
+    is_per_step: bool
+    frequency: int
+    position: int = 0
+
+
+class OwnOptimiser:
+    """The optimisers and schedules of one round, with the interface of the built-in optimisers.
+
+    Attributes:
+        optimisers: the user's.
+        fallback: the built-in optimiser, if the user has none.
+        steps: taken since the task began.
+        notes: the parts that do not run.
+        is_manual: whether the user's step calls the optimisers itself.
+    """
+
+    def __init__(self, model: nn.Module, trained: Sequence[torch.Tensor], config: OptimiserConfig) -> None:
+        self.config, self.is_manual = config, False
+        self.steps = (config.round - 1) * config.round_steps
+        self.optimisers: list[Any] = []
+        self.schedules: list[_Schedule] = []
+        self.notes: list[str] = []
+        self.fallback: Any = None
+        self._parameters, chosen = list(model.parameters()), set(map(id, trained))
+        self._fixed = [one for one in self._parameters if one.requires_grad and id(one) not in chosen]
+
+    @property
+    def epoch(self) -> int:
+        """The task's completed epochs. Where a site adds epochs to a round, several of them count as one."""
+        return self.steps * self.config.epochs // self.config.round_steps
+
+    def adopt(self, result: object) -> None:
+        """Take the result of `optimiser` or `configure_optimizers`; raises `OwnModelError`."""
+        self._collect(result)
+        if not self.optimisers:
+            raise OwnModelError("no optimiser was returned: return a torch.optim.Optimizer, or it and a scheduler")
+        known = set(map(id, self._parameters))
+        for optimiser in self.optimisers:
+            if not Parameters.of(type(optimiser).step).accept(1):
+                raise OwnModelError(f"{type(optimiser).__name__} needs a closure: choose another, or define train")
+            if any(id(one) not in known for group in optimiser.param_groups for one in group["params"]):
+                raise OwnModelError(
+                    "the optimiser has parameters outside the model: build it from its first argument, and make any "
+                    "trained part of the loss a part of the model"
+                )
+        self._advance()
+
+    def base_rates(self) -> list[float]:
+        """The learning rate of each parameter group before any schedule."""
+        return [group.get("initial_lr", group.get("lr")) for one in self.optimisers for group in one.param_groups]
+
+    def release(self) -> None:
+        """Free the optimisers' state, which is up to twice as large as the model."""
+        for optimiser in self.optimisers:
+            optimiser.state.clear()
+        self.fallback = None
+
+    def zero_grad(self) -> None:
+        """Drop all gradients."""
+        for parameter in () if self.is_manual else self._parameters:
+            parameter.grad = None
+
+    def step(self) -> None:
+        """Move the trained parameters, and advance the schedules."""
+        for parameter in self._fixed:
+            parameter.grad = None
+        for optimiser in () if self.is_manual else self.optimisers or [self.fallback]:
+            optimiser.step()
+        self.steps += 1
+        if self.steps < self.config.round * self.config.round_steps:
+            self._advance()
+
+    def _collect(self, result: Any) -> None:
+        if isinstance(result, torch.optim.Optimizer):
+            self.optimisers.append(result)
+        elif isinstance(result, tuple | list):
+            for part in result:
+                self._collect(part)
+        elif isinstance(result, Mapping):
+            self._collect([result.get(key) for key in ("optimizer", "optimiser", "lr_scheduler")])
+            if "scheduler" in result:
+                self._add_schedule(result["scheduler"], result.get("interval"), result.get("frequency", 1))
+        elif result is not None:
+            self._add_schedule(result, None, 1)
+
+    def _add_schedule(self, scheduler: Any, interval: str | None, frequency: int) -> None:
+        name = type(scheduler).__name__
+        if not callable(getattr(scheduler, "step", None)):
+            raise OwnModelError(f"a {name} is no optimiser or scheduler: return those of torch.optim")
+        if interval not in (None, "step", "epoch"):
+            raise OwnModelError(f'the scheduler\'s interval is {interval!r}: give "step" or "epoch"')
+        if not Parameters.of(scheduler.step).accept(0):
+            self.notes.append(f"{name} does not run, because its step needs an argument: use a fixed schedule")
+            return
+        is_per_step = interval == "step" if interval else self.config.counts_steps or _counts_steps(scheduler)
+        self.schedules.append(_Schedule(scheduler, is_per_step, frequency))
+
+    def _advance(self) -> None:
+        for schedule in self.schedules:
+            wanted = (self.steps if schedule.is_per_step else self.epoch) // schedule.frequency
+            if wanted >= getattr(schedule.scheduler, "total_steps", wanted + 1):
+                raise OwnModelError(
+                    "the schedule ends before the task: give it config.total_steps, or in Lightning "
+                    "self.trainer.estimated_stepping_batches"
+                )
+            with warnings.catch_warnings(action="ignore"):  # torch expects an optimiser step before each
+                for _ in range(schedule.position, wanted):
+                    schedule.scheduler.step()
+            schedule.position = wanted
+
+
+def call_optimiser(
+    function: Callable[..., object], model: nn.Module, trained: Sequence[torch.Tensor], config: OptimiserConfig
+) -> object:
+    """Call a recipe's `optimiser`. A class, or a required parameter `lr`, gets the task's learning rate."""
+    parameters = Parameters.of(function)
+    first = model if parameters.names and parameters.names[0] in MODEL_NAMES else list(trained)
+    is_class = isinstance(getattr(function, "func", function), type)
+    for name in {"lr", "learning_rate"}.intersection(parameters.names[: None if is_class else parameters.required]):
+        if name not in getattr(function, "keywords", ()):
+            return function(first, **{name: config.learning_rate})
+    return function(first, config) if parameters.required > 1 or "config" in parameters.names[1:2] else function(first)
+
+
+def _counts_steps(scheduler: object) -> bool:
+    """Whether the scheduler is one of those that are documented to follow each batch."""
+    functions = (getattr(one, "func", one) for one in getattr(scheduler, "lr_lambdas", ()))
+    is_hugging_face = any(one.__module__.startswith("transformers.") for one in functions)
+    return is_hugging_face or isinstance(scheduler, lr_scheduler.OneCycleLR | lr_scheduler.CyclicLR)

@@ -21,6 +21,12 @@ Norm = Annotated[int, Between(0, MAX_NORM)]
 Agreement = Annotated[int, Between(-COSINE_SCALE, COSINE_SCALE)]
 """The cosine similarity of an update and a close peer's update, in units of 1e-4."""
 
+VarianceExponent = Annotated[int, Between(-255, 255)]
+"""Log2 of the ratio of a model's BatchNorm variances to the usual ones; see `fl.aggregate.batch_statistics`."""
+
+OUTLYING_EXPONENT = 6
+"""A site is told from a variance ratio of 64, which inputs on eight times the scale cause."""
+
 AgreementSum = Annotated[int, Between(-(2**53), 2**53)]
 Position = Annotated[int, Between(0, MAX_CLIENTS - 1)]
 
@@ -40,6 +46,8 @@ class SiteContext(Record):
     """The sum of the median agreements of the rounds in `agreement_sum`."""
     has_trivial_labels: bool = False
     """The client trains with a label prior on a single class, so its update is close to zero."""
+    label_report: Annotated[int, Between(0, 255)] = 0
+    """The site's result of the label check. It comes from the REVEAL, so it is 0 in the state."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +62,12 @@ class ScreenContext(Record):
     is_strict: bool = False
     is_noisy: bool = False
     """The updates contain differential privacy noise."""
+    screens_mistakes: bool = False
+    """As in the task's terms."""
+    checks_labels: bool = False
+    """The clients may report a result of the label check."""
+    uses_median_statistics: bool = False
+    """BatchNorm statistics are aggregated by the median."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +86,21 @@ class ScreenedUpdate(Record):
     """Both sums as in `SiteContext`, with this round."""
     disagrees: bool = False
     is_omitted: bool = False
-    """A strict task has left the update out because it disagrees."""
+    """The update is left out for its direction or its site's labels."""
+    fails_label_check: bool = False
+    is_opposed: bool = False
+    """The update points against the others, while these agree with each other."""
+    variance_exponent: VarianceExponent = 0
+
+    @property
+    def has_outlying_statistics(self) -> bool:
+        """Whether the BatchNorm statistics suggest inputs on another scale. It has no effect on acceptance or pay."""
+        return abs(self.variance_exponent) >= OUTLYING_EXPONENT
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether the site's operator should be warned. Clipping alone also happens to honest sites."""
+        return not self.is_accepted or self.disagrees or self.has_outlying_statistics
 
     @property
     def is_oversized(self) -> bool:

@@ -264,7 +264,9 @@ class Exclusion(IntEnum):
     OVERSIZED = 5
     """Screening rejected the update for its norm."""
     DISAGREES = 6
-    """Strict screening left the update out for its direction."""
+    """Screening left the update out for its direction."""
+    LABELS = 7
+    """The site failed the label check."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -276,6 +278,8 @@ class Revealed(Record):
     salt: Hash
     transaction: TransactionId
     report: ReportBytes = b""
+    label_report: Annotated[int, Between(0, 255)] = 0
+    """The site's result of the label check, or 0; see `rounds.label_check`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -225,6 +225,12 @@ class Terms(Record):
     recipe_training: RecipeTraining = RecipeTraining.LOOP
     serves_best_model: bool = False
     """Whether sites predict with their best model by default. The chain sets it, and consensus never reads it."""
+    screens_mistakes: bool = False
+    """Whether screening also covers opposed updates, labels and BatchNorm statistics. The chain sets it."""
+    skips_label_check: bool = False
+    """Turns off the label check alone, for sites that label differently on purpose."""
+    adapts_clusters: bool = False
+    """Whether the data chooses the number of clusters, up to the specification's; see `rounds.cluster_choice`."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -271,6 +277,7 @@ def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
         terms = replace(terms, sums=replace(terms.sums, version=SECOND_TREE_VERSION))
     return replace(
         terms,
+        screens_mistakes=rules.screens_mistakes and terms.sums is None,
         serves_best_model=rules.serves_best_model and not is_analysis(terms),
         has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0,
         input_version=CORRECTED_INPUT_VERSION if rules.has_input_versions and terms.schema == NO_BLOB else 0,
@@ -299,6 +306,9 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "selection": rules.has_selection,
         "recipe_training": rules.has_own_models,
         "serves_best_model": rules.serves_best_model,
+        "screens_mistakes": rules.screens_mistakes,
+        "skips_label_check": rules.screens_mistakes,
+        "adapts_clusters": rules.adapts_clusters,
         "screen": rules.screens_updates,
         "local_training": rules.has_regularised_training,
         "min_steps": rules.has_regularised_training,
@@ -382,8 +392,21 @@ def screen_of(specification: TaskSpecification, terms: Terms | None) -> Screen:
         return Screen.OFF
     if terms.screen is not Screen.AUTO:
         return terms.screen
-    has_own_loop = specification.architecture.startswith(RECIPE_PREFIX) and not trains_module(terms)
-    return Screen.ON if not has_own_loop and specification.combination is Combination.MEAN else Screen.OFF
+    is_averaged = specification.combination is Combination.MEAN
+    return Screen.ON if is_averaged and not has_own_loop(specification, terms) else Screen.OFF
+
+
+def checks_labels(specification: TaskSpecification, terms: Terms | None) -> bool:
+    """Whether the sites of a task, whose terms are in force, check their labels; see `rounds.label_check`."""
+    if terms is None or not terms.screens_mistakes or terms.skips_label_check or terms.epsilon_milli:
+        return False
+    is_classifier = specification.classes > 1 and not has_own_loop(specification, terms)
+    return is_classifier and screen_of(specification, terms) is not Screen.OFF
+
+
+def has_own_loop(specification: TaskSpecification, terms: Terms | None) -> bool:
+    """Whether the task has a recipe or an app that brings its own training loop."""
+    return specification.architecture.startswith(RECIPE_PREFIX) and not trains_module(terms)
 
 
 def trains_module(terms: Terms | None) -> bool:

@@ -5,21 +5,22 @@ The aggregator publishes each update's norm and agreement, which the committee r
 the round is settled, so a false measurement that the committee refuses harms nobody.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from fractions import Fraction
 from statistics import median_high, median_low
 
 from bflnode.consensus.chain.screen_records import MAX_NORM, RECENT_ROUNDS, ScreenContext, ScreenedUpdate, SiteContext
-from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.specification import Combination, Rule
 from bflnode.consensus.chain.task import MOST_MEDIAN_SAMPLES, Exclusion, LearningRound, Participant, SettledRound, Task
-from bflnode.consensus.chain.terms import NO_BLOB, Screen, screen_of
+from bflnode.consensus.chain.terms import NO_BLOB, Screen, checks_labels, has_own_loop, screen_of
 from bflnode.consensus.chain.transaction import AggregateBody, ScreenedAggregate
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import Workspace
 
+from .label_check import failing, label_report
 from .sums import previous_round
 
 MIN_SITES = 3
@@ -43,10 +44,12 @@ MIN_EXPECTED_AGREEMENT = 1_000
 AGREEMENT_DIVISOR = 6
 """A site disagrees below this fraction of the expected agreement; noise has none, and a sign flip less than none."""
 
-SCREENED_OUT = frozenset({Exclusion.OVERSIZED, Exclusion.DISAGREES})
+SCREENED_OUT = frozenset({Exclusion.OVERSIZED, Exclusion.DISAGREES, Exclusion.LABELS})
 
 
-def judge(context: ScreenContext, norms: Sequence[int], agreements: Sequence[int]) -> tuple[ScreenedUpdate, ...]:
+def judge(
+    context: ScreenContext, norms: Sequence[int], agreements: Sequence[int], variance_exponents: Sequence[int] = ()
+) -> tuple[ScreenedUpdate, ...]:
     """The verdicts on the measured updates of `context.sites`. At least one update is always accepted."""
     usual = max(median_norm(context, norms), context.recent_norm)
     tolerated = max(REJECT_MULTIPLE * usual, PEAK_MULTIPLE * context.peak_norm)
@@ -63,12 +66,22 @@ def judge(context: ScreenContext, norms: Sequence[int], agreements: Sequence[int
         )
         for site, ratio, norm, agreement in zip(context.sites, _size_ratios(context), norms, agreements, strict=True)
     ]
+    if context.uses_median_statistics and variance_exponents:
+        measured = zip(updates, variance_exponents, strict=True)
+        updates = [replace(update, variance_exponent=exponent) for update, exponent in measured]
     if not context.is_noisy:
         updates = _test_agreement(updates)
-    agreeing = sum(update.is_accepted and not update.disagrees for update in updates)
-    if context.is_strict and 2 * agreeing > len(updates):
-        updates = [replace(update, is_omitted=update.disagrees) for update in updates]
-    return tuple(updates)
+    failures = failing([site.label_report for site in context.sites])
+    updates = [replace(update, fails_label_check=fails) for update, fails in zip(updates, failures, strict=True)]
+    updates = _omit(updates, lambda update: update.is_opposed)
+    updates = _omit(updates, lambda update: update.fails_label_check)
+    return tuple(_omit(updates, lambda update: context.is_strict and update.disagrees))
+
+
+def _omit(updates: list[ScreenedUpdate], fails: Callable[[ScreenedUpdate], bool]) -> list[ScreenedUpdate]:
+    """Leave out the accepted updates that fail a test, provided that more than half of all updates remain."""
+    reduced = [replace(one, is_omitted=True) if one.is_accepted and fails(one) else one for one in updates]
+    return reduced if 2 * sum(update.is_accepted for update in reduced) > len(updates) else updates
 
 
 def median_norm(context: ScreenContext, norms: Sequence[int]) -> int:
@@ -122,8 +135,17 @@ def opening_context(reader: StateReader, task: Task, participants: Sequence[Part
         )
         for position, participant in enumerate(participants)
     )
-    recent = max(task.recent_norms, default=0)
-    return ScreenContext(sites, recent, task.peak_norm, mode is Screen.STRICT, task.terms.epsilon_milli > 0)
+    is_averaged = specification.combination is Combination.MEAN and not has_own_loop(specification, task.terms)
+    return ScreenContext(
+        sites=sites,
+        recent_norm=max(task.recent_norms, default=0),
+        peak_norm=task.peak_norm,
+        is_strict=mode is Screen.STRICT,
+        is_noisy=task.terms.epsilon_milli > 0,
+        screens_mistakes=task.terms.screens_mistakes,
+        checks_labels=checks_labels(specification, task.terms) and task.round > 1 and not task.only_evaluates,
+        uses_median_statistics=task.terms.screens_mistakes and is_averaged,
+    )
 
 
 def measured_positions(found: LearningRound | SettledRound) -> tuple[int, ...]:
@@ -138,6 +160,7 @@ def context_for(found: LearningRound | SettledRound, positions: Collection[int])
     sites = []
     for position in positions:
         client, site = found.clients[position], found.screen.sites[position]
+        site = replace(site, label_report=label_report(client.revealed))
         returns_base = client.revealed is not None and client.revealed.model == client.base
         sites.append(replace(site, previous_base=NO_BLOB) if returns_base else site)
     return replace(found.screen, sites=tuple(sites))
@@ -170,10 +193,15 @@ def after_screening(current: LearningRound) -> LearningRound:
     left_out = {position: update for position, update in verdicts_of(current).items() if not update.is_accepted}
     clients = list(current.clients)
     for position, update in left_out.items():
-        exclusion = Exclusion.OVERSIZED if update.is_oversized else Exclusion.DISAGREES
-        clients[position] = replace(clients[position], exclusion=exclusion)
+        clients[position] = replace(clients[position], exclusion=_exclusion(update))
     included = tuple(position for position in current.included if position not in left_out)
     return replace(current, clients=tuple(clients), included=included)
+
+
+def _exclusion(update: ScreenedUpdate) -> Exclusion:
+    if update.is_oversized:
+        return Exclusion.OVERSIZED
+    return Exclusion.LABELS if update.fails_label_check else Exclusion.DISAGREES
 
 
 def penalised_positions(found: LearningRound | SettledRound) -> frozenset[int]:

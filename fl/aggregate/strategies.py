@@ -16,6 +16,7 @@ from bflnode.fl.tensors.arithmetic import mean, stepped
 from bflnode.fl.tensors.parts import Part, elements, part_of, sizes, spans
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
+from .batch_statistics import median_statistics
 from .registry import COMBINATIONS, STRATEGIES, Strategy
 from .robust import Combine, RobustRule
 
@@ -35,6 +36,7 @@ class AggregationRule:
         shared: the weight of the global model in a cluster's model, 0 to 1, if the strategy mixes it in. At 1, every
             cluster gets the global model.
         roles: of the model's tensors; None for those of a built-in network.
+        uses_median_statistics: BatchNorm's statistics are aggregated by the median, which ignores weights.
     """
 
     name: str = PAA
@@ -42,6 +44,7 @@ class AggregationRule:
     server_step: float = 1.0
     shared: float = 1.0
     roles: TensorRoles | None = None
+    uses_median_statistics: bool = False
 
     def __post_init__(self) -> None:
         if self.name not in STRATEGIES:
@@ -133,12 +136,25 @@ class Aggregator:
         """Each output in turn, or one part of each; a repeated output is the same object."""
         entries = self._contributions if part is None else parts_of(self._contributions, part)
         part = part or dict.fromkeys(entries[0].sent)
-        output = for_all = self._algorithm.global_model(part, entries) if self._needs_global else {}
+        robust = self._algorithm.roles.statistics if self._algorithm.rule.uses_median_statistics else ()
+        medians = median_statistics([entry.sent for entry in entries], robust)
+        output = for_all = self._algorithm.global_model(part, entries) | medians if self._needs_global else {}
         for cluster in self._clusters:
             output = self._algorithm.cluster_model(cluster, entries, for_all)
+            if medians:
+                output = output | self._cluster_statistics(cluster, entries, medians)
             yield output
         for _ in range(len(self._clusters), self._count):
             yield for_all if self._has_own_global else output
+
+    def _cluster_statistics(
+        self, cluster: "Group", entries: Sequence[Contribution], medians: dict[str, Tensor]
+    ) -> dict[str, Tensor]:
+        """Clusters that share no weights need their own statistics. The median of all clients then breaks a tie."""
+        if self._algorithm.rule.strategy.mixes_global_model:
+            return medians
+        members = [entries[index].sent for index in cluster.members]
+        return median_statistics(members if len(members) % 2 else [*members, medians], medians)
 
 
 def parts_of(contributions: Sequence[Contribution], part: Part) -> list[Contribution]:

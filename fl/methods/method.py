@@ -132,6 +132,7 @@ class Gathered:
         cluster: the chain's clustering.
         combine: what makes one model out of a cluster's; the mean unless another one is wanted.
         matrix: how alike clients are by what the method compares them by, where a ledger has computed it already.
+        uses_median_statistics: the ledger aggregates BatchNorm's statistics by the median.
     """
 
     round: int
@@ -143,6 +144,7 @@ class Gathered:
     cluster: Cluster
     combine: RobustRule
     matrix: CorrelationMatrix | None = None
+    uses_median_statistics: bool = False
 
     def outputs(self, rule: AggregationRule, labels: Sequence[int]) -> dict[int, dict[str, Tensor]]:
         """What a rule of the chain makes of what was sent, by label, in order of label."""
@@ -150,8 +152,12 @@ class Gathered:
             Contribution(sent=sent.tensors, received=sent.received, holds=[count > 0 for count in sent.histogram])
             for sent in self.sent
         ]
-        rule = replace(rule, roles=rule.roles or own_roles(self.architecture))
-        return dict(outputs(rule, contributions, labels))
+        return dict(outputs(self._completed(rule), contributions, labels))
+
+    def _completed(self, rule: AggregationRule) -> AggregationRule:
+        """A method's rule with the settings that follow from the model and the ledger."""
+        uses_median = rule.uses_median_statistics or self.uses_median_statistics
+        return replace(rule, roles=rule.roles or own_roles(self.architecture), uses_median_statistics=uses_median)
 
     def combined(self, labels: Sequence[int]) -> dict[int, dict[str, Tensor]]:
         """One model of what the members of each cluster sent, by label, in order of label."""

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from bflnode.consensus.chain.screen_records import ScreenContext
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.rounds.screening import judge
+from bflnode.fl.aggregate.batch_statistics import variance_exponents
 from bflnode.fl.aggregate.screen import Measurements, clipped_model, measure_updates
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.momentum import looked_ahead
@@ -45,3 +46,13 @@ def screen_updates(
         if verdict.is_accepted
     )
     return accepted, measured
+
+
+def claimed_exponents(
+    context: ScreenContext | None, updates: "Sequence[Sent]", statistics: Collection[str] | None
+) -> tuple[int, ...]:
+    """The `variance_exponents` of a round's SCREENED_AGGREGATE."""
+    if context is None or not context.uses_median_statistics:
+        return ()
+    exponents = variance_exponents([one.tensors for one in updates], [one.received for one in updates], statistics)
+    return exponents if any(exponents) else ()

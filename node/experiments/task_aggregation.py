@@ -7,7 +7,7 @@ from statistics import median_low
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification, Weighting
 from bflnode.consensus.chain.task import MOST_MEDIAN_SAMPLES
 from bflnode.fl.aggregate.strategies import AggregationRule, Contribution, outputs
-from bflnode.fl.methods.method import Gathered, Sent, own_roles
+from bflnode.fl.methods.method import Gathered, Sent
 from bflnode.fl.tensors.weights import Tensor
 
 
@@ -19,11 +19,7 @@ class TaskAggregationInput(Gathered):
 
     def outputs(self, rule: AggregationRule, labels: Sequence[int]) -> dict[int, dict[str, Tensor]]:
         """The model of each cluster."""
-        rule = replace(
-            rule,
-            server_step=self.specification.step_permille / PERMILLE,
-            roles=rule.roles or own_roles(self.architecture),
-        )
+        rule = replace(self._completed(rule), server_step=self.specification.step_permille / PERMILLE)
         return dict(outputs(rule, contributions(self.sent, self.specification), labels))
 
 

@@ -14,6 +14,7 @@ _EXCLUSIONS = {
     "none": "the round had no result",
     "oversized": "update rejected as oversized",
     "disagrees": "left out: disagrees with the others",
+    "labels": "left out: failed the label check",
     "no_commit": "no update in time",
     "no_reveal": "update not revealed",
 }

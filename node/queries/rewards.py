@@ -61,7 +61,8 @@ REASONS = {
         "that costs a reputation point."
     ),
     Exclusion.OVERSIZED: "Screening rejected the client's update as oversized.",
-    Exclusion.DISAGREES: "Strict screening left out the client's update.",
+    Exclusion.DISAGREES: "Screening left out the client's update for its direction.",
+    Exclusion.LABELS: "The client failed the label check.",
 }
 """Why a client was not paid, in words."""
 

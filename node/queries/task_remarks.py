@@ -64,7 +64,7 @@ def _last_screening(state: StateReader, task: Task) -> Iterator[str]:
     if last is None:
         return
     for position, update in verdicts_of(last).items():
-        if update.is_oversized or update.disagrees:
+        if update.is_suspect:
             name = account_text(last.clients[position].account)[:12]
             yield f"In round {last.slot.number}, the update of {name} {screening_text(last, update)}."
 

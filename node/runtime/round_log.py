@@ -28,6 +28,7 @@ _REASONS = {
     Exclusion.UNAVAILABLE: "update not delivered",
     Exclusion.OVERSIZED: "update oversized",
     Exclusion.DISAGREES: "update disagrees",
+    Exclusion.LABELS: "label check failed",
 }
 
 

@@ -23,6 +23,7 @@ LEFT_OUT = {
     Exclusion.UNAVAILABLE: "unavailable",
     Exclusion.OVERSIZED: "rejected",
     Exclusion.DISAGREES: "disagrees",
+    Exclusion.LABELS: "label check",
 }
 """Why a client wasn't paid for a learning round, in a word or two."""
 

@@ -35,7 +35,7 @@ from bflnode.consensus.codec.types import (
     Unsigned,
 )
 
-from .screen_records import Agreement, Norm
+from .screen_records import Agreement, Norm, VarianceExponent
 from .selection_terms import ReportBytes
 from .specification import TaskSpecification
 from .terms import MAX_LOSSES_BYTES, Terms
@@ -384,10 +384,12 @@ class Reveal(Record):
 
 @dataclass(frozen=True, slots=True)
 class ReportReveal(Reveal):
-    """A REVEAL with a report for model selection."""
+    """A REVEAL with a report for model selection, one of the label check, or both."""
 
     report: ReportBytes
     """The site's metric of the round's scored model, masked if its update is; see `consensus.rounds.selection`."""
+    label_report: Annotated[int, Between(0, 255)] = 0
+    """The site's result of the label check, or 0; see `consensus.rounds.label_check`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -427,6 +429,8 @@ class ScreenedAggregate(AggregateBody):
 
     norms: Annotated[tuple[Norm, ...], AtMost(MAX_CLIENTS)]
     agreements: Annotated[tuple[Agreement, ...], AtMost(MAX_CLIENTS)]
+    variance_exponents: Annotated[tuple[VarianceExponent, ...], AtMost(MAX_CLIENTS)] = ()
+    """Empty if all are 0, or if the round does not take the median of BatchNorm statistics."""
 
 
 class SumOutcome(IntEnum):
@@ -627,9 +631,11 @@ def sign_transaction(
     return replace(unsigned, signature=key.sign("tx", chain_id, unsigned.payload))
 
 
-def reveal_body(slot: Slot, model: BlobId, size: int, salt: Hash, report: bytes) -> Reveal:
-    """A REPORT_REVEAL, or a REVEAL if the report is empty."""
-    return ReportReveal(slot, model, size, salt, report) if report else Reveal(slot, model, size, salt)
+def reveal_body(slot: Slot, model: BlobId, size: int, salt: Hash, report: bytes, *, label_report: int = 0) -> Reveal:
+    """A REPORT_REVEAL, or a REVEAL if there is nothing to report."""
+    if report or label_report:
+        return ReportReveal(slot, model, size, salt, report, label_report)
+    return Reveal(slot, model, size, salt)
 
 
 def model_commitment(

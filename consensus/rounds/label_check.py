@@ -7,8 +7,9 @@ report, so the rule stops accidents, not liars.
 from collections.abc import Sequence
 from statistics import median_low
 
-from bflnode.consensus.chain.selection_terms import REPORT_BYTES
-from bflnode.consensus.chain.task import Revealed
+from bflnode.consensus.chain.task import LearningRound, Revealed
+from bflnode.consensus.chain.transaction import ReportReveal, Reveal
+from bflnode.consensus.codec.rejection import Reason, Rejection
 
 NO_REPORT = 0
 
@@ -39,14 +40,25 @@ def grade_of(report: int) -> int:
     return (report & ~CONFUSED) - 1
 
 
-def split_report(data: bytes) -> tuple[bytes, bytes]:
-    """The metric and the label report in a REVEAL's report. Either may be empty."""
-    return (data[:-1], data[-1:]) if len(data) % REPORT_BYTES == 1 else (data, b"")
+def takes_label_reports(current: LearningRound | None) -> bool:
+    """Whether a running round accepts label reports."""
+    return current is not None and current.screen is not None and current.screen.checks_labels
+
+
+def checked_label_report(current: LearningRound, body: Reveal) -> int:
+    """The label report of a REVEAL, or `NO_REPORT`; raises the `Rejection` UNSUPPORTED."""
+    if not isinstance(body, ReportReveal) or body.label_report == NO_REPORT:
+        return NO_REPORT
+    if not takes_label_reports(current):
+        raise Rejection(Reason.UNSUPPORTED, fault="the round does not check labels")
+    if not 0 <= grade_of(body.label_report) <= MAX_GRADE:
+        raise Rejection(Reason.UNSUPPORTED, fault="the label report has no valid grade", report=body.label_report)
+    return body.label_report
 
 
 def label_report(revealed: Revealed | None) -> int:
     """A client's label report, or `NO_REPORT`."""
-    return NO_REPORT if revealed is None else int.from_bytes(split_report(revealed.report)[1])
+    return NO_REPORT if revealed is None else revealed.label_report
 
 
 def failing(reports: Sequence[int]) -> list[bool]:

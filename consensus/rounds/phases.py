@@ -64,6 +64,7 @@ from .aggregation import accept_aggregation, line_position
 from .aggregators import miss_turn
 from .availability import available_models, has_quorum_voted, is_availability_known
 from .copies import ordering_height, remember_revealed
+from .label_check import checked_label_report
 from .registration import expire_registrations, open_next, tick
 from .replacement import give_up_place, has_places, has_probe, next_aggregator, replace_aggregator
 from .screening import after_screening
@@ -119,6 +120,8 @@ def apply(work: Workspace, transaction: Transaction, body: RoundBody) -> None:
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
     if isinstance(body, ReportReveal) and not work.rules.has_selection:
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
+    if isinstance(body, ReportReveal) and body.label_report and not work.rules.screens_mistakes:
+        raise Rejection(Reason.UNSUPPORTED, field="label_report", advice="see `bflnode chain upgrade`")
     if isinstance(body, ScreenedAggregate) and not work.rules.screens_updates:
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
     match body:
@@ -254,7 +257,7 @@ def _reveal(work: Workspace, sender: AccountId, body: Reveal, transaction: Trans
         expected_bytes = task.specification.model_bytes  # it stands for a zero update, which no id identifies
     if body.size != expected_bytes or (task.only_evaluates and body.model != NO_BLOB):
         raise Rejection(Reason.WRONG_SIZE, size_bytes=body.size, expected=expected_bytes)
-    revealed = Revealed(body.model, body.size, body.salt, transaction, report)
+    revealed = Revealed(body.model, body.size, body.salt, transaction, report, checked_label_report(current, body))
     _put_client(work, current, position, replace(client, revealed=revealed))
 
 

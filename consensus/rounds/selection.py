@@ -49,7 +49,7 @@ def checked_report(current: LearningRound, body: Reveal) -> bytes:
     Raises:
         Rejection: UNSUPPORTED (the round scores no model), WRONG_SIZE.
     """
-    if not isinstance(body, ReportReveal):
+    if not isinstance(body, ReportReveal) or (body.label_report and not body.report):
         return b""
     if current.scored == NO_BLOB:
         raise Rejection(Reason.UNSUPPORTED, fault="the round scores no model")

@@ -22,10 +22,12 @@ from bflnode.fl.models.architectures import DENSE, Architecture, architecture
 from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.models.networks import interpolated
 from bflnode.fl.scoring.evaluation import Evaluation
+from bflnode.fl.scoring.label_check import LabelCheck
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tensors.weights import InvalidWeights, Tensor, Tensors, parse, read_table, serialize
 from bflnode.fl.train.fitting import TrainingConfig, TrainingError, together
 from bflnode.fl.train.interpolation import share_of_training
+from bflnode.fl.train.label_check import check_labels
 from bflnode.fl.train.local import choose_device, measure, measure_all
 
 from .population import Population
@@ -59,6 +61,8 @@ class ClientJob:
         received: canonical tensors that the aggregator gave.
         kept: canonical tensors that the client kept.
         measures_global: whether the general model is measured on the global test set.
+        joint: canonical tensors of the other clients' joint model; empty if the labels are not checked.
+        known_classes: the classes of those clients.
     """
 
     method: Method
@@ -71,6 +75,8 @@ class ClientJob:
     received: bytes
     kept: bytes
     measures_global: bool
+    joint: bytes = b""
+    known_classes: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,6 +97,8 @@ class ClientResult:
         received: all that was measured on each client's test data before training.
         post: the same after training.
         metrics: a recipe's, by stage. Its accuracies and loss above are NaN unless it reports them.
+        labels: the result of the label check.
+        class_names: the names of the client's classes, if some are confused.
     """
 
     sent: bytes
@@ -106,6 +114,8 @@ class ClientResult:
     received: tuple[Evaluation, ...] = ()
     post: tuple[Evaluation, ...] = ()
     metrics: Mapping[str, Metrics] = field(default_factory=dict)
+    labels: LabelCheck = field(default_factory=LabelCheck)
+    class_names: tuple[str, ...] = ()
 
 
 class Player:
@@ -190,6 +200,10 @@ class Player:
         seconds: float,
     ) -> ClientResult:
         train, (sent, kept) = client.local.shard.train, self._travelling(job, update)
+        labels = LabelCheck()
+        if job.joint:
+            network = client.local.architecture
+            labels = check_labels(network, read_tensors(job.joint), train, job.known_classes, job.config)
         return ClientResult(
             sent=sent,
             kept=kept,
@@ -203,6 +217,8 @@ class Player:
             device=str(choose_device(job.config.device)),
             received=received,
             post=post,
+            labels=labels,
+            class_names=train.class_names if labels.confused else (),
         )
 
     def _measured(self, modules: "Sequence[nn.Module]", clients: "Sequence[_Prepared]") -> list[tuple[Evaluation, ...]]:

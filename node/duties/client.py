@@ -407,7 +407,8 @@ class ClientWork(Work):
         if not await self._is_released(duty.slot, model):
             await self._release_foreign(duty.slot, model)
         await self._tools.exchange.bundles.offer(model)
-        return reveal_body(duty.slot, model, self._tools.blobs.size(model), salt, report)
+        labels = await self._labels.report(duty.slot)
+        return reveal_body(duty.slot, model, self._tools.blobs.size(model), salt, report, label_report=labels)
 
 
 def training_job(

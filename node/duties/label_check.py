@@ -1,4 +1,7 @@
-"""A client's label check: it scores the other sites' joint model, and tells its operator of confused classes."""
+"""A client's label check: it scores the other sites' joint model, and tells its operator of confused classes.
+
+At most one report per round passes the gate. The privacy ledger has its value, so a restarted node can reveal it.
+"""
 
 import logging
 from dataclasses import replace
@@ -7,15 +10,18 @@ from functools import partial
 import trio
 
 from bflnode.consensus.chain.terms import checks_labels
+from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.rounds.duties import Train
-from bflnode.consensus.store.tables import SETTLED, settled_key
+from bflnode.consensus.rounds.label_check import NO_REPORT, encode_report, takes_label_reports
+from bflnode.consensus.store.tables import SETTLED, round_of, settled_key
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.label_check import LabelCheck, confusion_text
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.data.joint_model import JointSource
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.outputs.label_warnings import REMEDY, record_check
+from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.workers.trainer import TrainerError
 from bflnode.node.workers.worker_protocol import JointModel, LabelJob
 from bflnode.storage.errors import MissingError, QuotaError
@@ -45,9 +51,23 @@ class LabelChecking(Work):
             return
         async with self._lock:
             try:
-                await self._check(duty, source)
+                if await self._released(duty.slot) == NO_REPORT:
+                    await self._check(duty, source)
             except (TrainerError, MissingError, QuotaError, Rejection) as error:
                 _log.warning("learning round %d: the label check is skipped: %s", duty.slot.number, error)
+
+    async def report(self, slot: Slot) -> int:
+        """The report for the REVEAL of an attempt, or `NO_REPORT`."""
+        return await self._released(slot) if self._is_report_wanted(slot) else NO_REPORT
+
+    async def _released(self, slot: Slot) -> int:
+        entries = await trio.to_thread.run_sync(self._gate.ledger.entries, slot.task.hex())
+        notes = (one.note for one in entries if (one.event, one.round) == (Event.LABEL_CHECK, slot.number))
+        return int(next(notes, NO_REPORT))
+
+    def _is_report_wanted(self, slot: Slot) -> bool:
+        """A round of two sites is not screened, and its sites only warn their operators."""
+        return self._tools.state is not None and takes_label_reports(round_of(self._tools.state(), slot.task))
 
     def _source(self, duty: Train) -> JointSource | None:
         if self._tools.state is None or not checks_labels(duty.specification, duty.terms):
@@ -68,6 +88,11 @@ class LabelChecking(Work):
             _log.info("learning round %d: too few samples of shared classes for the label check", duty.slot.number)
             return
         await look_at_data(specification, partial(self._tell_operator, duty, model, plan, found))
+        if self._is_report_wanted(duty.slot):
+            report = encode_report(found.auc, is_confused=bool(found.confused))
+            entry = replace(plan.entry, event=Event.LABEL_CHECK, cost=None, note=str(report))
+            context, task = self._task(duty.slot.task, specification, duty.terms)
+            await look_at_data(specification, partial(self._gate.release, context, task, entry))
 
     async def _fetch(self, duty: Train, source: JointSource) -> JointModel:
         """Only the global model is usually missing, and only if there are several clusters."""

@@ -43,7 +43,6 @@ from bflnode.consensus.chain.transaction import (
     Fault,
     Probe,
     ProbeOpening,
-    Reveal,
     ScreenedAggregate,
     Slot,
     TaskJudge,
@@ -54,6 +53,7 @@ from bflnode.consensus.chain.transaction import (
     Transaction,
     model_commitment,
     probe_commitment,
+    reveal_body,
     sign_transaction,
 )
 from bflnode.consensus.codec.bitmaps import bitmap
@@ -65,6 +65,7 @@ from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.ledger import Execution, build_block, genesis_state, validate_block
 from bflnode.consensus.rounds import duties as owed
 from bflnode.consensus.rounds.duties import Duty, OfferedModel, duties
+from bflnode.consensus.rounds.label_check import takes_label_reports
 from bflnode.consensus.rounds.registration import is_expelled
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
@@ -81,6 +82,7 @@ from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
 from bflnode.consensus.store.workspace import BlockContext, EventKind
 from bflnode.consensus.validators.leaders import current_leader
 from bflnode.fl.aggregate.screen import Measurements
+from bflnode.node.data.joint_model import JointSource
 from bflnode.node.tasks.assembly import assemble
 from bflnode.node.tasks.builder import OrderError, TaskInputs
 from bflnode.node.tasks.task_file import TaskSettings
@@ -205,6 +207,7 @@ class VirtualChain:
         self._commit = genesis_commit(self._genesis.chain_id)
         self._unsaved: list[bytes] = []
         self._trouble = ""
+        self._reports: Mapping[int, int] = {}
         self.clusters = self.task.specification.clusters
         self.header: Header | None = None
 
@@ -229,6 +232,15 @@ class VirtualChain:
         current = current_round(self.tree)
         return current is not None and current.screen is not None
 
+    def joint_source(self, client: int) -> JointSource | None:
+        """The source of a client's joint model; None unless a round is running that checks labels."""
+        current = current_round(self.tree)
+        settled = self.settled(current.slot.number - 1) if current and takes_label_reports(current) else None
+        if settled is None:
+            return None
+        source = JointSource(self.task.specification, self.task.terms, settled, self._accounts[client])
+        return source if source.others else None
+
     def open(self, clients: Sequence[int]) -> None:
         """Register the clients of the first learning round, which opens it."""
         self._include(self._register(client) for client in clients)
@@ -244,6 +256,7 @@ class VirtualChain:
         models: Mapping[int, tuple[BlobId, int]],
         next_clients: Sequence[int],
         aggregate: Callable[[Offer], Outcome],
+        reports: Mapping[int, int] | None = None,
     ) -> SettledRound:
         """Play a learning round to its settlement.
 
@@ -251,11 +264,12 @@ class VirtualChain:
             models: id and size of what each client of this round trained.
             next_clients: clients of the next learning round, or nobody after the last.
             aggregate: does the aggregator's work, which the committee is taken to have repeated with the same result.
+            reports: the label reports, by client.
 
         Raises:
             ExperimentError: the round is void, and why.
         """
-        number = self._current().slot.number
+        number, self._reports = self._current().slot.number, reports or {}
         if current_rules(self.tree).skips_leavers:  # a LEAVE before the COMMIT would skip this round too
             self._include(self._answers(self._current(), models, aggregate))
         self._change_clients(models, next_clients)
@@ -399,7 +413,7 @@ class VirtualChain:
                 model, size = models[client]
                 if current_rules(self.tree).accepts_unchanged_models and model == self.base(client):
                     size = self.task.specification.model_bytes  # an unchanged model is never compressed
-                return Reveal(slot, model, size, salt)
+                return reveal_body(slot, model, size, salt, b"", label_report=self._reports.get(client, 0))
             case owed.FetchAndVote(slot):
                 return Available(slot, bitmap({model.index for model in duty.models}, duty.clients))
             case owed.Aggregate(slot):

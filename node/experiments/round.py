@@ -35,6 +35,7 @@ from bflnode.node.workers.worker_protocol import RecipeRun
 from .chain import NO_BLOB, ChainSetup, FinalPayout, Offer, Outcome, Registration, VirtualChain
 from .compression import Residuals, compressed_updates
 from .file import CENTRALISED, Experiment, ExperimentError, RunPlan, Training
+from .label_check import LabelChecks
 from .pool import Pool
 from .results import (
     ClientMeasures,
@@ -112,6 +113,7 @@ class Simulation(ABC):
         self._folder.prepare(saved)
         is_on_chain = self._experiment.is_on_chain(self._plan.entry)
         self.chain = VirtualChain(self._chain_setup(), self._registration) if is_on_chain else None
+        self._labels = self.chain and LabelChecks(self.chain, self._folder, self._model, self._cohort.hostile)
         self._private = self._private_client()
         self._state = self._first_state() if saved is None else saved
         self._saved_round, self._saved_s = self._state.round, -CHECKPOINT_INTERVAL_S
@@ -170,11 +172,16 @@ class Simulation(ABC):
         results: dict[int, ClientResult] = {}
         kept = dict(self._state.kept)
         owners = [clients] if self._is_centralised else [(client,) for client in clients]
-        for own, result in zip(owners, self._pool.play(self._jobs(number, owners)), strict=True):
+        jobs = self._jobs(number, owners)
+        if self._labels is not None:
+            jobs = map(self._labels.added_to, jobs)
+        for own, result in zip(owners, self._pool.play(jobs), strict=True):
             if self._has_something(result.kept):
                 self._folder.put_kept(own[0], number, result.kept)
                 kept[own[0]] = number
             results[own[0]] = replace(result, kept=b"")
+        if self._labels is not None:
+            self._labels.collect(self._plan.name, results)
         sent = self._gather(number, results)
         if self._format is not None:
             sent = compressed_updates(
@@ -336,7 +343,9 @@ class Simulation(ABC):
             return Outcome(triangle_from_matrix(matrix.astype("int64")), blobs, measurements)
 
         later = self._clients(number + 1) if number < self._experiment.rounds else ()
-        settled = chain.play_round(ids, later, aggregate)
+        assert self._labels is not None, "the run has a ledger"
+        settled = chain.play_round(ids, later, aggregate, self._labels.reports)
+        self._labels.keep_models(later, {ids[client][0]: model for client, model in models.items()})
         assert settled.aggregation is not None, "a round that is not void has one"
         labels = {chain.number_of(client.account): client.cluster for client in settled.clients if client.cluster >= 0}
         newcomers = settled.aggregation.outputs[largest_cluster(settled.aggregation.labels)].hex()
@@ -346,13 +355,14 @@ class Simulation(ABC):
     def _next_state(self, number: int, results: "Mapping[int, ClientResult]", given: "_Given") -> RunState:
         now = {client: self._received_id(client) for client in results}
         is_screened = self.chain is not None and self.chain.is_screening
+        checked = () if self._labels is None else self._labels.needed
         return RunState(
             round=number,
             head=self._state.head,
             newcomers=given.newcomers,
             received=given.received,
             given={**self._state.given, **now},
-            bases=tuple(sorted(set(now.values()))) if is_screened else (),
+            bases=tuple(sorted({*now.values(), *checked})) if is_screened else (),
         )
 
     def _measures(

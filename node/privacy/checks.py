@@ -53,6 +53,7 @@ def check_policy(release: Release) -> None:
     _not_rejected(release)
     _allowed_requester(release)
     _supported_terms(release)
+    _label_report(release)
     for check in CHECKS[output_class(release.task, release.entry)]:
         check(release)
 
@@ -83,6 +84,12 @@ def _supported_terms(release: Release) -> None:
     has_numeric_target = is_of_table(task.terms) and specification.classes == 1 and not task.profile.needs_code_approval
     if has_numeric_target and task.profile.trains_locally:
         raise PolicyError('gradient training cannot fit a numeric target: ask for a task with solver = "newton"')
+
+
+def _label_report(release: Release) -> None:
+    """A label report has neither noise nor masks, so it may accompany only an update that has none."""
+    if release.entry.event is Event.LABEL_CHECK and (release.task.is_private or release.task.is_masked):
+        raise PolicyError("a task with an epsilon or with secure aggregation gets no report of the label check")
 
 
 def _privacy_unit(release: Release) -> None:

@@ -50,6 +50,8 @@ class Event(StrEnum):
     """A masked update was released. Its round was charged before, with a `MODEL` entry that names no blob."""
     METRIC = "metric"
     """A report of a global model's test metric. With noise, the charge of the round before has paid for it."""
+    LABEL_CHECK = "label_check"
+    """A report of the label check. The note has its value."""
     ROW_SETS = "row_sets"
     """A step of the leverage rule of an exact analysis; see `privacy.differencing`."""
     SIGNED = "signed"
@@ -62,7 +64,9 @@ class Event(StrEnum):
     """The owner removed that decision from the pending ones."""
 
 
-RELEASES = frozenset({Event.COUNT, Event.REGISTRATION, Event.MODEL, Event.PROBE, Event.MASKED, Event.METRIC})
+RELEASES = frozenset(
+    {Event.COUNT, Event.REGISTRATION, Event.MODEL, Event.PROBE, Event.MASKED, Event.METRIC, Event.LABEL_CHECK}
+)
 """Events with which something derived from a dataset leaves the node."""
 
 ACTIONS = frozenset(

@@ -79,10 +79,10 @@ def fingerprints(shard: Shard, key: bytes) -> bytes:
             values = np.nan_to_num(data.exact[:, None, None, :EXACT_TARGET].astype(np.float32), nan=_MISSING)
         data = replace(data, inputs=values)
     views = [] if data.digests is None else [data.digests]
-    if encoder is None or not views:
+    if (encoder is None and data.trees is None) or not views:
         views.append(input_digests(data.inputs))
-    # Different people write the same short text, and an embedding does not show how likely that is.
-    is_text = encoder is not None and encoder.modality == "text"
+    # Different people write the same short text, and an embedding or a tree does not show how likely that is.
+    is_text = data.trees is not None or (encoder is not None and encoder.modality == "text")
     bits = np.zeros(len(data)) if is_text else _information_bits(data.inputs.reshape(len(data), -1))
     units = np.empty(0, dtype=np.uint64) if data.units is None else sorted_distinct(data.units)
     units, row_key = sorted_distinct(unit_hashes(units, subkey(key, "overlap units"))), subkey(key, "overlap inputs")

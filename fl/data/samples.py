@@ -22,6 +22,7 @@ from bflnode.fl.support.bulk import short_hashes
 from bflnode.fl.support.mapped_arrays import mapped_array, save_mappable
 
 from .manifest import ANY_VERSION, FIRST_VERSION, NO_PREPROCESSING, ManifestError, Preprocessing, TaskManifest
+from .sample_trees import ArrayForm, pack_records, unpack_records
 
 Inputs = NDArray[np.float32] | NDArray[np.uint8]
 """(samples, channels, height, width); uint8 means 0 to 255 for what float32 has as 0 to 1."""
@@ -48,7 +49,7 @@ EXPLICIT_SPLIT = b"explicit"
 _SHARD_ARRAYS = ("x_train", "y_train", "x_test", "y_test", "class_names")
 """The arrays of every shard file, in the order in which they are written."""
 
-_RECORD_FIELDS = ("units", "digests", "targets", "exact", "text_flags", "changes", "person_keys", "row_keys")
+_RECORD_FIELDS = ("units", "digests", "targets", "exact", "text_flags", "changes", "person_keys", "row_keys", "trees")
 """Optional arrays of `LabelledData` with one entry per record; a shard file has them as NAME_train and NAME_test."""
 
 EXACT_TARGET, EXACT_TIME = -2, -1
@@ -62,6 +63,8 @@ PREPROCESSING_KEY = "preprocessing_manifest"
 
 _VERSION_KEY = "input_version"
 """The array of a shard file that holds `Preprocessing.version`, as one byte."""
+
+_FORM_KEY = "array_form"
 
 FOLDER_KEY = "recipe_folder"
 """The only array in the file of a `folder_dataset.FolderDataset`."""
@@ -109,6 +112,9 @@ class LabelledData:
             0.3.0.
         person_keys: (samples,) uint64, each row's person in a registered table or a view; see `tables.views.keys`.
         row_keys: (samples,) uint64, likewise for the row itself. Both are None for other data.
+        trees: (samples,) bytes, the `sample_trees` records of data that only an own model takes. `inputs` has the
+            width 0 then. Otherwise None.
+        form: how a program gave the data; None for data from files.
     """
 
     inputs: Inputs
@@ -122,6 +128,8 @@ class LabelledData:
     changes: NDArray[np.uint8] | None = field(default=None, kw_only=True)
     person_keys: NDArray[np.uint64] | None = field(default=None, kw_only=True)
     row_keys: NDArray[np.uint64] | None = field(default=None, kw_only=True)
+    trees: NDArray[np.object_] | None = field(default=None, kw_only=True)
+    form: ArrayForm | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         if self.inputs.ndim != 4 or self.inputs.dtype not in (np.float32, np.uint8):
@@ -191,7 +199,7 @@ class LabelledData:
         """Copies of the samples at the indices, in their order."""
         taken = object.__new__(LabelledData)  # unchecked: what holds for all samples holds for some
         parts = {"inputs": self.inputs[indices], "labels": self.labels[indices], "class_names": self.class_names}
-        for name, value in parts.items():
+        for name, value in (parts | {"form": self.form}).items():
             object.__setattr__(taken, name, value)
         for name in _RECORD_FIELDS:
             values = getattr(self, name)
@@ -249,6 +257,16 @@ class Shard:
     def input_shape(self) -> tuple[int, int, int]:
         """Channels, height, width."""
         return self.train.input_shape
+
+    @property
+    def sample_shape(self) -> tuple[int, ...]:
+        """One input's shape as a program gave it; empty if no axes were added."""
+        return self.train.form.sample_shape if self.train.form else ()
+
+    @property
+    def has_float_labels(self) -> bool:
+        """Whether a program gave the class numbers as floats."""
+        return self.train.form is not None and self.train.form.has_float_labels
 
     @property
     def is_table(self) -> bool:
@@ -402,9 +420,11 @@ def concatenated(parts: Sequence[LabelledData]) -> LabelledData:
     if any(part.digests is not None for part in parts):
         digests = np.concatenate([input_digests(one.inputs) if one.digests is None else one.digests for one in parts])
     labels = np.concatenate([part.labels for part in parts])
-    stacked = ("targets", "exact", "text_flags", "changes", "person_keys", "row_keys")
+    stacked = ("targets", "exact", "text_flags", "changes", "person_keys", "row_keys", "trees")
     others = {name: _stacked([getattr(part, name) for part in parts]) for name in stacked}
-    return LabelledData(inputs, labels, parts[0].class_names, units=units, digests=digests, **others)
+    return LabelledData(
+        inputs, labels, parts[0].class_names, units=units, digests=digests, form=parts[0].form, **others
+    )
 
 
 def _stacked(arrays: Sequence[NDArray[Any] | None]) -> NDArray[Any] | None:
@@ -456,10 +476,13 @@ def save_shard(path: Path, shard: Shard) -> None:
         texts[PREPROCESSING_KEY] = TaskManifest(preprocessing=shard.preprocessing).to_bytes()
     if shard.preprocessing.intensity or shard.preprocessing.version:
         texts[_VERSION_KEY] = bytes([shard.preprocessing.version])
+    if shard.train.form is not None:
+        texts[_FORM_KEY] = shard.train.form.to_bytes()
     arrays |= {key: np.frombuffer(text, dtype=np.uint8) for key, text in texts.items() if text}
     for name in _RECORD_FIELDS:
         parts = {f"{name}_train": getattr(shard.train, name), f"{name}_test": getattr(shard.test, name)}
         arrays |= {key: values for key, values in parts.items() if values is not None}
+    arrays |= {key: pack_records(arrays[key]) for key in ("trees_train", "trees_test") if key in arrays}
     if shard.dropped:
         arrays["dropped"] = np.array(shard.dropped, dtype=np.int64)
     if shard.is_view:
@@ -480,7 +503,7 @@ def load_shard(path: Path, *, exact: bool = True) -> Shard:
     Raises:
         DatasetError: the file is missing or isn't a shard.
     """
-    texts = ("schema", "answers", "unit", "split", PREPROCESSING_KEY, _VERSION_KEY, FOLDER_KEY)
+    texts = ("schema", "answers", "unit", "split", PREPROCESSING_KEY, _VERSION_KEY, FOLDER_KEY, _FORM_KEY)
     skipped = () if exact else ("exact", "changes")
     records = [f"{name}_{part}" for name in _RECORD_FIELDS if name not in skipped for part in ("train", "test")]
     arrays = read_npz(path, (*_SHARD_ARRAYS, *records, *texts, "dropped", "is_view"), is_mapped=True)
@@ -514,7 +537,24 @@ def load_shard(path: Path, *, exact: bool = True) -> Shard:
 
 def _stored_part(arrays: Mapping[str, NDArray[Any]], part: str, class_names: tuple[str, ...]) -> LabelledData:
     records = {name: arrays.get(f"{name}_{part}") for name in _RECORD_FIELDS}
-    return LabelledData(arrays[f"x_{part}"], arrays[f"y_{part}"], class_names, **records)
+    if (packed := records["trees"]) is not None:
+        try:
+            records["trees"] = unpack_records(packed, arrays[f"y_{part}"].size)
+        except ValueError as error:
+            raise DatasetError("its samples are damaged: add the dataset again") from error
+    return LabelledData(arrays[f"x_{part}"], arrays[f"y_{part}"], class_names, form=_form_in(arrays), **records)
+
+
+def stored_form(path: Path) -> ArrayForm | None:
+    """A shard file's `LabelledData.form`, without reading its samples; raises `DatasetError`."""
+    return _form_in(read_npz(path, (_FORM_KEY,)))
+
+
+def _form_in(arrays: Mapping[str, NDArray[Any]]) -> ArrayForm | None:
+    try:
+        return ArrayForm.from_bytes(arrays[_FORM_KEY].tobytes()) if _FORM_KEY in arrays else None
+    except ValueError as error:
+        raise DatasetError(f"the array {_FORM_KEY} is damaged: add the dataset again") from error
 
 
 def _stored_preprocessing(arrays: Mapping[str, NDArray[Any]]) -> Preprocessing:
@@ -536,7 +576,7 @@ def is_saved_shard(path: Path) -> bool:
         names = tuple(name.removesuffix(".npy") for name in archive.namelist())
         is_compressed = all(entry.compress_type == zipfile.ZIP_DEFLATED for entry in archive.infolist())
     marks = {"schema", "split", "units_train", "digests_train", "targets_train", "exact_train", PREPROCESSING_KEY}
-    return not marks.isdisjoint(names) or (is_compressed and names == _SHARD_ARRAYS)
+    return not {*marks, _FORM_KEY}.isdisjoint(names) or (is_compressed and names == _SHARD_ARRAYS)
 
 
 @contextmanager

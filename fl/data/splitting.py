@@ -44,7 +44,7 @@ def split_by_key(shard: Shard, key: bytes) -> Shard:
     data = light_records(shard)
     if data.units is not None:
         hashes = unit_hashes(data.units, subkey(key, "split units"))
-    elif shard.preprocessing.encoder is None:
+    elif shard.preprocessing.encoder is None and data.trees is None:
         hashes = _record_hashes(data, input_hashes(data, subkey(key, "split inputs")), key)
     elif data.digests is not None:
         hashes = _record_hashes(data, data.digests, key)

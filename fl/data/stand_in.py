@@ -15,5 +15,5 @@ def stand_in(real: LabelledData) -> Shard:
     count = max(MIN_SAMPLES, real.classes)
     bits = np.random.default_rng(0).integers(2, size=(count, *real.inputs.shape[1:]), dtype=np.uint8)
     inputs = cast(Inputs, bits.astype(real.inputs.dtype))
-    samples = LabelledData(inputs, np.arange(count) % real.classes, real.class_names)
+    samples = LabelledData(inputs, np.arange(count) % real.classes, real.class_names, form=real.form)
     return Shard(samples, samples)

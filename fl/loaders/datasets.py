@@ -41,6 +41,7 @@ from bflnode.fl.data.samples import (
     read_npz,
     save_shard,
     scaled_together,
+    stored_form,
 )
 from bflnode.fl.images.file_tree import is_image_file
 from bflnode.fl.images.folder import load_image_folder, load_images
@@ -216,6 +217,11 @@ def load_npz(path: Path, options: LoadOptions = DEFAULT_OPTIONS) -> Shard:
         raise DatasetError(
             f"{path} has no {', '.join(missing)}: save arrays named x_train, y_train, x_test and y_test, or x and y"
         )
+    form = stored_form(path)
+    if form is not None and not arrays[pairs[0][0]].size:
+        raise DatasetError(f"{path} holds samples for a notebook's own model: give the original data to start_testnet")
+    if form is not None and not options.preprocessing:  # a program's arrays keep their scale and their axes
+        return _load_preprocessed(path, options)
     with naming(path):
         class_names = tuple(str(name) for name in arrays.get("class_names", np.array([])).ravel())
         task = options.class_names or options.task_classes

@@ -68,6 +68,11 @@ OTHER_SCHEMA = (
 NEEDS_SCHEMA = "is a registered table, which serves only tasks that have a table schema"
 """After the name of a dataset."""
 
+NEEDS_OWN_MODEL = (
+    "needs your own model: built-in models take one array of floats or uint8, with one class for each sample"
+)
+"""After the name of a dataset."""
+
 SHOWN_CLASSES = 10
 """Names of classes that a message repeats."""
 
@@ -88,6 +93,8 @@ class Summary:
         preprocessing: the encoder and the intensity range that produced the inputs.
         folder: where a folder dataset is. The node knows nothing else about one: it has no classes and no samples.
         dictionary: the canonical bytes of a registered table's data dictionary; empty for other data.
+        needs_own_model: whether the samples are trees of tensors, which have no `input_shape`.
+        has_classes: False for such samples if their targets are not classes.
     """
 
     input_shape: tuple[int, int, int]
@@ -101,6 +108,8 @@ class Summary:
     preprocessing: Preprocessing = NO_PREPROCESSING
     folder: Path | None = None
     dictionary: bytes = field(default=b"", repr=False)
+    needs_own_model: bool = False
+    has_classes: bool = True
 
     @property
     def is_table(self) -> bool:
@@ -111,6 +120,8 @@ class Summary:
         """Why a built-in network cannot take these inputs and labels; empty if it can."""
         if self.folder is not None:
             return "is a folder that only a recipe can read"
+        if self.needs_own_model:
+            return NEEDS_OWN_MODEL
         if self.input_shape != model.input_shape or len(self.class_names) > model.classes:
             return (
                 f"has inputs of {self.input_shape} and {len(self.class_names)} classes, but the task's model expects "
@@ -178,7 +189,7 @@ class Summary:
         if self.folder is not None:
             return "is a folder, and the task's recipe has no load_data"
         classes, names = len(self.class_names), () if terms is None else terms.class_names
-        if specification.classes == 1:
+        if specification.classes == 1 or not self.has_classes:
             return ""
         if names and self.class_names != names[:classes]:
             return f"has the classes {shown(self.class_names)}, but the task has {shown(names)}"
@@ -321,6 +332,8 @@ def summary_of(shard: Shard) -> Summary:
         unit_count(shard.train),
         shard.preprocessing,
         dictionary=shard.schema if shard.is_table else b"",
+        needs_own_model=shard.train.trees is not None,
+        has_classes=shard.train.form is None or shard.train.form.has_classes,
     )
 
 

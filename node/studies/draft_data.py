@@ -30,7 +30,8 @@ def draft_data(home: Home, name: str, recipe: str, drafts: Path, *, is_chosen: b
         is_chosen: whether the owner has named the dataset or written the code. Otherwise the code needs an approval.
 
     Returns:
-        The dataset if the gate allows it. Otherwise generated samples of its form, or None for a folder or a table.
+        The dataset if the gate allows it. Otherwise generated samples of its form, or None for a folder, a table, or
+        trees of tensors, whose lengths would reveal records.
     """
     file = DatasetStore.of(home).path(name)
     try:
@@ -40,7 +41,9 @@ def draft_data(home: Home, name: str, recipe: str, drafts: Path, *, is_chosen: b
     except PolicyError as refusal:
         _log.warning("the recipe builds its initial model without your records, because %s", refusal)
         known = summary(file)
-        return None if known.folder or known.is_table else _write_stand_in(file, drafts / f"generated-{name}{SUFFIX}")
+        if known.folder or known.is_table or known.needs_own_model:
+            return None
+        return _write_stand_in(file, drafts / f"generated-{name}{SUFFIX}")
     return recipe_input(file)
 
 

@@ -2,7 +2,7 @@
 
 import os
 import weakref
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -17,7 +17,14 @@ from bflnode.node.testnets import folder, processes
 from bflnode.node.testnets.consortium import approve_code, approve_task, make_consortium
 from bflnode.node.testnets.recipe_failures import training_failure
 from bflnode.node.testnets.run import launched
-from bflnode.node.testnets.site_data import Data, SiteDatasets, partition_dataset, read_sites
+from bflnode.node.testnets.site_data import (
+    Data,
+    SiteDatasets,
+    is_site_mapping,
+    partition_dataset,
+    read_sites,
+    with_outcome,
+)
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.home_lock import running_pid
 
@@ -111,10 +118,11 @@ class Testnet(Node):
 
 def start_testnet(
     data: Data | None = None,
-    sites: int | str | os.PathLike[str] | Mapping[str, Data] = 4,
+    sites: int | str | os.PathLike[str] | Mapping[str, Data] | list[Data] = 4,
     *,
     alpha: float | None = None,
     seed: int = 0,
+    outcome: str | Sequence[str] | None = None,
     dictionary: str | Path | None = None,
     unit: str = "",
     config: Mapping[str, Any] | None = None,
@@ -124,10 +132,12 @@ def start_testnet(
     """Start a node for each site, without a task.
 
     Args:
-        data: a dataset to partition: a pair (inputs, labels), an image folder, an .npz file, or "digits".
-        sites: the number of parts. Without `data`: each site's dataset by name, or a folder with one for each site.
+        data: a dataset to partition: arrays, tensors or pandas objects, alone, in a dict, or in a tuple such as
+            (inputs, targets); a torch `Dataset`; an image folder, an .npz file, or "digits".
+        sites: the number of parts. Without `data`: each site's dataset in a dict, a list or a folder.
         alpha: the Dirichlet concentration of the partition's label skew, 0.5 by default; 0 partitions evenly.
         seed: the random seed of the partition and the train/test split.
+        outcome: the target column or columns, if each dataset is one DataFrame.
         dictionary: the file of the tables' data dictionary.
         unit: the tables' column that identifies a person.
         config: settings of every node by section, such as `{"training": {"sandbox": True}}`.
@@ -142,7 +152,7 @@ def start_testnet(
         raise SettingsError(f"seed is {seed!r}: give a whole number from 0 on")
     with translated(), ExitStack() as scratch, ExitStack() as stack:
         schema = None if dictionary is None else read_schema(expanded(dictionary))
-        datasets = _datasets(data, sites, alpha, seed, TableOptions(schema=schema, unit=unit))
+        datasets = _datasets(data, sites, alpha, seed, TableOptions(schema=schema, unit=unit), outcome)
         root = expanded(directory or scratch.enter_context(TemporaryDirectory(prefix="bflnode-"))).absolute()
         if root.is_dir() and any(entry.name != folder.RUN_FOLDER for entry in root.iterdir()):
             raise StudyError(f"{root} is not empty: remove it, or give another `directory` or none")
@@ -152,16 +162,26 @@ def start_testnet(
         return Testnet(_AllSites(testnet, report, stack.pop_all(), scratch.pop_all()), report)
 
 
-def _datasets(data: Data | None, sites: object, alpha: float | None, seed: int, table: TableOptions) -> SiteDatasets:
-    is_per_site = isinstance(data, Mapping)
-    if data is not None and not is_per_site and isinstance(sites, int):
+def _datasets(
+    data: Data | None,
+    sites: object,
+    alpha: float | None,
+    seed: int,
+    table: TableOptions,
+    outcome: str | Sequence[str] | None,
+) -> SiteDatasets:
+    if outcome is not None and table.schema is not None:
+        raise SettingsError("with a `dictionary`, each task names its own outcome: give `outcome` to train()")
+    if isinstance(sites, list):
+        sites = {f"node{index}": one for index, one in enumerate(sites)}
+    if data is not None and not is_site_mapping(data) and isinstance(sites, int):
         if table.schema is not None or table.unit:
             raise SettingsError("a table cannot be partitioned: give a table for each site in `sites`")
-        return partition_dataset(data, sites, DEFAULT_ALPHA if alpha is None else alpha, seed)
+        return partition_dataset(with_outcome(data, outcome), sites, alpha, seed)
     if data is not None or not isinstance(sites, str | os.PathLike | Mapping):
         raise SettingsError('give a dataset and a number of sites, or only sites={"north": DATA, ...} or sites=FOLDER')
     if alpha is not None:
         raise SettingsError("`alpha` partitions one dataset, but these sites have their own: leave it out")
     if not isinstance(sites, Mapping):
         sites = {site.name: site.path.absolute() for site in sites_in(expanded(Path(sites)))}
-    return read_sites(sites, table, seed)
+    return read_sites({name: with_outcome(one, outcome) for name, one in sites.items()}, table, seed)

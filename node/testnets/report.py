@@ -266,6 +266,7 @@ class _Reporter:
             "selection": selection_json(self._chain.state, first),
             "remarks": task_remarks(self._chain.state, first),
             "strategy": "" if options_suffice else strategy_text(first),
+            "adapts_clusters": first.terms is not None and first.terms.adapts_clusters,
             "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),
         }
 

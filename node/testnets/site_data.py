@@ -1,39 +1,54 @@
 """Reads the datasets of a testnet that starts without a task: one dataset to partition, or one for each site."""
 
+import logging
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any, TypeAlias
 
 from bflnode.fl.data import partition
 from bflnode.fl.data.class_names import number_of
 from bflnode.fl.data.folder_dataset import FolderDataset, folder_dataset
 from bflnode.fl.data.samples import DatasetError, Shard, relabelled
-from bflnode.fl.loaders.arrays import labelled_arrays
+from bflnode.fl.loaders.arrays import is_pandas
 from bflnode.fl.loaders.datasets import load
-from bflnode.fl.loaders.options import LoadOptions, split_off_tests
+from bflnode.fl.loaders.memory import MemoryData, in_common_form, load_memory, read_memory
+from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.node.data.datasets import FOLDER, TABLE, kind_and_place
+from bflnode.node.data.datasets import FOLDER, TABLE, kind_and_place, shown
 from bflnode.node.founding.network_file import MAX_NAME, MOST_FOUNDERS, common_classes
 from bflnode.node.founding.sites import TAKEN_FOLDERS
 
+from .folder import TestnetOptions
 from .homes import MIN_SHARD_TRAIN
 
-Data: TypeAlias = str | os.PathLike[str] | Shard | tuple[Any, Any]
-"""A source as `bflnode data add` takes it, a loaded dataset, or inputs and labels."""
+Data: TypeAlias = Any
+"""A source as `bflnode data add` takes it, a loaded dataset, a DataFrame, or the objects of `read_memory`."""
 
 SiteDatasets: TypeAlias = Mapping[str, Shard | FolderDataset]
 
+_log = logging.getLogger(__name__)
 
-def partition_dataset(data: Data, sites: int, alpha: float, seed: int) -> SiteDatasets:
-    """Partition a dataset with Dirichlet label skew, or evenly if `alpha` is 0; raises `DatasetError`."""
+
+def partition_dataset(data: Data, sites: int, alpha: float | None, seed: int) -> SiteDatasets:
+    """Partition a dataset with Dirichlet label skew, or evenly if `alpha` is 0; raises `DatasetError`.
+
+    By default, data with classes has the skew of any testnet, and other data is partitioned evenly.
+    """
     _check_count(sites)
     if isinstance(data, str | os.PathLike) and kind_and_place(os.fspath(data))[0] in (TABLE, FOLDER):
         raise DatasetError(f'{data} cannot be partitioned: give each site its own, as in sites={{"north": ..., ...}}')
     whole = _read(data, LoadOptions(seed=seed, is_for_new_model=True))
     assert isinstance(whole, Shard), "folders were refused"
+    has_classes = whole.train.form is None or whole.train.form.has_classes
+    if alpha and not has_classes:
+        _log.warning("these targets are not classes, so `alpha` only varies the sizes of the sites")
+    if alpha is None and has_classes:
+        alpha = TestnetOptions().alpha
     spread = partition.Spread(clients=sites, seed=seed, min_train=MIN_SHARD_TRAIN)
     parts = partition.dirichlet_topped_up(whole, alpha, spread) if alpha else partition.iid(whole, spread)
     shards = partition.shards_of(whole, parts)
@@ -45,14 +60,12 @@ def read_sites(sources: Mapping[str, Data], table: TableOptions, seed: int) -> S
     _check_count(len(sources))
     options = LoadOptions(seed=seed, table=table, is_for_new_model=True)
     datasets, labelled = dict[str, Shard | FolderDataset](), dict[str, Shard]()
-    for name, source in sources.items():
+    for name, source in {**sources, **_read_memory_sites(sources, seed)}.items():
         if not re.fullmatch(rf"[A-Za-z0-9][\w.-]{{0,{MAX_NAME - 1}}}", str(name), re.ASCII) or name in TAKEN_FOLDERS:
             taken = ", ".join(TAKEN_FOLDERS)
             raise DatasetError(f"{name!r} cannot name a site's folder: use letters and digits, and none of {taken}")
-        try:
+        with _naming_site(name):
             datasets[str(name)] = dataset = _read(source, options)
-        except DatasetError as error:
-            raise DatasetError(f"site {name}: {error}") from error
         if isinstance(dataset, Shard) and not dataset.schema:
             if options.input_shape not in (None, dataset.input_shape):
                 shapes = f"{dataset.input_shape}, and earlier sites {options.input_shape}"
@@ -73,13 +86,68 @@ def _check_count(sites: int) -> None:
         raise DatasetError(f"a testnet has 2 to {MOST_FOUNDERS} sites, not {sites}: change `sites`")
 
 
+@contextmanager
+def _naming_site(name: str) -> Iterator[None]:
+    try:
+        yield
+    except DatasetError as error:
+        raise DatasetError(f"site {name}: {error}") from error
+
+
+def is_site_mapping(data: Data) -> bool:
+    """Whether this is a dict of whole datasets, and not a dict of arrays."""
+    whole = str | os.PathLike | Shard | tuple
+    return isinstance(data, Mapping) and all(isinstance(one, whole) for one in data.values())
+
+
+def with_outcome(data: Data, outcome: str | Sequence[str] | None) -> Data:
+    """A DataFrame as inputs and targets, if `outcome` names any columns; raises `DatasetError`."""
+    if outcome is None:
+        return data
+    if not is_pandas(data, "DataFrame"):
+        raise DatasetError("`outcome` names a column of a DataFrame: leave it out, or give it to train() for a table")
+    is_several = isinstance(outcome, list | tuple)
+    names = list(outcome) if is_several else [outcome]
+    if absent := [name for name in names if name not in data.columns]:
+        raise DatasetError(f"there is no column {absent[0]!r}: choose from {shown(tuple(map(str, data.columns)))}")
+    return data.drop(columns=names), data[names if is_several else outcome]
+
+
+def _is_in_memory(data: Data) -> bool:
+    return not isinstance(data, str | os.PathLike | Shard) and not is_pandas(data, "DataFrame")
+
+
+def _read_memory_sites(sources: Mapping[str, Data], seed: int) -> dict[str, MemoryData]:
+    found = {}
+    for name, source in sources.items():
+        if _is_in_memory(source):
+            with _naming_site(name):
+                found[name] = read_memory(source, seed)
+    return in_common_form(found)
+
+
+def _read_frame(frame: Any, options: LoadOptions) -> Shard:
+    """A DataFrame with a data dictionary is a table, which is read as its CSV file would be."""
+    if options.table.schema is None:
+        raise DatasetError(
+            'name the target of the DataFrame with outcome="COLUMN", or give its `dictionary`; for data without a '
+            "target, give frame.to_numpy()"
+        )
+    with TemporaryDirectory(prefix="bflnode-") as folder:
+        file = Path(folder, "DataFrame.csv")
+        frame.to_csv(file, index=any(name is not None and name not in frame.columns for name in frame.index.names))
+        return load(TABLE, file, options)
+
+
 def _read(data: Data, options: LoadOptions) -> Shard | FolderDataset:
     if isinstance(data, Shard):
         return data
-    if isinstance(data, tuple | list) and len(data) == 2:
-        return split_off_tests(labelled_arrays(*data), options.seed)
-    if not isinstance(data, str | os.PathLike):
-        raise DatasetError(f"a {type(data).__name__} is not a dataset: give a path, or a pair (inputs, labels)")
+    if isinstance(data, MemoryData):
+        return data.to_shard(options.seed)
+    if _is_in_memory(data):
+        return load_memory(data, options.seed)
+    if is_pandas(data, "DataFrame"):
+        return _read_frame(data, options)
     kind, path = kind_and_place(os.fspath(data))
     if kind == FOLDER:
         return folder_dataset(path or Path())

@@ -8,7 +8,7 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.node.tasks.assembly import resolve_settings
-from bflnode.node.tasks.builder import OrderError, aggregation_fields, default_minimum
+from bflnode.node.tasks.builder import OrderError, adapts_clusters, aggregation_fields, default_minimum
 from bflnode.node.tasks.conflicts import check_edition
 from bflnode.node.tasks.evaluation import with_model_description
 from bflnode.node.tasks.task_file import MICRO, TaskSettings, flatten, merge_settings, nest, parse_settings
@@ -118,5 +118,6 @@ def effective_options(options: TestnetOptions, settings: TaskSettings) -> Testne
     if not options.agreed:
         return options
     fields = aggregation_fields(settings)
-    resolved = {"clusters": fields["clusters"], "weighting": choice_name(fields["weighting"].name)}
+    clusters = options.clusters if adapts_clusters(settings) else fields["clusters"]
+    resolved = {"clusters": clusters, "weighting": choice_name(fields["weighting"].name)}
     return replace(options, **option_fields(flatten(settings.model_dump(exclude_none=True)) | resolved))

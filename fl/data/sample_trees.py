@@ -1,0 +1,189 @@
+"""The stored form of samples that a program gave as objects. Nothing is pickled.
+
+A sample is a tree: tuples, lists and dicts of tensors, arrays, numbers and texts. Its record is one line of JSON with
+the structure, followed by the bytes of its arrays. Functions raise `ValueError` for a value that has no such form.
+"""
+
+import json
+import math
+import sys
+from collections import namedtuple
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
+from functools import cache
+from itertools import pairwise
+from typing import Any, Self
+
+import numpy as np
+from numpy.typing import NDArray
+
+NUMBER_KINDS = "biufc"
+
+TARGET_NAMES = ("labels", "label", "targets", "target", "y")
+"""The keys under which a dict has its target."""
+
+_JSON_LEAVES = (bool, int, float, str, type(None))
+
+
+@dataclass(frozen=True, slots=True)
+class ArrayForm:
+    """The form in which a program gave its data. The values of such data are never rescaled.
+
+    Attributes:
+        sample_shape: one input's shape before axes were added; empty if none were.
+        has_float_labels: whether the class numbers were floats.
+        has_label_axis: whether the labels had the shape (samples, 1).
+        has_classes: whether each target is one class. Otherwise all labels are 0.
+    """
+
+    sample_shape: tuple[int, ...] = ()
+    has_float_labels: bool = False
+    has_label_axis: bool = False
+    has_classes: bool = True
+
+    def to_bytes(self) -> bytes:
+        """As JSON."""
+        return json.dumps(asdict(self)).encode()
+
+    @classmethod
+    def from_bytes(cls, content: bytes) -> Self:
+        """The inverse of `to_bytes`."""
+        try:
+            fields = json.loads(content)
+            return cls(**fields | {"sample_shape": tuple(map(int, fields["sample_shape"]))})
+        except (TypeError, KeyError, OverflowError, RecursionError) as error:
+            raise ValueError("the form of the arrays is malformed") from error
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """A row of an array, which is read back as a tensor."""
+
+    values: NDArray[Any]
+
+
+@dataclass(frozen=True, slots=True)
+class ClassSlot:
+    """The place of a sample's class number, which is stored apart, so that classes can be renumbered.
+
+    `zero` has the type and shape in which the number is read back.
+    """
+
+    zero: Any
+
+
+def is_tensor(value: object) -> bool:
+    """Whether this is a torch tensor; does not import torch."""
+    return "torch" in sys.modules and isinstance(value, sys.modules["torch"].Tensor)
+
+
+def tensor_values(tensor: Any) -> NDArray[Any]:
+    """A tensor from any device as an array. NumPy has no bfloat16, whose values float32 holds exactly."""
+    try:
+        return np.asarray((tensor.float() if str(tensor.dtype) == "torch.bfloat16" else tensor).numpy(force=True))
+    except (TypeError, RuntimeError) as error:
+        raise ValueError(f"a tensor cannot be stored ({error}): give dense tensors") from error
+
+
+def encode_sample(sample: Any) -> bytes:
+    """A sample's record."""
+    content = bytearray()
+    return json.dumps(_encode(sample, content), separators=(",", ":")).encode() + b"\n" + content
+
+
+def _encode(value: Any, content: bytearray) -> Any:
+    if isinstance(value, ClassSlot):
+        return {"class": _encode(value.zero, content)}
+    if isinstance(value, Row) or is_tensor(value):
+        return {"tensor": _append(value.values if isinstance(value, Row) else tensor_values(value), content)}
+    if isinstance(value, np.ndarray | np.number | np.bool_):
+        return {"array" if isinstance(value, np.ndarray) else "scalar": _append(np.asarray(value), content)}
+    if isinstance(value, _JSON_LEAVES):
+        return value
+    if isinstance(value, Mapping):
+        return {"dict": [[_encode(key, content), _encode(inner, content)] for key, inner in value.items()]}
+    if not isinstance(value, tuple | list):
+        advice = "add a transform such as ToTensor()" if hasattr(value, "getpixel") else "convert it to a tensor"
+        raise ValueError(f"a {type(value).__name__} cannot be stored: {advice}")
+    items = [_encode(inner, content) for inner in value]
+    return items if isinstance(value, list) else {"tuple": items, "fields": getattr(value, "_fields", ())}
+
+
+def _append(array: NDArray[Any], content: bytearray) -> list[Any]:
+    if array.dtype.kind not in NUMBER_KINDS:
+        raise ValueError(f"an array of type {array.dtype} cannot be stored: convert it to numbers")
+    dtype, offset = array.dtype.newbyteorder("<"), len(content)
+    content += array.astype(dtype, copy=False).tobytes()
+    return [dtype.str, array.shape, offset]
+
+
+def decode_sample(record: bytes, label: int) -> Any:
+    """A new copy of a sample, with `label` in its `ClassSlot`. Imports torch if the sample has a tensor."""
+    structure, _, content = record.partition(b"\n")
+    try:
+        return _decode(json.loads(structure), content, label)
+    except (TypeError, OverflowError, RecursionError) as error:
+        raise ValueError("the record is malformed") from error
+
+
+def _decode(node: Any, content: bytes, label: int) -> Any:
+    match node:
+        case list():
+            return [_decode(inner, content, label) for inner in node]
+        case {"tensor": place}:
+            import torch
+
+            return torch.from_numpy(_array(content, *place))
+        case {"array": place}:
+            return _array(content, *place)
+        case {"scalar": place}:
+            return _array(content, *place)[()]
+        case {"class": zero}:
+            return _decode(zero, content, label) + label
+        case {"dict": pairs}:
+            return dict(_decode(pairs, content, label))
+        case {"tuple": items, "fields": fields}:
+            values = _decode(items, content, label)
+            return _named_tuple(tuple(fields))(*values) if fields else tuple(values)
+        case dict():
+            raise ValueError("the record has an unknown type")
+    return node
+
+
+def _array(content: bytes, dtype: str, shape: list[int], offset: int) -> NDArray[Any]:
+    if np.dtype(dtype).kind not in NUMBER_KINDS:
+        raise ValueError("the record has an array that is not numeric")
+    return np.frombuffer(content, np.dtype(dtype), math.prod(map(int, shape)), offset).reshape(shape).copy()
+
+
+@cache
+def _named_tuple(fields: tuple[str, ...]) -> Any:
+    """Loader workers send batches to their parent, which cannot import this class by name."""
+    made: Any = namedtuple("Sample", fields, rename=True)  # type: ignore[misc]  # the fields are data
+    made.__reduce__ = lambda sample: (_named_sample, (fields, tuple(sample)))
+    return made
+
+
+def _named_sample(fields: tuple[str, ...], values: tuple[Any, ...]) -> Any:
+    return _named_tuple(fields)(*values)
+
+
+def record_array(records: Sequence[bytes]) -> NDArray[np.object_]:
+    """Records as an array, which is indexed like the labels."""
+    return np.fromiter(records, dtype=object, count=len(records))
+
+
+def pack_records(records: NDArray[np.object_]) -> NDArray[np.uint8]:
+    """The length of each record in eight bytes, and then the records."""
+    lengths = np.array([len(record) for record in records], "<u8")
+    return np.frombuffer(b"".join([lengths.tobytes(), *records]), np.uint8)
+
+
+def unpack_records(packed: NDArray[Any], count: int) -> NDArray[np.object_]:
+    """The inverse of `pack_records`."""
+    if packed.dtype != np.uint8 or packed.ndim != 1:
+        raise ValueError("the records are not bytes")
+    bounds = [8 * count, *(8 * count + np.frombuffer(packed, "<u8", count).cumsum()).tolist()]
+    if bounds[-1] != len(packed):
+        raise ValueError("the records do not have their stated lengths")
+    return record_array([packed[start:end].tobytes() for start, end in pairwise(bounds)])

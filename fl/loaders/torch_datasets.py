@@ -1,0 +1,78 @@
+"""Reads all samples of a map-style dataset, such as a torch `Dataset`."""
+
+import logging
+import random
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+import numpy as np
+
+from bflnode.fl.data.sample_trees import decode_sample, encode_sample
+from bflnode.fl.data.samples import MAX_ARRAY_SIZE, DatasetError
+
+REPEATED_READS = 200
+"""Reads that look for a random transform. One that changes a sample in twenty is missed once in 10^8 times."""
+
+_log = logging.getLogger(__name__)
+
+
+def read_dataset(dataset: Any, seed: int) -> list[Any]:
+    """Copies of the samples. Warns if they are random, since only one draw is kept; raises `DatasetError`."""
+    if hasattr(dataset, "batch_sampler"):
+        raise DatasetError("a DataLoader is not a dataset: give its .dataset, and its collate_fn to train(collate=...)")
+    is_stream = any(base.__name__ == "IterableDataset" for base in type(dataset).__mro__)
+    if is_stream or not (hasattr(dataset, "__len__") and hasattr(dataset, "__getitem__")):
+        raise DatasetError(
+            f"a {type(dataset).__name__} is not a dataset: give a path, arrays such as (inputs, labels), a list of "
+            "samples, or a Dataset with a length and an index"
+        )
+    if not len(dataset):
+        raise DatasetError("the dataset is empty: give some samples")
+    samples, size_bytes = [], 0
+    with _seeded(seed):
+        for index in range(len(dataset)):
+            record = _record(dataset, index)
+            if (size_bytes := size_bytes + len(record)) > MAX_ARRAY_SIZE:
+                raise DatasetError('the dataset is too large to copy: give each site "folder:PATH", and use load_data')
+            samples.append(decode_sample(record, 0))
+        repeated = np.linspace(0, len(samples) - 1, REPEATED_READS).astype(int).tolist()
+        if any(_record(dataset, index) != encode_sample(samples[index]) for index in repeated):
+            _log.warning(
+                "the Dataset has a random transform, but the sites store one draw of each sample, for training and "
+                'testing. To augment in every epoch, move the transform into `step`, or use "folder:PATH" and load_data'
+            )
+    return samples
+
+
+def declared_classes(dataset: Any) -> tuple[str, ...]:
+    """The class names of a torchvision dataset, or of a `Subset` of one; empty for others."""
+    while type(dataset).__name__ == "Subset":
+        dataset = dataset.dataset
+    if not type(dataset).__module__.startswith("torchvision.") or getattr(dataset, "target_transform", None):
+        return ()
+    names = tuple(map(str, getattr(dataset, "classes", ())))
+    return names if len(set(names)) == len(names) else ()
+
+
+def _record(dataset: Any, index: int) -> bytes:
+    sample = dataset[index]  # an error in the user's code keeps its traceback
+    try:
+        return encode_sample(sample)
+    except ValueError as error:
+        raise DatasetError(f"sample {index}: {error}") from error
+
+
+@contextmanager
+def _seeded(seed: int) -> Iterator[None]:
+    """Seed the global generators, and give the caller's program its own states back."""
+    with ExitStack() as restoring:
+        restoring.callback(random.setstate, random.getstate())
+        restoring.callback(np.random.set_state, np.random.get_state())
+        random.seed(seed)
+        np.random.seed(seed % 2**32)
+        if torch := sys.modules.get("torch"):
+            restoring.callback(torch.set_rng_state, torch.get_rng_state())
+            torch.default_generator.manual_seed(seed % 2**64)
+        yield

@@ -15,6 +15,7 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.archive import ARCHIVING, Archiving
 from bflnode.consensus.store.tables import TASKS, all_tasks
 from bflnode.consensus.store.task_tables import (
+    CLUSTER_HISTORIES,
     MAX_REMEMBERED_TASKS,
     OPEN_TASKS,
     REQUESTERS,
@@ -70,8 +71,8 @@ def enter_task(work: Workspace, task: Task) -> None:
 def leave_task(work: Workspace, task: Task) -> None:
     """Take a task that has ended out of the index, where there is one; its last models still tell copies.
 
-    Nobody aggregates for it any more, so its packing queue goes. The task that it pushes out of the window of ended
-    tasks is queued for archiving.
+    Nobody aggregates for it any more, so its packing queue and cluster history go. The task that it pushes out of the
+    window of ended tasks is queued for archiving.
     """
     index = OPEN_TASKS.get(work.view)
     if index is None:
@@ -79,6 +80,8 @@ def leave_task(work: Workspace, task: Task) -> None:
     left = tuple(other for other in index.open if other != task.id)
     OPEN_TASKS.put(work.view, replace(index, open=left, ended=(*index.ended, task.id)[-MAX_REMEMBERED_TASKS:]))
     TASK_QUEUES.delete(work.view, task.id)
+    if task.terms is not None and task.terms.adapts_clusters:
+        CLUSTER_HISTORIES.delete(work.view, task.id)
     if work.rules.archives_tasks and len(index.ended) == MAX_REMEMBERED_TASKS:
         ARCHIVING.put(work.view, index.ended[0], Archiving())
 

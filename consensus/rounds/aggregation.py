@@ -3,18 +3,22 @@
 Whether its similarities and outputs are right is for the committee to say, which has the models.
 """
 
+from collections.abc import Sequence
 from functools import lru_cache
 
+from bflnode.consensus.chain.screen_records import ScreenedUpdate
 from bflnode.consensus.chain.specification import ProbeMode
 from bflnode.consensus.chain.task import Aggregation, LearningRound
 from bflnode.consensus.chain.terms import optimiser_of, sums_of
 from bflnode.consensus.chain.transaction import AggregateBody, ProbeOpening, SumAggregate, probe_commitment
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, TransactionId
+from bflnode.consensus.store.task_tables import ClusterHistory
 from bflnode.consensus.store.workspace import Workspace
 from bflnode.consensus.validators.leaders import head_start_ms
 
 from .aggregators import require_place
+from .cluster_choice import choose_clusters, cluster_history
 from .clustering import centroids, cluster, matrix_from_triangle
 from .screening import claimed_verdicts
 from .sums import accept_sum, state_among, sum_outputs
@@ -40,8 +44,9 @@ def accept_aggregation(
     screened = claimed_verdicts(current, body)
     if sums_of(task.terms) is not None or isinstance(body, SumAggregate):
         return accept_sum(task, current, sender, body, transaction)
-    accepted = len(current.included) - sum(not update.is_accepted for update in screened)
-    labels, representatives = clustered(body.triangle, accepted, specification.clusters)
+    accounts = [current.clients[position].account for position in current.included]
+    history = cluster_history(work.view, task)
+    labels, representatives = round_clusters(body.triangle, accounts, screened, specification.clusters, history)
     if optimiser_of(task.terms) is not None:
         if len(body.outputs) != 3 or body.outputs != sum_outputs(body.outputs[0], state_among(body.outputs)):
             raise Rejection(Reason.WRONG_OUTPUTS, outputs=len(body.outputs), expected="model, moments, model")
@@ -92,6 +97,29 @@ def _check_opening(work: Workspace, current: LearningRound, mode: ProbeMode, ope
     commitment = probe_commitment(work.genesis.chain_id, current.slot, member.account, opening.samples, opening.salt)
     if commitment != member.probe:
         raise Rejection(Reason.COMMITMENT_MISMATCH, sender=member.account, samples=opening.samples)
+
+
+def round_clusters(
+    triangle: bytes,
+    accounts: Sequence[AccountId],
+    verdicts: Sequence[ScreenedUpdate],
+    clusters: int,
+    history: ClusterHistory | None,
+) -> tuple[tuple[int, ...], tuple[int, ...]]:
+    """The labels and centroids of a round's accepted updates.
+
+    Args:
+        triangle: the similarities of the accepted updates.
+        accounts: the clients of all available updates.
+        verdicts: one for each account; empty without screening.
+        clusters: the number of clusters, or with a history their maximum.
+        history: None if the number is fixed.
+    """
+    accepted = tuple(account for index, account in enumerate(accounts) if not verdicts or verdicts[index].is_accepted)
+    if history is None:
+        return clustered(triangle, len(accepted), clusters)
+    labels, _ = choose_clusters(history, accepted, triangle, clusters)
+    return labels, centroids(matrix_from_triangle(triangle, len(accepted)), labels)
 
 
 @lru_cache(maxsize=4)

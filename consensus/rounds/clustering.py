@@ -14,7 +14,7 @@ rows is at most 2^60 * (1 + 2^-11) < 2^63, for any number of clients.
 """
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from math import isqrt
 from typing import TypeAlias
@@ -136,7 +136,7 @@ def cluster(similarity: SimilarityMatrix, clusters: int) -> tuple[int, ...]:
     clients = len(matrix)
     if clusters >= clients:
         return tuple(range(clients))
-    identical = _by_first_appearance([row.tobytes() for row in matrix])
+    identical = by_first_appearance([row.tobytes() for row in matrix])
     if max(identical) < clusters:
         return identical
     pairs = matrix[np.triu_indices(clients, k=1)]
@@ -145,7 +145,18 @@ def cluster(similarity: SimilarityMatrix, clusters: int) -> tuple[int, ...]:
     affinity = _affinity(matrix)
     roots = _root_degrees(affinity)
     eigenvectors = _leading_eigenvectors(_normalised(affinity, roots), clusters)
-    return _by_first_appearance(_k_means(_points(eigenvectors, roots), clusters).tolist())
+    return by_first_appearance(_k_means(_points(eigenvectors, roots), clusters).tolist())
+
+
+def spectral_partitions(similarity: SimilarityMatrix, max_clusters: int) -> Iterator[tuple[int, ...]]:
+    """The labels for `max_clusters` down to two clusters, as in `cluster`, from a single eigendecomposition."""
+    if max_clusters <= 1:
+        return
+    affinity = _affinity(_checked(similarity))
+    roots = _root_degrees(affinity)
+    eigenvectors = _leading_eigenvectors(_normalised(affinity, roots), max_clusters)
+    for count in range(max_clusters, 1, -1):
+        yield by_first_appearance(_k_means(_points(eigenvectors[:count], roots), count).tolist())
 
 
 def centroids(similarity: SimilarityMatrix, labels: Sequence[int]) -> tuple[int, ...]:
@@ -163,7 +174,7 @@ def centroids(similarity: SimilarityMatrix, labels: Sequence[int]) -> tuple[int,
     """
     matrix = _checked(similarity)
     assert len(labels) == len(matrix), (len(labels), len(matrix))
-    assert _by_first_appearance(labels) == tuple(labels), labels
+    assert by_first_appearance(labels) == tuple(labels), labels
     found = []
     label_of = np.asarray(labels, dtype=np.int64)
     for label in range(max(labels) + 1):
@@ -188,7 +199,7 @@ def _checked(similarity: SimilarityMatrix) -> Integers:
     return matrix
 
 
-def _by_first_appearance(keys: Sequence[object]) -> tuple[int, ...]:
+def by_first_appearance(keys: Sequence[object]) -> tuple[int, ...]:
     """Numbers equal keys alike: 0 for the first key, 1 for the first that differs, and so on."""
     numbers: dict[object, int] = {}
     return tuple(numbers.setdefault(key, len(numbers)) for key in keys)

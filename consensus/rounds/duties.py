@@ -40,10 +40,11 @@ from bflnode.consensus.store.tables import (
     running_rounds,
     settled_key,
 )
-from bflnode.consensus.store.task_tables import VALUATIONS, Stage
+from bflnode.consensus.store.task_tables import VALUATIONS, ClusterHistory, Stage
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.validators.leaders import acting_aggregators
 
+from .cluster_choice import cluster_history
 from .publication import can_open, may_accept
 from .registration import has_broken_too_often
 from .screening import context_for
@@ -215,6 +216,8 @@ class Aggregate:
     """The solver state that a round on sums starts from."""
     screen: ScreenContext | None = None
     """The context for screening `models`; None if they are not screened."""
+    cluster_history: ClusterHistory | None = None
+    """None if the task's number of clusters is fixed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,6 +238,8 @@ class AttestTo:
     """The solver state that a round on sums starts from."""
     screen: ScreenContext | None = None
     """The context for screening `models`; None if they are not screened."""
+    cluster_history: ClusterHistory | None = None
+    """None if the task's number of clusters is fixed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -307,9 +312,8 @@ def duties(
         task = TASKS.get(reader, current.slot.task)
         assert task is not None, "a learning round has a task"
         participant = PARTICIPANTS.get(reader, participant_key(task.id, account))
-        is_acting = account in acting_aggregators(current_rules(reader), task, current)
         owed += _masking_duties(current, task, account)
-        owed += _round_duties(current, task, participant, account, is_acting=is_acting)
+        owed += _round_duties(reader, current, task, participant, account)
     return tuple(owed)
 
 
@@ -324,7 +328,7 @@ def expected_aggregations(reader: StateReader, account: AccountId) -> tuple[Aggr
             task = TASKS.get(reader, current.slot.task)
             assert task is not None, "a learning round has a task"
             if task.specification.probe_mode is ProbeMode.PUBLIC:
-                found.append(_aggregate_duty(current, task))
+                found.append(_aggregate_duty(reader, current, task))
     return tuple(found)
 
 
@@ -387,7 +391,7 @@ def _valuing_duties(reader: StateReader, task: Task, account: AccountId) -> list
 
 
 def _round_duties(
-    current: LearningRound, task: Task, participant: Participant | None, account: AccountId, *, is_acting: bool
+    reader: StateReader, current: LearningRound, task: Task, participant: Participant | None, account: AccountId
 ) -> list[Duty]:
     specification = task.specification
     match current.phase:
@@ -398,9 +402,10 @@ def _round_duties(
         case Phase.AVAILABLE:
             return _vote_duty(current, task, account)
         case Phase.AGGREGATE:
-            return [_aggregate_duty(current, task)] if is_acting else []
+            is_acting = account in acting_aggregators(current_rules(reader), task, current)
+            return [_aggregate_duty(reader, current, task)] if is_acting else []
         case Phase.ATTEST:
-            return _attest_duty(current, task, account)
+            return _attest_duty(reader, current, task, account)
 
 
 def _masking_duties(current: LearningRound, task: Task, account: AccountId) -> list[Duty]:
@@ -482,7 +487,7 @@ def _vote_duty(current: LearningRound, task: Task, account: AccountId) -> list[D
     return [FetchAndVote(current.slot, task.specification, clients, _offered(current), deadline_ms, task.terms)]
 
 
-def _aggregate_duty(current: LearningRound, task: Task) -> Aggregate:
+def _aggregate_duty(reader: StateReader, current: LearningRound, task: Task) -> Aggregate:
     models = _offered(current)
     return Aggregate(
         slot=current.slot,
@@ -495,10 +500,11 @@ def _aggregate_duty(current: LearningRound, task: Task) -> Aggregate:
         terms=task.terms,
         state=current.state,
         screen=context_for(current, [model.index for model in models]),
+        cluster_history=cluster_history(reader, task),
     )
 
 
-def _attest_duty(current: LearningRound, task: Task, account: AccountId) -> list[Duty]:
+def _attest_duty(reader: StateReader, current: LearningRound, task: Task, account: AccountId) -> list[Duty]:
     has_voted = any(vote.account == account for vote in current.attestations)
     if has_voted or not _is_in_committee(current, account):
         return []
@@ -517,6 +523,7 @@ def _attest_duty(current: LearningRound, task: Task, account: AccountId) -> list
             terms=task.terms,
             state=current.state,
             screen=context_for(current, current.included),
+            cluster_history=cluster_history(reader, task),
         )
     ]
 

@@ -42,6 +42,7 @@ from bflnode.consensus.store.tables import (
 from bflnode.consensus.store.workspace import EventKind, Workspace
 
 from .aggregators import packing_queue, put_packing_queue
+from .cluster_choice import record_similarities
 from .convergence import has_converged
 from .copies import ordering_height, remember_model
 from .registration import end_task, has_broken_too_often, largest_cluster, open_round, wait_for_turn
@@ -117,6 +118,7 @@ def settle(work: Workspace, current: LearningRound) -> None:
     assert aggregation is not None, "only an attested aggregation is settled"
     current = after_screening(current)
     task = record_history(work, current, work.task(current.slot.task))
+    record_similarities(work, current, task)
     task = _pay(work, current, task, _divide(work, current, aggregation, task))
     if any(client.is_unchanged for client in current.clients) and has_converged(work.view, task):
         task = replace(task, is_converged=True)
@@ -266,7 +268,11 @@ def _forget_models(work: Workspace, current: LearningRound) -> None:
 
 
 def _update_queue(work: Workspace, current: LearningRound, aggregation: Aggregation, task: Task) -> None:
-    """Pop the aggregator; append this round's bonded centroids, larger cluster first, then by key, each once."""
+    """Pop the aggregator; append this round's bonded centroids, larger cluster first, then by key, each once.
+
+    Where the data has chosen one cluster, the next bonded member after its centroid that is not queued joins too. A
+    queue of one would let the most typical site aggregate every round, and propose every block.
+    """
     queue = [account for account in packing_queue(work.view, task) if account != aggregation.aggregator]
     validators = current_validators(work.view)
     sizes = Counter(aggregation.labels)
@@ -275,7 +281,13 @@ def _update_queue(work: Workspace, current: LearningRound, aggregation: Aggregat
         account = current.clients[current.included[centroid]].account
         if account in validators:
             ranked.append((-sizes[label], account))
-    put_packing_queue(work, task, (*queue, *(account for _, account in sorted(ranked))))
+    queue += [account for _, account in sorted(ranked)]
+    if len(sizes) == 1 and task.terms is not None and task.terms.adapts_clusters:
+        members = [current.clients[position].account for position in current.included]
+        start = aggregation.centroids[0]
+        waiting = [account for account in members[start:] + members[:start] if account not in queue]
+        queue += [account for account in waiting if account in validators][:1]
+    put_packing_queue(work, task, queue)
 
 
 def _archive(work: Workspace, current: LearningRound, division: Division | None) -> None:

@@ -4,6 +4,7 @@
     requester/<account>             time that a requester's tasks have used, and how many have ended
     book/<requester><account>       what a requester's tasks have shown of an account
     queue/<task>                    a contract's own packing queue
+    clusters/<task>                 mean similarities of a running task whose data chooses the number of clusters
     cell/valuing                    tasks that are being valued, and until when; absent while there are none
     valuation/<task>                how far the valuing of a task's models is, and what was found, for ever
     worth/<task><account>           what a client's models were worth, and what it got for that, for ever
@@ -17,8 +18,10 @@ from typing import Annotated
 
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.terms import MAX_CENTRES, MAX_LOSSES_BYTES
+from bflnode.consensus.chain.transaction import MAX_TRIANGLE_BYTES
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import (
+    MAX_CLIENTS,
     MAX_INTEGER,
     MAX_VALIDATORS,
     AccountId,
@@ -153,10 +156,35 @@ class Valuing(Record):
     deadlines: Annotated[tuple[Deadline, ...], AtMost(2 * MAX_OPEN_TASKS)]
 
 
+@dataclass(frozen=True, slots=True)
+class ComparedSite(Record):
+    """A site in a `ClusterHistory`."""
+
+    account: AccountId
+    weight: Unsigned = 0
+    """The capped total weight of the rounds in which its update was compared."""
+    absence: Unsigned = 0
+    """Settled rounds since its last accepted update."""
+    is_outlier: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterHistory(Record):
+    """The evidence from which `rounds.cluster_choice` chooses a task's number of clusters."""
+
+    sites: Annotated[tuple[ComparedSite, ...], AtMost(MAX_CLIENTS)] = ()
+    """In key order."""
+    triangle: Annotated[bytes, AtMost(MAX_TRIANGLE_BYTES)] = b""
+    """The sites' weighted mean similarities, encoded as in an AGGREGATE."""
+    groups: Annotated[int, Between(1, MAX_CLIENTS)] = 1
+    """The last number of clusters, without outliers."""
+
+
 OPEN_TASKS = Cell(b"cell/open-tasks", OpenTasks)
 REQUESTERS = Table(b"requester/", Requester)
 BOOK = Table(b"book/", BookEntry)
 TASK_QUEUES = Table(b"queue/", Queue)
+CLUSTER_HISTORIES = Table(b"clusters/", ClusterHistory)
 VALUING = Cell(b"cell/valuing", Valuing)
 VALUATIONS = Table(b"valuation/", Valuation)
 WORTH = Table(b"worth/", Worth)

@@ -27,7 +27,7 @@ from bflnode.consensus.chain.transaction import (
 from bflnode.consensus.codec.bitmaps import bitmap
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.rounds.aggregation import clustered
+from bflnode.consensus.rounds.aggregation import round_clusters
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
 from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
@@ -251,7 +251,8 @@ class ValidatorWork(Work):
         triangle, labels = b"", (0,) * len(duty.models)
         if job is not None:
             triangle = (await self._tools.trainer.run(job)).triangle
-            labels, _ = clustered(triangle, len(inputs.updates), duty.specification.clusters)  # the ledger reuses it
+            accounts, clusters = [offered.account for offered in duty.models], duty.specification.clusters
+            labels, _ = round_clusters(triangle, accounts, inputs.verdicts, clusters, duty.cluster_history)
         computed = await self._outputs(scheme, inputs, triangle, labels, purpose)
         if not scheme.is_exact:
             return computed

@@ -1,15 +1,19 @@
 """Runs of a built-in classifier: its initial model, probes and validation set, and aggregation by a method."""
 
 import logging
-from collections.abc import Callable
-from dataclasses import replace
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.hashing import tagged_hash
-from bflnode.consensus.codec.types import BlobId
-from bflnode.fl.aggregate.prototypes import choose_probe, own_probe, serialize_samples
+from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.rounds.cluster_choice import choose_clusters, cluster_history
+from bflnode.consensus.rounds.clustering import triangle_from_matrix
+from bflnode.consensus.store.tables import all_tasks, current_round
+from bflnode.consensus.store.task_tables import ClusterHistory
+from bflnode.fl.aggregate.prototypes import CorrelationMatrix, choose_probe, own_probe, serialize_samples
 from bflnode.fl.aggregate.strategies import AggregationRule
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.data.partition import subset
@@ -18,24 +22,43 @@ from bflnode.fl.models.task_model import task_model
 from bflnode.fl.simulation.population import Population
 from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.node.data.datasets import uniform_histogram
-from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.builder import MAX_ADAPTIVE_CLUSTERS, OrderError, adapts_clusters
 from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, initial_weights, samples_for
 
 from .chain import ChainSetup, Offer, Registration, VirtualChain
 from .file import CHAIN_METHODS, RunPlan
 from .pool import Pool
 from .round import Aggregate, Simulation, architecture_of, cluster_exactly, drawn_seed, model_id
-from .run_task import with_task_defaults
-from .store import ExperimentFolder
+from .run_task import method_settings, with_task_defaults
+from .store import ExperimentFolder, RunState
 
 if TYPE_CHECKING:
     from bflnode.fl.methods.method import Gathered, Given, Method, Sent
+    from bflnode.fl.simulation.client_round import ClientResult
+
+    from .round import _Given
 
 _log = logging.getLogger(__name__)
 
 
+@dataclass(slots=True)
+class _AdaptiveClustering:
+    """The chain's choice of one round's clusters, in place of a method's fixed number."""
+
+    history: ClusterHistory
+    accounts: tuple[AccountId, ...]
+    updated: ClusterHistory | None = None
+
+    def __call__(self, matrix: CorrelationMatrix, _clusters: int) -> tuple[int, ...]:
+        triangle = triangle_from_matrix(matrix)
+        labels, self.updated = choose_clusters(self.history, self.accounts, triangle, MAX_ADAPTIVE_CLUSTERS)
+        return labels
+
+
 class Run(Simulation):
     """One run of a built-in classifier, on pixels, table rows or embeddings: a method on one population."""
+
+    _clustering: _AdaptiveClustering | None = None
 
     def __init__(
         self, folder: ExperimentFolder, plan: RunPlan, method: "Method", population: Population, pool: Pool
@@ -79,6 +102,8 @@ class Run(Simulation):
         from bflnode.fl.methods.paa import correlations
 
         gathered = self._gathered(number, sent, offer.probe_seed, offer.probe_owner)
+        if offer.screen is not None:
+            gathered = replace(gathered, uses_median_statistics=offer.screen.uses_median_statistics)
         matrix = correlations(gathered, self._similarity)
         given = self._method.aggregate(replace(gathered, matrix=matrix))
         labels = gathered.clustered(matrix, chain.clusters) if given.labels is None else given.labels
@@ -89,6 +114,29 @@ class Run(Simulation):
             rule = AggregationRule(name=self._method.name, combination=gathered.combine, server_step=step, shared=1.0)
             models.append(gathered.outputs(rule, [0] * len(sent))[0])
         return matrix, models
+
+    def _adaptive_clustering(self, sent: "tuple[Sent, ...]") -> _AdaptiveClustering | None:
+        """The clustering with the ledger's history, or else the checkpoint's; None for a fixed number of clusters."""
+        if (chain := self.chain) is not None:
+            history, current = cluster_history(chain.tree, all_tasks(chain.tree)[0]), current_round(chain.tree)
+            if history is None or current is None:
+                return None
+            account_of = {chain.number_of(client.account): client.account for client in current.clients}
+            return _AdaptiveClustering(history, tuple(account_of[one.client] for one in sent))
+        entry = self._plan.entry
+        if entry.name not in CHAIN_METHODS:
+            return None
+        if not adapts_clusters(method_settings(self._experiment, entry, self._method, self._similarity)):
+            return None
+        stored = bytes.fromhex(self._state.cluster_history)
+        history = ClusterHistory.from_bytes(stored, max_bytes=len(stored)) if stored else ClusterHistory()
+        return _AdaptiveClustering(history, tuple(AccountId(one.client.to_bytes(32, "big")) for one in sent))
+
+    def _next_state(self, number: int, results: "Mapping[int, ClientResult]", given: "_Given") -> RunState:
+        state = super()._next_state(number, results, given)
+        if self.chain is not None or self._clustering is None or self._clustering.updated is None:
+            return state
+        return replace(state, cluster_history=self._clustering.updated.to_bytes().hex())
 
     def _validation_file(self, given: LabelledData | None) -> bytes:
         """The sample file for contribution evaluation; empty if this run has none."""
@@ -122,6 +170,7 @@ class Run(Simulation):
             probe = self._probe.take(choose_probe(probe_seed, self._probe.labels, self._experiment.probe.psi).indices)
         else:
             probe = self._own_probe(probe_owner, number)
+        self._clustering = self._adaptive_clustering(sent)
         return gather(
             round=number,
             seed=drawn_seed("aggregation", self._plan.seed, number),
@@ -129,7 +178,7 @@ class Run(Simulation):
             clients=self._experiment.clients,
             sent=sent,
             probe=probe,
-            cluster=cluster_exactly,
+            cluster=self._clustering or cluster_exactly,
             combine=self._combination,
         )
 

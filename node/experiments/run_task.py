@@ -8,6 +8,7 @@ from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.train.settings import OPTION_KEYS, PLAIN, REGULARISED, SiteTraining, TrainingOptions, baseline_options
 from bflnode.node.tasks.assembly import with_default_steps
+from bflnode.node.tasks.builder import adapts_clusters
 from bflnode.node.tasks.conflicts import check_settings
 from bflnode.node.tasks.task_file import DEFAULTS, MICRO, STANDARD_TASK, TaskSettings, Training
 from bflnode.node.tasks.venues import EXPERIMENT
@@ -41,6 +42,7 @@ def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSet
     settings = settings.model_copy(update=own)
     check_settings(settings)
     rules = rules_of(experiment.edition)
+    settings = settings.with_adaptive_clusters(is_supported=rules.adapts_clusters)
     # Older ledgers omit that default from the terms, and stored runs must keep their heads.
     return with_default_steps(settings, rules) if rules.keeps_minimum_steps else settings
 
@@ -140,4 +142,9 @@ def method_settings(experiment: Experiment, entry: MethodEntry, method: "Method"
             epochs=training.epochs, batch_size=training.batch_size, learning_rate=max(1 / MICRO, training.learning_rate)
         ),
     }
+    unfixed = TaskSettings.model_construct(**values | {"clusters": None})
+    unfixed = unfixed.with_adaptive_clusters(is_supported=rules_of(experiment.edition).adapts_clusters)
+    is_open = entry.name == DEFAULTS.rule and "clusters" not in entry.settings
+    if is_open and experiment.clients_per_round <= MAX_CLIENTS and adapts_clusters(unfixed):
+        return unfixed
     return TaskSettings.model_construct(**values)

@@ -88,6 +88,7 @@ class RunState:
         device: that clients trained on.
         retained: hex ids of the models that contribution evaluation needs after the last round.
         bases: hex ids of the models that the last round started from, if the next round's screen needs them.
+        cluster_history: the encoded `ClusterHistory` in hex, if the data chooses the clusters without a ledger.
     """
 
     round: Count
@@ -101,6 +102,7 @@ class RunState:
     device: str = ""
     retained: tuple[Identifier, ...] = ()
     bases: tuple[Identifier, ...] = ()
+    cluster_history: Annotated[str, Field(pattern="^([0-9a-f]{2})*$")] = ""
 
 
 _STATE = TypeAdapter(RunState)

@@ -54,6 +54,7 @@ def resolve_settings(
     check_model_settings(settings, spell)
     settings = resolve_method(settings, rules.has_sums, spell, has_class_means=rules.has_class_means)
     check_for_venue(settings, venue, spell)
+    settings = settings.with_adaptive_clusters(is_supported=rules.adapts_clusters)
     return with_used_columns(with_default_steps(settings, rules))
 
 

@@ -58,6 +58,9 @@ MOST_PARTICIPANTS = STANDARD_TASK.clients_max
 MOST_COUNTED_SITES = 5
 """The default minimum of an unmasked task counts no more sites: in a large network, few may have the task's data."""
 
+MAX_ADAPTIVE_CLUSTERS = 8
+"""The most clusters that the data may choose. Each costs validators one more model per round."""
+
 AS_ONE_MODEL: Mapping[str, Any] = {
     "weighting": Weighting.SAMPLES,
     "step_permille": PERMILLE,
@@ -209,6 +212,12 @@ def with_network_defaults(settings: TaskSettings, counts: SiteCounts) -> TaskSet
     return settings.model_copy(update={"min_participants": fewest})
 
 
+def adapts_clusters(settings: TaskSettings) -> bool:
+    """Whether the data chooses the number of clusters. Its thresholds suit only the default strategy's updates."""
+    is_default_method = Rule[choice_value(settings.rule)] is Rule.PRIOR_ROWS and not uses_prototypes(settings)
+    return settings.may_adapt_clusters and is_default_method and not settings.prefers_one_model
+
+
 def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:
     """The fields of a specification that define aggregation, with all defaults resolved."""
     rule = Rule[choice_value(settings.rule)]
@@ -219,7 +228,7 @@ def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:
         fields |= {"shared_permille": PERMILLE, "weighting": Weighting.UNIFORM}
     given = {
         "rule": rule,
-        "clusters": settings.clusters,
+        "clusters": MAX_ADAPTIVE_CLUSTERS if adapts_clusters(settings) else settings.clusters,
         "weighting": None if settings.weighting is None else Weighting[choice_value(settings.weighting)],
         "combination": Combination[choice_value(settings.combination)],
         "hostile_permille": _permille(settings.hostile),
@@ -319,6 +328,8 @@ def build_terms(
         local_training=LocalTraining[choice_value(settings.local_training or "unset")],
         image_shifts=ImageShifts[choice_value(settings.image_shifts)],
         screen=Screen[choice_value(settings.screen or "unset")],
+        skips_label_check=settings.label_check is False,
+        adapts_clusters=adapts_clusters(settings),
         **numbers,
     )
     if settings.pay != "shapley":

@@ -325,7 +325,9 @@ class TaskSettings(Section):
     min_steps: Annotated[int, Field(ge=0, le=1000)] = 0
     """Small sites add epochs until a round has this many optimiser steps; see `assembly.with_default_steps`."""
     screen: Annotated[Literal["on", "off", "strict"] | None, _ANY_CASE] = None
-    """Clip long updates and reject oversized ones; `strict` also omits disagreeing ones. The chain sets the default."""
+    """Clip long updates, and omit oversized or opposed ones; `strict` also omits disagreeing ones."""
+    label_check: bool | None = None
+    """Each site of a screened classifier checks its labels against the other sites' joint model. On by default."""
     solver: Annotated[Literal["newton", "gradient", "class-means"] | None, _ANY_CASE] = None
     """Newton's method or class means on sums, or local gradient steps; `sums.resolve_method` chooses the default."""
     depth: Annotated[int, Field(ge=1, le=MAX_DEPTH)] | None = None
@@ -416,6 +418,7 @@ class TaskSettings(Section):
     tau: Annotated[float, Field(ge=1 / PICO, le=1)] | None = None
 
     clusters: Annotated[int, Field(ge=1, le=MAX_CLUSTERS)] | None = None
+    """A fixed number of clusters; see `builder.adapts_clusters` for the default."""
     similarity: Annotated[Literal["prototypes", "updates"] | None, _ANY_CASE] = None
     probe: str = ""
     """Path of the public samples on which prototypes are computed."""
@@ -441,6 +444,7 @@ class TaskSettings(Section):
     """The dotted keys that `_with_defaults` filled in, which pydantic counts as set."""
 
     _has_random_intercepts: bool = PrivateAttr(False)
+    _may_adapt_clusters: bool = PrivateAttr(False)
 
     _module: ModuleSpec | None = PrivateAttr(None)
     _is_described: bool = PrivateAttr(False)
@@ -489,6 +493,17 @@ class TaskSettings(Section):
         copy = self.model_copy()
         copy._defaulted |= {key}
         return copy
+
+    def with_adaptive_clusters(self, *, is_supported: bool) -> Self:
+        """The same settings for a chain on which the data can, or cannot, choose the number of clusters."""
+        copy = self.model_copy()
+        copy._may_adapt_clusters = is_supported
+        return copy
+
+    @property
+    def may_adapt_clusters(self) -> bool:
+        """Whether neither the user nor the chain's edition fixes the number of clusters."""
+        return self._may_adapt_clusters and self.clusters is None
 
     @property
     def min_cohort(self) -> int:

@@ -62,6 +62,7 @@ from bflnode.consensus.ledger import (
     validate_block,
 )
 from bflnode.consensus.rounds import duties as owed
+from bflnode.consensus.rounds.cluster_choice import choose_clusters, cluster_history
 from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
 from bflnode.consensus.rounds.duties import Duty, duties
 from bflnode.consensus.store.tables import (
@@ -447,14 +448,16 @@ class Harness:
         actor = self.actor(current.aggregator) if actor is None else actor
         planted = labels if labels is not None else self.planted(len(current.included))
         matrix = similarity(planted)
-        found = set(cluster(matrix, self.task.specification.clusters))
+        triangle, history = triangle_from_matrix(matrix), cluster_history(self.tree, self.task)
+        clusters = self.task.specification.clusters
+        accounts = tuple(current.clients[position].account for position in current.included)[-len(planted) :]
+        found = set(choose_clusters(history, accounts, triangle, clusters)[0] if history else cluster(matrix, clusters))
         is_for_all = self.task.specification.rule is Rule.PRIOR_ROWS
         outputs = tuple(blob("output", self.slot, 0 if is_for_all else label) for label in sorted(found))
         if self.task.terms is not None:
             outputs = (*outputs, blob("common", self.slot))
         is_public = self.task.specification.probe_mode is ProbeMode.PUBLIC
         opening = None if is_public else self.opening(actor)
-        triangle = triangle_from_matrix(matrix)
         return self.sign(actor, AggregateBody(self.slot, triangle, outputs, opening))
 
     def planted(self, included: int) -> Sequence[int]:

@@ -74,7 +74,7 @@ def render_task(
             ("requester", label.with_id(answer["requester"])),
             ("escrow", f"{plain_tokens(answer['escrow'])} tokens"),
             *_contract_facts(answer, label),
-            *setting_facts(answer["specification"], trains_locally=answer["trains_locally"]),
+            *setting_facts(_shown_specification(answer), trains_locally=answer["trains_locally"]),
         ]
     )
     rating = [] if answer["terms"] is None else ["score"]
@@ -96,6 +96,13 @@ def render_task(
         empty="no participant has registered yet",
     )
     print_pooled_rounds(answer.get("selection"), answer["clients"])
+
+
+def _shown_specification(answer: learning_types.Task) -> dict[str, Any]:
+    specification = dict(answer["specification"])
+    if (answer["terms"] or {}).get("adapts_clusters"):
+        specification["clusters"] = f"chosen by the data, at most {specification['clusters']}"
+    return specification
 
 
 def _attendance_facts(answer: learning_types.Task, label: Labels) -> list[tuple[str, object]]:

@@ -24,9 +24,10 @@ _ROUND_HEADINGS = ("round", "aggregator", "packer", "clients", "clusters")
 def print_report(report: dict[str, Any]) -> None:
     """Print a report, as `Report.to_json` gives it."""
     chain, options = report["chain"], report["options"]
+    clusters = "chosen by the data" if chain.get("adapts_clusters") else options["clusters"]
     learnt = (
         f"{options['dataset']}, alpha {options['alpha']}, strategy {options['rule']} ({options['combination']}), "
-        f"clusters {options['clusters']}, seed {options['seed']}"
+        f"clusters {clusters}, seed {options['seed']}"
     )
     if chain.get("strategy"):
         learnt = f"{options['dataset']}, alpha {options['alpha']}, seed {options['seed']}"

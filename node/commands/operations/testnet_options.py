@@ -68,7 +68,8 @@ def _option(flags: str, name: str, kind: Any, text: str, **extra: Any) -> click.
     if isinstance(kind, click.IntRange | click.FloatRange):
         extra["metavar"] = "N" if isinstance(kind, click.IntRange) else "NUMBER"
     option = RenamedOption if flags.startswith("--") else click.Option
-    return option([*flags.split(), name], type=kind, help=text, show_default=bool(extra.get("default")), **extra)
+    extra.setdefault("show_default", bool(extra.get("default")))
+    return option([*flags.split(), name], type=kind, help=text, **extra)
 
 
 def _setting(key: str, text: str, alias: str = "", **bounds: int) -> click.Option:
@@ -293,7 +294,13 @@ def _clustering_options(max_nodes: int) -> list[click.Option]:
     defaults: Mapping[Any, Mapping[str, Any]] = DEFAULTS_BY_RULE
     metrics = (f"{choice_name(own['similarity'].name)} with {choice_name(rule.name)}" for rule, own in defaults.items())
     return [
-        _option("--clusters", "clusters", _ClusterRange(1, max_nodes), "Number of client clusters."),
+        _option(
+            "--clusters",
+            "clusters",
+            _ClusterRange(1, max_nodes),
+            "Fixed number of client clusters. By default the data chooses it under prior-rows, and paa has 2.",
+            show_default=False,
+        ),
         _setting(
             "similarity",
             "Similarity metric for clustering: correlation of prototypes (mean embeddings) or of model updates. "
@@ -352,7 +359,8 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
     from_file = _read_task(Path(given.pop("task")), typed, has_sites) if "task" in given else {}
     given |= {key: typed[key] for key in ("encoder", "recipe") if key in typed}
     has_head_rounds = "encoder" in given and "rounds" in flags  # they select DP-SGD even if they equal the default
-    if has_sites or from_file or assigned or flags.keys() & SETTING_FLAGS or has_head_rounds:
+    fixes_clusters = flags.get("clusters") == TestnetOptions().clusters  # in its field, this value means "not chosen"
+    if has_sites or from_file or assigned or flags.keys() & SETTING_FLAGS or has_head_rounds or fixes_clusters:
         options = TestnetOptions(**given, agreed=nest(from_file | typed))
     else:
         options = TestnetOptions(**given, **option_fields(flags))

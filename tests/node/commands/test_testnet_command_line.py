@@ -44,7 +44,10 @@ def test_init_makes_what_was_asked_for(net: Path) -> None:
 @pytest.mark.parametrize(
     ("options", "text"),
     [
-        ((), "prior-rows of mean, step 1.25, momentum 0.7, at least 0.3 shared, compared by updates"),
+        *(
+            (options, "prior-rows of mean, step 1.25, momentum 0.7, at least 0.3 shared, compared by updates")
+            for options in ((), ("--clusters", "2"), ("--edition", "6"))
+        ),
         (("--rule", "paa"), "paa of mean"),
         (
             ("--server-step", "1", "--momentum", "0", "--similarity", "prototypes"),
@@ -66,7 +69,8 @@ def test_init_says_the_rule_that_was_asked_for(
     code, out, _ = run(capsys, "testnet", "init", "-v", "1", "-o", str(tmp_path / "net"), *options)
 
     assert code == 0
-    assert f", mlp/1x8x8/10, {text}, clusters 2" in out
+    is_fixed = {"paa", "prototypes", "--clusters", "--edition"}.intersection(options)
+    assert f", mlp/1x8x8/10, {text}, clusters {2 if is_fixed else 'chosen by the data'}" in out
     task = load_testnet(tmp_path / "net").homes[0].load_genesis().tasks[0].specification
     assert task.hostile_permille == (300 if "--hostile" in options else 200)
 

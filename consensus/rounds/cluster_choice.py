@@ -1,0 +1,238 @@
+"""Chooses the number of clusters from similarities that are averaged over rounds. Start at `choose_clusters`.
+
+    history + this round's matrix -> weighted means -> set outliers apart -> the finest well-separated partition
+
+BFLN clusters each round's matrix into a fixed number, which splits sites that have one distribution at random. Here its
+spectral clustering only proposes partitions. This is a consensus rule, so all arithmetic is in integers. Similarities,
+gaps and weights are in units of 1e-4; `benchmarks.cluster_choice` measures the effect of the thresholds.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import lru_cache
+from itertools import combinations
+from statistics import median_low
+
+import numpy as np
+
+from bflnode.consensus.chain.task import LearningRound, Task
+from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId
+from bflnode.consensus.store.task_tables import CLUSTER_HISTORIES, ClusterHistory, ComparedSite
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.store.workspace import Workspace
+
+from .clustering import (
+    SIMILARITY_ONE,
+    Integers,
+    by_first_appearance,
+    matrix_from_triangle,
+    spectral_partitions,
+    triangle_from_matrix,
+)
+
+CONVERGED_SIMILARITY = 2_000
+"""A round weighs the excess of its median nearest-peer similarity over this. Below it, updates mostly fit each site's
+sampling error, which is the same in every round and would look like lasting evidence."""
+
+ESTABLISHED_WEIGHT = 12_500
+"""The weight from which a site helps to form groups: two to four rounds. Label skew shows most in the first ones."""
+
+MAX_WEIGHT = 25_000
+"""The most that the past weighs: about four early rounds, so that a change at a site still shows."""
+
+SPLIT_GAP, MERGE_GAP = 1_200, 800
+"""The separation that creates a further group, and the one that keeps it. Label skew rarely gives 0.1."""
+
+ISOLATION_GAP, RETURN_GAP = 2_500, 2_000
+"""The same for outliers. A site with a tenth of the others' data is up to 0.2 behind them."""
+
+UNRELATED_SIMILARITY, UNRELATED_GAP = 1_500, 1_000
+"""Below this similarity, this gap makes an outlier at once. Otherwise noise would be paid in full at first."""
+
+MAX_ABSENCE = 10
+"""Rounds for which an absent site is remembered, so that missing a round changes nobody's cluster."""
+
+MIN_PEERS = 3
+"""Of two sites that differ, either could be the outlier."""
+
+
+def cluster_history(reader: StateReader, task: Task) -> ClusterHistory | None:
+    """The history before a task's current round; None if its number of clusters is fixed."""
+    if task.terms is None or not task.terms.adapts_clusters:
+        return None
+    return CLUSTER_HISTORIES.get(reader, task.id) or ClusterHistory()
+
+
+def record_similarities(work: Workspace, current: LearningRound, task: Task) -> None:
+    """Add a round that is being settled to its task's history. `current.included` has the accepted updates."""
+    history = cluster_history(work.view, task)
+    if history is None or current.aggregation is None:
+        return
+    accounts = tuple(current.clients[position].account for position in current.included)
+    _, updated = choose_clusters(history, accounts, current.aggregation.triangle, task.specification.clusters)
+    CLUSTER_HISTORIES.put(work.view, task.id, updated)
+
+
+@lru_cache(maxsize=4)
+def choose_clusters(
+    history: ClusterHistory, accounts: tuple[AccountId, ...], triangle: bytes, max_clusters: int
+) -> tuple[tuple[int, ...], ClusterHistory]:
+    """Cluster the sites of a round. Cached, because one aggregation is checked, proposed, applied and settled.
+
+    Args:
+        history: of the task's earlier rounds.
+        accounts: the sites with an accepted update.
+        triangle: their similarities in this round, as in an AGGREGATE.
+        max_clusters: the upper bound, outliers included.
+
+    Returns:
+        Each account's label, numbered by first appearance, and the history with this round.
+
+    Raises:
+        Rejection: MALFORMED, for an invalid triangle.
+    """
+    observed = matrix_from_triangle(triangle, len(accounts))
+    sites = _remembered_sites(history, accounts)
+    index_of = {site.account: index for index, site in enumerate(sites)}
+    present = [index_of[account] for account in accounts]
+    means = _earlier_means(history, index_of)
+    if len(present) > 1:
+        weight = max(1, median_low(_nearest(observed, range(len(present)))) - CONVERGED_SIMILARITY)
+        means = _updated_means(means, sites, present, observed, weight)
+        for index in present:
+            sites[index] = replace(sites[index], weight=min(MAX_WEIGHT, sites[index].weight + weight))
+
+    established = [index for index, site in enumerate(sites) if site.weight >= ESTABLISHED_WEIGHT]
+    outliers = _outliers(means, sites, established)
+    core = [index for index in established if index not in outliers]
+    groups = _groups(means, core, history.groups, max_clusters - bool(outliers))
+
+    labels = {index: label for label, group in enumerate(groups) for index in group}
+    for label, index in enumerate(sorted(outliers.intersection(present)), start=len(groups)):
+        labels[index] = min(label, max_clusters - 1)
+    found = [labels[index] if index in labels else _closest_group(means, index, groups) for index in present]
+    marked = tuple(replace(site, is_outlier=index in outliers) for index, site in enumerate(sites))
+    return by_first_appearance(found), ClusterHistory(marked, triangle_from_matrix(means), len(groups))
+
+
+def _remembered_sites(history: ClusterHistory, accounts: Sequence[AccountId]) -> list[ComparedSite]:
+    """The round's sites and the most recently seen others, in key order."""
+    sites = {site.account: replace(site, absence=site.absence + 1) for site in history.sites}
+    for account in accounts:
+        sites[account] = replace(sites.get(account, ComparedSite(account)), absence=0)
+    latest = sorted(sites.values(), key=lambda site: (site.absence, site.account))[:MAX_CLIENTS]
+    return sorted((site for site in latest if site.absence <= MAX_ABSENCE), key=lambda site: site.account)
+
+
+def _earlier_means(history: ClusterHistory, index_of: dict[AccountId, int]) -> Integers:
+    """The stored means in the new order. A known site starts with its average similarity to a new one."""
+    means = np.zeros((len(index_of), len(index_of)), dtype=np.int64)
+    old = [index for index, site in enumerate(history.sites) if site.account in index_of]
+    if len(old) > 1:
+        new = [index_of[history.sites[index].account] for index in old]
+        stored = matrix_from_triangle(history.triangle, len(history.sites))[np.ix_(old, old)]
+        averages = (stored.sum(axis=1) - SIMILARITY_ONE) // (len(old) - 1)
+        means[new, :] = averages[:, np.newaxis]
+        means[:, new] = averages
+        means[np.ix_(new, new)] = stored
+    np.fill_diagonal(means, SIMILARITY_ONE)
+    return means
+
+
+def _updated_means(
+    means: Integers, sites: Sequence[ComparedSite], present: Sequence[int], observed: Integers, weight: int
+) -> Integers:
+    """The weighted means with one more round.
+
+    All similarities rise and fall together during training. This common drift is applied to every pair alike, since
+    otherwise sites would look different merely because they took part in different rounds. Sums stay below 2^46.
+    """
+    block = np.ix_(present, present)
+    site_weights = np.array([sites[index].weight for index in present], dtype=np.int64)
+    pair_weights = np.minimum.outer(site_weights, site_weights)
+    np.fill_diagonal(pair_weights, 0)
+    changes = observed - means[block]
+    drift = int((pair_weights * changes).sum()) // max(1, int(pair_weights.sum()))
+    updated = means + _weighted_step(np.array(drift), weight, pair_weights.max())
+    updated[block] += _weighted_step(changes - drift, weight, pair_weights)
+    np.fill_diagonal(updated, SIMILARITY_ONE)
+    return np.clip(updated, -SIMILARITY_ONE, SIMILARITY_ONE)
+
+
+def _weighted_step(changes: Integers, weight: int, past_weights: Integers) -> Integers:
+    """The step of a weighted mean, rounded towards zero: rounding errors must not add up in a long task."""
+    steps: Integers = np.sign(changes) * (np.abs(changes) * weight // (past_weights + weight))
+    return steps
+
+
+def _nearest(matrix: Integers, peers: Sequence[int]) -> list[int]:
+    """Each site's highest similarity to another site among `peers`."""
+    others = matrix.copy()
+    np.fill_diagonal(others, -SIMILARITY_ONE)
+    return [int(value) for value in others[:, list(peers)].max(axis=1)]
+
+
+def _outliers(means: Integers, sites: Sequence[ComparedSite], established: Sequence[int]) -> frozenset[int]:
+    """The largest minority whose nearest-peer similarities are all far below those of every other site."""
+    if len(sites) < MIN_PEERS:
+        return frozenset()
+    nearest = _nearest(means, established if len(established) >= MIN_PEERS else range(len(sites)))
+    order = sorted(range(len(sites)), key=nearest.__getitem__)
+    for count in range((len(sites) - 1) // 2, 0, -1):
+        reference = nearest[order[count]]
+        if all(_is_far_below(sites[index], nearest[index], reference) for index in order[:count]):
+            return frozenset(order[:count])
+    return frozenset()
+
+
+def _is_far_below(site: ComparedSite, similarity: int, reference: int) -> bool:
+    gap = reference - similarity
+    if similarity < UNRELATED_SIMILARITY:
+        return gap >= UNRELATED_GAP
+    if site.is_outlier:
+        return gap >= RETURN_GAP
+    return site.weight >= ESTABLISHED_WEIGHT and gap >= ISOLATION_GAP
+
+
+def _groups(means: Integers, core: list[int], earlier_count: int, max_count: int) -> list[list[int]]:
+    """The spectral partition of the core sites into the most groups that are well separated; else one group."""
+    for labels in spectral_partitions(means[np.ix_(core, core)], min(max_count, len(core) // 2)):
+        groups: list[list[int]] = [[] for _ in range(max(labels) + 1)]
+        for index, label in zip(core, labels, strict=True):
+            groups[label].append(index)
+        if _separation(means, groups) >= (SPLIT_GAP if len(groups) > earlier_count else MERGE_GAP):
+            return groups
+    return [core]
+
+
+def _separation(means: Integers, groups: Sequence[Sequence[int]]) -> int:
+    """The separation of the two closest groups. A single site is no group."""
+    if len(groups) == 1 or any(len(group) == 1 for group in groups):
+        return 0
+    return min(_pair_separation(means, first, second) for first, second in combinations(groups, 2))
+
+
+def _pair_separation(means: Integers, first: Sequence[int], second: Sequence[int]) -> int:
+    """The mean lead of the similarity within each group over that between them, but at most twice the smaller lead.
+
+    The cap keeps sizes from forming groups: small sites resemble large ones more than each other.
+    """
+    between = _mean_between(means, first, second)
+    leads = [_mean_within(means, group) - between for group in (first, second)]
+    return min(sum(leads) // 2, 2 * min(leads))
+
+
+def _mean_within(means: Integers, group: Sequence[int]) -> int:
+    size = len(group)
+    return (int(means[np.ix_(group, group)].sum()) - size * SIMILARITY_ONE) // (size * (size - 1))
+
+
+def _mean_between(means: Integers, first: Sequence[int], second: Sequence[int]) -> int:
+    return int(means[np.ix_(first, second)].sum()) // (len(first) * len(second))
+
+
+def _closest_group(means: Integers, index: int, groups: Sequence[Sequence[int]]) -> int:
+    """The group of a site that is not established yet; ties go to the first."""
+    if len(groups) == 1:
+        return 0
+    return max(range(len(groups)), key=lambda label: _mean_between(means, [index], groups[label]))

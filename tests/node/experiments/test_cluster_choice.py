@@ -1,0 +1,42 @@
+"""Experiments choose the number of clusters as the chain does, with and without a ledger."""
+
+from itertools import islice
+
+import pytest
+
+from bflnode.fl.simulation.population import make_population
+from bflnode.node.experiments.classifier_run import Run
+from bflnode.node.experiments.pool import SamePool
+from bflnode.node.experiments.run import make_configured_method, population_options, read_data
+
+from .test_run import folder as folder
+from .test_run import rows, run
+
+FILE = 'name = "groups"\nclients = 6\nrounds = 4\nalphas = [0]\narchitecture = "mlp"\ndata = { samples = 600 }\n'
+SHIFT = 'shift = { name = "rotation", groups = 3 }\n'
+METHOD = 'methods = [{ name = "prior-rows" }]\n'
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("text", "first", "last"),
+    [
+        ("task = {}", 1, 1),
+        (f"{SHIFT}task = {{}}", 1, 3),
+        (f"{SHIFT}{METHOD}", 1, 3),
+        (f'{SHIFT}{METHOD}chain = {{ use = "never" }}', 1, 3),
+        ("task = { clusters = 2 }", 2, 2),
+        ('methods = [{ name = "prior-rows", clusters = 2 }]', 2, 2),
+        (f"{METHOD}edition = 6", 2, 2),
+    ],
+)
+def test_the_number_of_clusters_in_the_first_round_and_after_a_resume(folder, text, first, last):
+    made = folder(FILE + text)
+    (plan,) = made.plans
+    population = make_population(read_data(made), population_options(made.experiment, plan.alpha, plan.seed))
+    interrupted = Run(made, plan, make_configured_method(plan.entry), population, SamePool(population))
+    list(islice(interrupted.rounds(), 3))
+    interrupted.save()
+    run(made)
+    labels = [row["cluster"] for row in rows(made, "clients.csv")]
+    assert (len(set(labels[:6])), len(set(labels[-6:]))) == (first, last)

@@ -131,7 +131,9 @@ _SELECT, _EVALUATE = used("select", "evaluate")
 _SCORING = Condition("<evaluate> with <select>", lambda s: s.evaluate and s.select)
 _SHAPLEY = equals("pay", "shapley")
 _STRICT = equals("screen", "strict")
-_SCREENED = (equals("screen", "on"), _STRICT)
+_LABEL_CHECK = Condition("<label_check>", lambda s: s.label_check)
+_SCREENED = (equals("screen", "on"), _STRICT, _LABEL_CHECK)
+_UNSCREENED = (equals("screen", "off"), replace(_ROBUST, holds=lambda s: s.combination != "mean" and not s.screen))
 _SHIFTS = equals("image_shifts", "on")
 _REGULARISED = (equals("local_training", "regularised"), _SHIFTS, *used("min_steps"))
 _NO_IMAGES = (_SCHEMA, _ENCODER, Condition("an <architecture> for rows", lambda s: "/1x1x" in s.architecture))
@@ -491,6 +493,10 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         _needs_sites(equals("screen", "on"), MIN_SITES),
         _needs_sites(_STRICT, MIN_AGREEMENT_SITES),
         Conflict((_STRICT,), (_EPSILON,), "noise hides the direction of an update"),
+        _needs_sites(_LABEL_CHECK, MIN_SITES),
+        Conflict((_LABEL_CHECK,), (_EPSILON,), "the privacy guarantee does not cover its report"),
+        Conflict((_LABEL_CHECK,), (_OWN_LOOP, _OWN_LOSS), "it needs a classifier that bflnode trains"),
+        Conflict((_LABEL_CHECK,), _UNSCREENED, "it is part of update screening"),
         Conflict(
             (_SHIFTS,),
             (*_NO_IMAGES, Condition("this recipe", _has_other_inputs)),
@@ -748,6 +754,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_class_means": (equals("solver", "class-means"),),
     "has_regularised_training": (*used("local_training", "min_steps"), changed("image_shifts")),
     "screens_updates": tuple(used("screen")),
+    "screens_mistakes": (Condition("<label_check>", lambda s: s.label_check is not None),),
     "has_contracts": (_TERMS,),
 }
 """The settings that need a consensus rule, by the rule's flag in `edition.Rules`."""

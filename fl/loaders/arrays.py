@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from bflnode.fl.data.sample_trees import NUMBER_KINDS, ArrayForm, is_tensor, tensor_values
-from bflnode.fl.data.samples import DatasetError, LabelledData, Labels, numbered_classes, printable
+from bflnode.fl.data.samples import MAX_UNSCALED, DatasetError, LabelledData, Labels, numbered_classes, printable
 from bflnode.fl.models.architectures import MAX_CLASSES
 
 from .array_labels import read_array_labels
@@ -60,6 +60,12 @@ def classification_data(inputs: NDArray[Any], targets: NDArray[Any], classes: Cl
     expanded = np.expand_dims(inputs, tuple(range(1, 5 - inputs.ndim)))
     dtype = np.uint8 if inputs.dtype == np.uint8 else np.float32
     kept: NDArray[Any] = np.ascontiguousarray(expanded[classes.is_labelled], dtype=dtype)
+    if inputs.ndim > 2 and dtype != np.uint8 and kept.min(initial=0) >= 0 and MAX_UNSCALED < kept.max(initial=0) <= 255:
+        _log.warning(
+            "these floats up to %g keep their scale, but those in a file are divided by 255 as pixels: predict from "
+            "tensors, or give images as uint8",
+            kept.max(),
+        )
     return LabelledData(kept, classes.labels, classes.names, form=form)
 
 

@@ -274,6 +274,8 @@ def _with_split_and_units(shard: Shard, path: Path) -> Shard:
 def read_inputs(path: Path, input_shape: tuple[int, int, int], *, intensity: Intensity | None = None) -> Inputs:
     """Samples without labels: the array `inputs` of an .npz, or one image, which is converted to the shape.
 
+    Feature vectors with two axes are read as a notebook's arrays are: they keep their scale.
+
     Raises:
         DatasetError: the file isn't that.
     """
@@ -285,13 +287,18 @@ def read_inputs(path: Path, input_shape: tuple[int, int, int], *, intensity: Int
     if PREDICTION_INPUTS not in arrays:
         raise DatasetError(f"{path} has no array {PREDICTION_INPUTS!r}: numpy.savez(path, {PREDICTION_INPUTS}=samples)")
     inputs = _scaled(f"{path}: {PREDICTION_INPUTS}", arrays[PREDICTION_INPUTS], intensity)
+    if keeps_scale := (1, 1, *inputs.shape[1:]) == input_shape:
+        inputs = inputs.reshape(len(inputs), *input_shape)
     if inputs.ndim != 4 or inputs.dtype.kind not in "fiu":
         raise DatasetError(
             f"{path}: inputs are {inputs.dtype} of shape {inputs.shape}, give numbers of shape (samples, {shape})"
         )
     if inputs.dtype == np.uint8:
         return inputs
-    floats = floats_of(f"{path}: {PREDICTION_INPUTS}", inputs, is_strict=True)
+    name = f"{path}: {PREDICTION_INPUTS}"
+    floats = inputs.astype(np.float32) if keeps_scale else floats_of(name, inputs, is_strict=True)
+    if input_shape[:2] == (1, 1) and floats.max(initial=0) < inputs.max(initial=0) / 2:
+        _log.warning("%s were divided by 255: to keep their scale, save them as (samples, %d)", name, input_shape[2])
     if not np.isfinite(floats).all():
         raise DatasetError(f"{path}: inputs have a NaN or an infinity, clean the data first")
     return floats

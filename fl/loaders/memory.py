@@ -77,7 +77,8 @@ def read_memory(data: Any, seed: int) -> MemoryData:
     targets = None if key is None else _single_values(as_array([sample[key] for sample in samples]))
     classes, inputs = _classes(targets), None
     if classes is not None:
-        if len(names := declared_classes(data)) >= len(classes.names):
+        names, count = declared_classes(data), len(classes.names)
+        if classes.names == numbered_classes(count) and len(names) >= count:
             classes = replace(classes, names=names)
         if all(type(one) in (tuple, list) and len(one) == 2 and hasattr(one[0], "shape") for one in samples):
             inputs = _built_in_inputs(as_array([sample[0] for sample in samples]))

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 from bflnode.fl.data.sample_trees import decode_sample, encode_sample
-from bflnode.fl.data.samples import MAX_ARRAY_SIZE, DatasetError
+from bflnode.fl.data.samples import MAX_ARRAY_SIZE, MAX_CLASS_NAME, DatasetError
 
 REPEATED_READS = 200
 """Reads that look for a random transform. One that changes a sample in twenty is missed once in 10^8 times."""
@@ -47,12 +47,17 @@ def read_dataset(dataset: Any, seed: int) -> list[Any]:
 
 
 def declared_classes(dataset: Any) -> tuple[str, ...]:
-    """The class names of a torchvision dataset, or of a `Subset` of one; empty for others."""
-    while type(dataset).__name__ == "Subset":
-        dataset = dataset.dataset
-    if not type(dataset).__module__.startswith("torchvision.") or getattr(dataset, "target_transform", None):
+    """The names in a dataset's `classes`, as `ImageFolder` has them, also under a `Subset` or a `ConcatDataset`."""
+    if type(dataset).__name__ == "Subset":
+        return declared_classes(dataset.dataset)
+    if type(dataset).__name__ == "ConcatDataset":
+        if len(found := set(map(declared_classes, dataset.datasets)) - {()}) > 1:
+            raise DatasetError("the parts of the ConcatDataset have different `classes`: give each as a site")
+        return found.pop() if found else ()
+    declared = getattr(dataset, "classes", None)
+    if not isinstance(declared, list | tuple | np.ndarray) or getattr(dataset, "target_transform", None):
         return ()
-    names = tuple(map(str, getattr(dataset, "classes", ())))
+    names = tuple(str(name)[:MAX_CLASS_NAME] for name in declared)
     return names if len(set(names)) == len(names) else ()
 
 

@@ -11,6 +11,7 @@ HOME/config/network.toml       what this founder agreed to, where it founded the
 HOME/config/schema.toml        the network's data dictionary, if it has one
 HOME/config/datasets.toml      the policies of the datasets (see `privacy.policy`)
 HOME/config/data.key           secret for train/test splits and data commitments, mode 0600
+HOME/config/testnet.seed       only in a seeded testnet: the site's seed of training, mode 0600
 HOME/config/withdrawals.json   keyed hashes of the people who have withdrawn (see `privacy.withdrawal_list`), mode 0600
 HOME/config/offers.json        the offered columns of each table (see `privacy.datasets.offered_columns`)
 HOME/config/origin.json        whether the home was rebuilt (see `privacy.datasets.rebuilt_home`)
@@ -172,6 +173,11 @@ class Home:
     def data_key_file(self) -> Path:
         """Secret for train/test splits and data commitments, independent of the account key."""
         return self.root / "config" / "data.key"
+
+    @property
+    def testnet_seed_file(self) -> Path:
+        """Exists only in a testnet that was started with an explicit seed."""
+        return self.root / "config" / "testnet.seed"
 
     @property
     def withdrawal_file(self) -> Path:
@@ -381,6 +387,11 @@ class Home:
     def load_peer_seed(self) -> bytes:
         """Read the seed of the libp2p identity."""
         return read_seed(self.peer_key_file)
+
+    def load_testnet_seed(self) -> bytes:
+        """The seed that makes training repeatable; empty outside a seeded testnet's folder."""
+        is_seeded = self.testnet_seed_file.exists() and (self.root.resolve().parent / "testnet.json").is_file()
+        return read_seed(self.testnet_seed_file) if is_seeded else b""
 
     def load_credential(self) -> Signature | None:
         """Read the admission credential of this account, if there is one.

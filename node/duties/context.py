@@ -18,6 +18,7 @@ from bflnode.consensus.codec.keys import AccountKey
 from bflnode.consensus.codec.types import BlobId, ChainId, Hash
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.data.splitting import subkey
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
@@ -74,6 +75,14 @@ class Tools:
     """The chain's state as of now; without it, labels are not checked."""
     loader_workers: int = 0
     precision: str = "float32"
+    testnet_seed: bytes = b""
+    """Empty except in a seeded testnet. Privacy noise and masks never depend on it."""
+
+    def repeatable_seed(self, purpose: str, slot: Slot) -> Hash | None:
+        """A seeded testnet's value for this site and round, whatever the chain and the task; otherwise None."""
+        if not self.testnet_seed:
+            return None
+        return Hash(subkey(self.testnet_seed, f"{purpose} {slot.number}"))
 
     def scratch_file(self, purpose: str, slot: Slot) -> Path:
         """A path for a job's output that no other task or attempt uses."""
@@ -129,6 +138,8 @@ class Work:
 
     async def derive_salt(self, purpose: str, slot: Slot) -> Hash:
         """A salt that nobody else can guess, found again after a restart."""
+        if repeatable := self._tools.repeatable_seed(purpose, slot):  # salts choose the probe samples
+            return repeatable
         return await asked(lambda: self._tools.key.derive_salt(purpose, self._tools.chain_id, slot.to_bytes()))
 
     def _task(self, task: Hash, specification: TaskSpecification, terms: Terms | None) -> tuple[Context, TaskView]:

@@ -341,6 +341,7 @@ class Node:
             device=training.device,
             loader_workers=training.loader_workers,
             precision=training.precision,
+            testnet_seed=self.home.load_testnet_seed(),
             update_scale=training.update_scale,
             time_ms=lambda: self.agreement.moment.chain_ms,
         )

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import TypeVar
 
-from bflnode.node.api.errors import UnreachableError
+from bflnode.node.api.errors import ElsewhereError, UnreachableError
 from bflnode.node.api.learning_types import ENDED, Task, TaskLine
 from bflnode.node.config.account_names import known_names, named_account
 from bflnode.node.config.home import Home
@@ -14,6 +14,7 @@ from bflnode.node.formatting import printable
 from bflnode.node.operations.publishing import cancel_task
 from bflnode.node.privacy.disclosure.objections import own_objections
 from bflnode.node.queries.reader import Reader, open_reader
+from bflnode.storage.home_lock import running_pid
 
 from .errors import AnalysisFailed, PublicationError, StudyError, translated
 from .results import Results, require_success
@@ -22,6 +23,9 @@ POLL_S = 0.5
 
 SLOW_ROUND_S = 20.0
 """After this long in one round, the progress names the outstanding sites. Earlier, they are probably just at work."""
+
+RECONNECT_S = 300.0
+"""How long a wait outlasts a lost connection to the node: enough for a restart."""
 
 Report = Callable[[str], object]
 
@@ -46,6 +50,7 @@ class PublishedTask(ABC):
         self._home, self._report = home, report
         self.name, self.number, self.id = task["name"], task["number"], task["id"]
         self.is_approved = False
+        self._answered = -math.inf
 
     @property
     def status(self) -> str:
@@ -73,9 +78,14 @@ class PublishedTask(ABC):
         """Report the progress. `outcome` gives an ended task's result, or a line about the remaining step."""
         if timeout is not None and not timeout >= 0:
             raise ValueError(f"timeout is {timeout}: give seconds from 0 on, or None")
+        began, timeout_s = time.monotonic(), math.inf if timeout is None else timeout
+
+        def attempt() -> Outcome:
+            with open_reader(self._home) as reader:
+                return self._await_results(reader, outcome, began, timeout_s)
+
         try:
-            with translated(), open_reader(self._home) as reader:
-                return self._await_results(reader, outcome, math.inf if timeout is None else timeout)
+            return self._reconnecting(attempt, began + timeout_s)
         except KeyboardInterrupt:
             self._report(f"Interrupted. {self._resuming}")
             raise
@@ -83,10 +93,29 @@ class PublishedTask(ABC):
             error.add_note(self._resuming)
             raise
 
+    def _reconnecting(self, attempt: Callable[[], Outcome], deadline: float) -> Outcome:
+        """Repeat an attempt that loses its connection. A node that was stopped from the start is not awaited."""
+        with translated():
+            was_running, lost = running_pid(self._home.root) is not None, -math.inf
+            while True:
+                try:
+                    return attempt()
+                except UnreachableError as error:
+                    if is_new := self._answered >= lost:
+                        lost = time.monotonic()
+                    end = min(deadline, lost + RECONNECT_S)
+                    if not was_running or isinstance(error, ElsewhereError) or time.monotonic() >= end:
+                        raise
+                if is_new:
+                    self._report(f"{self.name}: lost the connection to a node; retrying for {end - lost:.0f} s")
+                time.sleep(POLL_S)
+                while running_pid(self._home.root) is None and time.monotonic() < end:  # a reader would lock the home
+                    time.sleep(POLL_S)
+
     def _await_results(
-        self, reader: Reader, outcome: Callable[[Reader, Task], Outcome | str], timeout_s: float
+        self, reader: Reader, outcome: Callable[[Reader, Task], Outcome | str], began: float, timeout_s: float
     ) -> Outcome:
-        began = changed = time.monotonic()
+        changed = time.monotonic()
         said, number = "", -1
         while True:
             task, now = reader.task(reference=self.id), time.monotonic()
@@ -107,6 +136,7 @@ class PublishedTask(ABC):
                     f"no node runs on {self._home.root}, which lacks the result of task {self.name}: "
                     f"{self._home.how_to_start}"
                 )
+            self._answered = now
             if is_late:
                 raise TimeoutError(f"no result after {timeout_s:g} s. Task {self.name}: {line}. {self._resuming}")
             if line != said:
@@ -169,7 +199,7 @@ class AnalysisTask(PublishedTask):
         Raises:
             AnalysisFailed: no analysis has a result. If only some failed, they are reported instead.
             TimeoutError: the time has passed.
-            UnreachableError: the result is not on this disk, and the node is stopped.
+            UnreachableError: the result is not on this disk, and the node is stopped or stays away for five minutes.
         """
         results: Results = self._wait(self._outcome, timeout)
         for reason in own_objections(self._home, self.id):

@@ -4,6 +4,7 @@ import os
 import weakref
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Self
@@ -36,6 +37,13 @@ from .task import PublishedTask, Report
 DEFAULT_ALPHA = folder.TestnetOptions().alpha
 
 
+class _DefaultSeed(int):
+    """The released default 0, which can be told from an explicit 0."""
+
+
+_DEFAULT_SEED = _DefaultSeed()
+
+
 class _AllSites(Sites):
     """The owner of a testnet acts for every site. Tasks and results refer to this object, which keeps the testnet."""
 
@@ -62,6 +70,8 @@ class _AllSites(Sites):
             )
         if order.settings is not None and order.settings.needs_code_approval:
             approve_code(self.testnet, expanded(order.settings.recipe))
+            if self.home.load_testnet_seed() and order.model.manifest.module is None:
+                self._report("`seed` does not apply to a recipe's own training loop, which may draw privacy noise.")
         for home in self.testnet.homes:  # an approval reads these, possibly before the node has fetched them
             for content in filter(None, (order.manifest, order.schema, order.plan)):
                 BlobStore(home.blobs, is_shared=True).put(content)
@@ -121,7 +131,7 @@ def start_testnet(
     sites: int | str | os.PathLike[str] | Mapping[str, Data] | list[Data] = 4,
     *,
     alpha: float | None = None,
-    seed: int = 0,
+    seed: int = _DEFAULT_SEED,
     outcome: str | Sequence[str] | None = None,
     dictionary: str | Path | None = None,
     unit: str = "",
@@ -136,7 +146,8 @@ def start_testnet(
             (inputs, targets); a torch `Dataset`; an image folder, an .npz file, or "digits".
         sites: the number of parts. Without `data`: each site's dataset in a dict, a list or a folder.
         alpha: the Dirichlet concentration of the partition's label skew, 0.5 by default; 0 partitions evenly.
-        seed: the random seed of the partition and the train/test split.
+        seed: the random seed of the partition and the train/test split. If it is given, training is repeatable
+            too, except with differential privacy or a recipe's own training loop.
         outcome: the target column or columns, if each dataset is one DataFrame.
         dictionary: the file of the tables' data dictionary.
         unit: the tables' column that identifies a person.
@@ -148,7 +159,7 @@ def start_testnet(
         SettingsError: the data or an argument cannot be used.
         StudyError: the folder is in use, `config` is invalid, or a node does not start.
     """
-    if type(seed) is not int or seed < 0:
+    if type(seed) not in (int, _DefaultSeed) or seed < 0:
         raise SettingsError(f"seed is {seed!r}: give a whole number from 0 on")
     with translated(), ExitStack() as scratch, ExitStack() as stack:
         schema = None if dictionary is None else read_schema(expanded(dictionary))
@@ -157,7 +168,8 @@ def start_testnet(
         if root.is_dir() and any(entry.name != folder.RUN_FOLDER for entry in root.iterdir()):
             raise StudyError(f"{root} is not empty: remove it, or give another `directory` or none")
         report(f"Starting {len(datasets)} nodes in {root}")
-        testnet, _ = stack.enter_context(launched(root, lambda: make_consortium(root, datasets, config or {}, report)))
+        make = partial(make_consortium, root, datasets, config or {}, report, None if seed is _DEFAULT_SEED else seed)
+        testnet, _ = stack.enter_context(launched(root, make))
         processes.up(testnet)
         return Testnet(_AllSites(testnet, report, stack.pop_all(), scratch.pop_all()), report)
 

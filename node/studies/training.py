@@ -4,6 +4,7 @@ import math
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from statistics import fmean
 from typing import TYPE_CHECKING
@@ -56,20 +57,19 @@ class TrainingTask(PublishedTask):
         Raises:
             StudyError: the task ended without a model, or too few sites of a testnet can train.
             TimeoutError: `timeout` seconds have passed.
-            UnreachableError: the task has not ended, and the node is stopped.
+            UnreachableError: the task has not ended, and the node is stopped or stays away for five minutes.
         """
         task = self._wait(self._outcome, timeout)
         deadline = time.monotonic() + min(MEASURING_DEADLINE_S, math.inf if timeout is None else timeout)
         with translated():
             for name, home in self._sites.homes.items():
-                if problem := self._await_site(home, deadline):
+                if problem := self._reconnecting(partial(self._await_site, home, deadline), deadline):
                     self._report(printable(f"Warning: the last metrics of {name} are incomplete: {problem}."))
                 for caution in recipe_cautions(home, task, self.id):
                     self._report(printable(f"Warning from {name}: {caution}"))
         for remark in task.get("remarks", ()):
             self._report(printable(with_names(remark, known_names(self._home))))
-        with translated():
-            sites = final_scores(self._sites, self.id)
+        sites = self._reconnecting(partial(final_scores, self._sites, self.id), deadline)
         for warning in site_warnings(sites):
             self._report(printable(warning))
         scores = final_text(sites) or self._score_text(task["round"])

@@ -7,10 +7,12 @@ from typing import Any
 
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.genesis import NO_ADMISSION_KEY, Genesis, GenesisAccount, Mode, format_genesis
+from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.splitting import subkey
 from bflnode.node.clock import now_ms
 from bflnode.node.config.dataset_names import FIRST
-from bflnode.node.config.home import Home, HomeError, make_home
+from bflnode.node.config.home import Home, HomeError, make_home, write_seed
 from bflnode.node.config.settings import change_settings, initialise_settings, load_configuration
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.founding.first_member import MEMBER_TOKENS, VALIDATOR_STAKE
@@ -35,8 +37,12 @@ MAX_VALIDATORS = 4
 """The fewest that tolerate a stopped one. Further sites only train, since each validator repeats the aggregation."""
 
 
-def make_consortium(directory: Path, datasets: SiteDatasets, config: Mapping[str, Any], notify: Notify) -> Testnet:
+def make_consortium(
+    directory: Path, datasets: SiteDatasets, config: Mapping[str, Any], notify: Notify, seed: int | None = None
+) -> Testnet:
     """Make a home for each site, with the node settings in `config`. The homes set no limit on the privacy budget.
+
+    A `seed` makes training repeatable.
 
     Raises:
         HomeError, DatasetError: the folder, a setting or a dataset cannot be used.
@@ -47,8 +53,8 @@ def make_consortium(directory: Path, datasets: SiteDatasets, config: Mapping[str
     warn_of_memory(options.nodes)
     try:
         with nothing_half_made(directory):
-            homes = [make_home(home.root) for home in testnet.homes]
-            genesis = _genesis(testnet)
+            homes = _make_homes(testnet, seed)
+            genesis = _genesis(testnet, seed)
             testnet.genesis_file.write_text(format_genesis(genesis), encoding="utf-8")
             ports, peers = iter(free_ports(0, 2 * options.nodes)), list[str]()
             for home, dataset in zip(homes, datasets.values(), strict=True):
@@ -70,7 +76,23 @@ def make_consortium(directory: Path, datasets: SiteDatasets, config: Mapping[str
     return testnet
 
 
-def _genesis(testnet: Testnet) -> Genesis:
+def _make_homes(testnet: Testnet, seed: int | None) -> list[Home]:
+    """Account keys are always secret. Models are summed in the order of accounts, which is made that of the sites."""
+    keys = sorted((SecretKey.from_seed(secrets.token_bytes(32)) for _ in testnet.nodes), key=lambda key: key.account)
+    homes = [make_home(home.root, account_seed=key.seed) for home, key in zip(testnet.homes, keys, strict=True)]
+    if seed is not None:
+        for index, home in enumerate(homes):
+            write_seed(home.testnet_seed_file, _derived(seed, f"training {index}"))
+            home.data_key_file.unlink()  # it decides the train/test split of a table
+            write_seed(home.data_key_file, _derived(seed, f"data {index}"))
+    return homes
+
+
+def _derived(seed: int, purpose: str) -> bytes:
+    return subkey(str(seed).encode(), purpose)
+
+
+def _genesis(testnet: Testnet, seed: int | None) -> Genesis:
     accounts = [home.load_account() for home in testnet.homes]
     return Genesis(
         name="testnet",
@@ -83,7 +105,7 @@ def _genesis(testnet: Testnet) -> Genesis:
         admission_key=NO_ADMISSION_KEY,
         admission_pool=0,
         tasks=(),
-        beacon=Hash(secrets.token_bytes(32)),
+        beacon=Hash(secrets.token_bytes(32) if seed is None else _derived(seed, "beacon")),
         edition=testnet.options.edition,
         members=tuple(sorted(accounts)),
         has_fixed_validators=True,

@@ -104,9 +104,9 @@ def test_sites_with_different_classes_get_the_same_labels():
     [
         ({}, "give a dataset"),
         ({"data": PAIR, "sites": 1}, "has 2 to"),
-        ({"data": PAIR[0]}, "not a dataset"),
+        ({"data": iter(PAIR)}, "not a dataset"),
         ({"data": (PAIR[0], PAIR[1][:5])}, "one class for each"),
-        ({"data": (PAIR[0] * 255, PAIR[1])}, "divides by 255"),
+        ({"data": PAIR, "outcome": "y"}, "column of a DataFrame"),
         ({"data": "absent.npz"}, "does not exist"),
         ({"sites": {"../a": PAIR, "b": PAIR}}, "cannot name a site"),
         ({"sites": {"a": PAIR, "b": PAIR}, "alpha": 1}, "leave it out"),

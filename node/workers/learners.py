@@ -415,6 +415,8 @@ class ModuleLearner(ExternalLearner):
     def train(self, job: TrainJob, report: Report, threads: int) -> TrainResult:
         """Train with secret batches, dropout and augmentation. Only this process reads and writes the home's files."""
         config = replace(self._training_config(job, threads), seed=secrets.randbits(SEED_BITS))
+        if job.is_repeatable:
+            config = replace(config, seed=job.seed, entropy=str(job.seed))
         started_s, files = monotonic(), job.personal
         predicts_with_start = job.ahead is None and job.memory is None
         models = {

@@ -99,7 +99,7 @@ class RoundInputs:
     def screened(self, measured: ScreenResult) -> "RoundInputs":
         """The inputs of clustering and aggregation, given the result of the `screen_job`."""
         assert self.screen is not None, "only screened rounds are measured"
-        verdicts = judge(self.screen, measured.norms, measured.agreements)
+        verdicts = judge(self.screen, measured.norms, measured.agreements, measured.variance_exponents)
         kept = [update.is_accepted for update in verdicts]
         return replace(
             self,
@@ -302,6 +302,7 @@ class ModelScheme(RoundScheme):
         models, bases = _files(paths, inputs.updates), _files(paths, self._bases(inputs))
         files = AggregationFiles(models, bases, tuple(map(str, outputs)))
         job = aggregate_job(self._specification, inputs.clients, triangle, labels, files, self._manifest())
+        job = replace(job, uses_median_statistics=inputs.screen is not None and inputs.screen.uses_median_statistics)
         return OutputPlan(replace(job, clips=self._clips(inputs, paths)), outputs, triangle)
 
     def collect(
@@ -460,7 +461,9 @@ def with_measurements(body: AggregateBody, verdicts: Sequence[ScreenedUpdate]) -
     if not verdicts:
         return body
     norms, agreements = tuple(one.norm for one in verdicts), tuple(one.agreement for one in verdicts)
-    return ScreenedAggregate(body.slot, body.triangle, body.outputs, body.opening, norms, agreements)
+    exponents = tuple(one.variance_exponent for one in verdicts)
+    claimed = exponents if any(exponents) else ()
+    return ScreenedAggregate(body.slot, body.triangle, body.outputs, body.opening, norms, agreements, claimed)
 
 
 def wrong_measurement(inputs: RoundInputs, claim: Aggregation) -> WrongOutput | None:
@@ -468,7 +471,7 @@ def wrong_measurement(inputs: RoundInputs, claim: Aggregation) -> WrongOutput | 
     claimed = {update.position: update for update in claim.screened}
     for ours in inputs.verdicts:
         theirs = claimed.get(ours.position)
-        if ours != theirs and (claimed or ours.norm > ours.limit or ours.disagrees):
+        if ours != theirs and (claimed or ours.norm > ours.limit or ours.is_suspect):
             return WrongOutput(
                 f"screening of client {ours.position}", _measurement_text(ours), _measurement_text(theirs)
             )
@@ -476,7 +479,10 @@ def wrong_measurement(inputs: RoundInputs, claim: Aggregation) -> WrongOutput | 
 
 
 def _measurement_text(update: ScreenedUpdate | None) -> str:
-    return "no measurement" if update is None else f"norm {update.norm}e-9, agreement {update.agreement}e-4"
+    if update is None:
+        return "no measurement"
+    variance = f", variance ratio 2^{update.variance_exponent}" if update.variance_exponent else ""
+    return f"norm {update.norm}e-9, agreement {update.agreement}e-4{variance}"
 
 
 def check_vector(blobs: BlobStore, blob: BlobId, sums: SumTerms) -> None:

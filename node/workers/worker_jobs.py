@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, assert_never
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.task import held_classes
 from bflnode.fl import runtime
+from bflnode.fl.aggregate.batch_statistics import variance_exponents
 from bflnode.fl.aggregate.robust import RobustRule
 from bflnode.fl.aggregate.screen import measure_updates
 from bflnode.fl.aggregate.strategies import AggregationRule, Aggregator, Contribution
@@ -170,12 +171,13 @@ def _screen(job: ScreenJob) -> ScreenResult:
         raise ValueError(f"{len(job.model_paths)} models with {len(job.starts)} starts: give one each, for two or more")
     chosen = task_model(job.architecture_id, job.manifest)
     sent, _ = read_models(job.model_paths, chosen, [start.base_path for start in job.starts])
-    return ScreenResult(*measure_updates(sent, read_starts(job.starts, chosen), chosen.roles.statistics))
+    starts, statistics = read_starts(job.starts, chosen), chosen.roles.statistics
+    return ScreenResult(*measure_updates(sent, starts, statistics), variance_exponents(sent, starts, statistics))
 
 
 def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:
     chosen, count = task_model(job.architecture_id, job.manifest), len(job.input_paths)
-    rule = replace(rule_of(job.rule), roles=chosen.roles)
+    rule = replace(rule_of(job.rule), roles=chosen.roles, uses_median_statistics=job.uses_median_statistics)
     _check_aggregate(job, chosen, rule)
     if job.triangle is not None:
         from bflnode.fl.aggregate.prototypes import matrix_of_triangle

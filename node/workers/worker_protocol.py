@@ -156,6 +156,7 @@ class TrainJob:
             that `site_training` reads.
         precision: the setting `training.precision`.
         task: the id of the task, whose training and baseline take turns.
+        is_repeatable: whether an own model trains with `seed` instead of a secret, as in a seeded testnet.
     """
 
     architecture_id: str
@@ -181,6 +182,7 @@ class TrainJob:
     training: SiteTraining | None = None
     precision: str = "float32"
     task: bytes = b""
+    is_repeatable: bool = False
 
     @property
     def site_training(self) -> SiteTraining:

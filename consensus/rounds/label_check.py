@@ -25,6 +25,9 @@ MIN_REPORTS = 3
 LEARNED_GRADE = 3
 """Below this median grade, the model has learned too little to judge anybody's labels."""
 
+CLEAR_GRADE = 4
+"""Below this median grade, a small honest site may have the grade 0 by chance, so only confused classes count."""
+
 GRADE_DIVISOR = 4
 """A site fails below this fraction of the median grade. Shuffled labels have a grade close to 0."""
 
@@ -66,7 +69,8 @@ def failing(reports: Sequence[int]) -> list[bool]:
     grades = [grade_of(report) for report in reports if report != NO_REPORT]
     if len(grades) < MIN_REPORTS or (typical := median_low(grades)) < LEARNED_GRADE:
         return [False] * len(reports)
+    expected = typical if typical >= CLEAR_GRADE else 0
     return [
-        report != NO_REPORT and (bool(report & CONFUSED) or GRADE_DIVISOR * grade_of(report) < typical)
+        report != NO_REPORT and (bool(report & CONFUSED) or GRADE_DIVISOR * grade_of(report) < expected)
         for report in reports
     ]

@@ -18,7 +18,7 @@ MIN_SAMPLES, MIN_PER_CLASS = 50, 5
 """With fewer samples, a result would be noise, and would say much about each of them."""
 
 MIN_PRECISION = 200
-"""The inverse variance that the mean AUC needs: a standard error of 0.07."""
+"""The inverse variance that the mean AUC needs unless classes are confused: a standard error of 0.07."""
 
 BACKWARDS_AUC, BACKWARDS_Z = 0.25, -4
 """A pair is ranked backwards below both. By chance, one pair in 30,000 has such a z-score."""
@@ -68,7 +68,7 @@ def rank_classes(logits: NDArray[np.float64], labels: NDArray[np.int64]) -> Labe
         precisions.append(precision)
         if auc < BACKWARDS_AUC and z_score < BACKWARDS_Z:
             backwards.append((z_score, (first, second)))
-    if sum(precisions) < MIN_PRECISION:
+    if sum(precisions) < MIN_PRECISION and not backwards:
         return LabelCheck()
     return LabelCheck(float(np.average(aucs, weights=precisions)), tuple(pair for _, pair in sorted(backwards)))
 

@@ -419,7 +419,8 @@ def training_job(
     That seed is public, and only orders a built-in model's batches: noise and recipes use secrets.
     `data` is what it trains on, the node's first data set if none is given.
     """
-    seed = int.from_bytes(tagged_hash("training-seed", tools.key.account, slot.to_bytes())[:4])
+    repeatable = tools.repeatable_seed("training", slot)
+    seed = int.from_bytes((repeatable or tagged_hash("training-seed", tools.key.account, slot.to_bytes()))[:4])
     return TrainJob(
         specification.architecture,
         str(base),
@@ -429,6 +430,7 @@ def training_job(
         batch_size=specification.batch_size,
         learning_rate=specification.learning_rate_micro / 10**6,
         seed=seed,
+        is_repeatable=repeatable is not None,
         device=tools.device,
         precision=tools.precision,
         task=slot.task,

@@ -4,11 +4,13 @@ At most one report per round passes the gate. The privacy ledger has its value, 
 """
 
 import logging
+from collections import defaultdict
 from dataclasses import replace
 from functools import partial
 
 import trio
 
+from bflnode.consensus.chain.task import LearningRound
 from bflnode.consensus.chain.terms import checks_labels
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.rejection import Rejection
@@ -31,8 +33,8 @@ from .models import approved_recipe, fetch_task_model
 
 _log = logging.getLogger(__name__)
 
-DOWNLOAD_SHARE = 0.5
-"""The part of the time until the deadline that downloads may take, while the finished update waits."""
+TIME_SHARE = 0.5
+"""The part of the time until the deadline that the check may take, while the finished update waits."""
 
 MAX_DOWNLOAD_S = 60.0
 """Once the others have committed, the round soon goes on without this site."""
@@ -43,16 +45,19 @@ class LabelChecking(Work):
 
     def __init__(self, tools: Tools) -> None:
         super().__init__(tools)
-        self._lock = trio.Lock()  # a training may outlive its attempt
+        self._locks: dict[bytes, trio.Lock] = defaultdict(trio.Lock)  # a training may outlive its attempt
 
     async def check(self, duty: Train) -> None:
         """Check the labels if the task and the round allow it. The update is sent even if that fails."""
         if (source := self._source(duty)) is None:
             return
-        async with self._lock:
+        async with self._locks[duty.slot.task]:
             try:
                 if await self._released(duty.slot) == NO_REPORT:
-                    await self._check(duty, source)
+                    with trio.fail_after(TIME_SHARE * self._remaining_s(duty.slot)):
+                        await self._check(duty, source)
+            except trio.TooSlowError:
+                _log.warning("learning round %d: the label check is skipped, to meet the deadline", duty.slot.number)
             except (TrainerError, MissingError, QuotaError, Rejection) as error:
                 _log.warning("learning round %d: the label check is skipped: %s", duty.slot.number, error)
 
@@ -67,7 +72,15 @@ class LabelChecking(Work):
 
     def _is_report_wanted(self, slot: Slot) -> bool:
         """A round of two sites is not screened, and its sites only warn their operators."""
-        return self._tools.state is not None and takes_label_reports(round_of(self._tools.state(), slot.task))
+        return takes_label_reports(self._round(slot))
+
+    def _round(self, slot: Slot) -> LearningRound | None:
+        return None if self._tools.state is None else round_of(self._tools.state(), slot.task)
+
+    def _remaining_s(self, slot: Slot) -> float:
+        """By the round's own clock, which stands still while the chain does."""
+        current = self._round(slot)
+        return 0.0 if current is None else max(0, current.deadline_ms - current.clock_ms) / 1000
 
     def _source(self, duty: Train) -> JointSource | None:
         if self._tools.state is None or not checks_labels(duty.specification, duty.terms):
@@ -96,8 +109,7 @@ class LabelChecking(Work):
 
     async def _fetch(self, duty: Train, source: JointSource) -> JointModel:
         """Only the global model is usually missing, and only if there are several clusters."""
-        remaining_s = max(0, duty.deadline_ms - self._tools.time_ms()) / 1000
-        with trio.move_on_after(min(MAX_DOWNLOAD_S, DOWNLOAD_SHARE * remaining_s)):
+        with trio.move_on_after(MAX_DOWNLOAD_S):
             for blob in source.files():
                 await self._tools.exchange.attempt(blob, max_bytes=duty.specification.model_bytes)
         return await trio.to_thread.run_sync(source.model, lambda blob: str(self._tools.blobs.path(blob)))
@@ -119,7 +131,8 @@ class LabelChecking(Work):
         if found.confused:
             names = module.class_names if module and module.loads_data else summary(plan.path).class_names
             text = f"in dataset {plan.entry.dataset}, {confusion_text(found.confused, names)}"
-        if record_check(self._gate.store.home, duty.slot, plan.entry.version, text):
+        is_last = duty.slot.number == duty.specification.rounds
+        if record_check(self._gate.store.home, duty.slot, plan.entry.version, text, is_last=is_last):
             _log.warning(
                 "learning round %d of task %r: %s: %s", duty.slot.number, duty.specification.name, text, REMEDY
             )

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.rounds.label_check import encode_report
+from bflnode.consensus.rounds.label_check import CONFUSED, NO_REPORT, encode_report
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.scoring.label_check import confusion_text
 from bflnode.fl.tensors.weights import serialize
@@ -54,13 +54,13 @@ class LabelChecks:
         return replace(job, joint=serialize(dict(tensors)), known_classes=joint.known_classes)
 
     def collect(self, run: str, results: "Mapping[int, ClientResult]") -> None:
-        """Make the round's `reports`. A client's confused classes are logged once."""
-        self.reports = {}
+        """Make the round's `reports`. A client's confused classes are logged once, when a second round confirms them."""
+        previous, self.reports = self.reports, {}
         for client, result in results.items():
             found = result.labels
             if found.auc is not None:
                 self.reports[client] = encode_report(found.auc, is_confused=bool(found.confused))
-            if found.confused and client not in self._warned:
+            if found.confused and previous.get(client, NO_REPORT) & CONFUSED and client not in self._warned:
                 self._warned.add(client)
                 module = self._model.manifest.module
                 names = (module.class_names if module else ()) or result.class_names

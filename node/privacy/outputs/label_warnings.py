@@ -13,11 +13,12 @@ from bflnode.node.privacy.held import HeldFiles, ensure_folder
 from bflnode.storage.errors import disk_errors
 
 CLEAN_ROUNDS = 3
-"""Rounds without confused classes that end an episode, so that a borderline site is not warned again and again."""
+"""Rounds without confused classes that end a confirmed episode, so that a borderline site is warned only once."""
 
 REMEDY = (
-    "check whether the folders, names or numbers of these classes are swapped; if they are right here, another site "
-    "may have swapped them; if the sites label differently on purpose, ask for a task with label_check = false"
+    "check whether the folders, names or numbers of these classes are swapped, and replace the dataset "
+    "(`bflnode data add --replace`); if they are right here, another site may have swapped them; "
+    "if the sites label differently on purpose, ask for a task with label_check = false"
 )
 
 
@@ -29,6 +30,8 @@ class LabelWarning:
     time_ms: int
     version: str
     text: str
+    is_confirmed: bool
+    """A second round has had a finding too. A single one often stems from another site's mistake in the model."""
 
 
 _WARNING = TypeAdapter(LabelWarning)
@@ -43,14 +46,22 @@ def label_warning(home: Home, task: Hash) -> LabelWarning | None:
         return None
 
 
-def record_check(home: Home, slot: Slot, version: str, text: str) -> bool:
-    """Store a round's finding, or with an empty text its absence. Returns whether an episode begins."""
+def record_check(home: Home, slot: Slot, version: str, text: str, *, is_last: bool = False) -> bool:
+    """Store a round's finding, or with an empty text its absence.
+
+    Returns whether this confirms an episode, as the second finding does, and any in a task's last round.
+    """
     path, last = _path(home, slot.task), label_warning(home, slot.task)
+    if last is not None and last.version != version:
+        last = None
     if text:
+        was_confirmed = last is not None and last.is_confirmed
+        is_confirmed = was_confirmed or is_last or (last is not None and last.round < slot.number)
+        warning = LabelWarning(slot.number, now_ms(), version, text, is_confirmed)
         ensure_folder(path.parent)
-        HeldFiles(home).write(path, _WARNING.dump_json(LabelWarning(slot.number, now_ms(), version, text)))
-        return last is None or last.version != version
-    if last is not None and (last.version != version or slot.number >= last.round + CLEAN_ROUNDS):
+        HeldFiles(home).write(path, _WARNING.dump_json(warning))
+        return is_confirmed and not was_confirmed
+    if last is None or not last.is_confirmed or slot.number >= last.round + CLEAN_ROUNDS:
         with disk_errors(path, "removing a warning"):
             path.unlink(missing_ok=True)
     return False

@@ -1,5 +1,6 @@
 """The exceptions of `bflnode.studies`."""
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -39,12 +40,24 @@ class AnalysisFailed(StudyError):
         self.failure = failure
 
 
+def recipe_cause(error: RecipeError) -> str:
+    """The end of a failed recipe's output, from its last exception on. Only the data's owner may see it."""
+    lines = error.output.strip().splitlines()
+    starts = [place for place, line in enumerate(lines) if re.match(r"[\w.]*(Error|Exception)\b", line)]
+    first, *others = lines[max(starts, default=-1) :] or [str(error)]
+    is_quoted = any(first.partition(": ")[2] in line for line in others)
+    return " ".join(others if is_quoted else [first, *others])
+
+
 @contextmanager
 def translated(kind: type[StudyError] = StudyError) -> Iterator[None]:
     """Turn the errors of operations into public exceptions; `kind` is for those without their own."""
     try:
         yield
     except (OrderError, PlanError, TomlFileError, DatasetError, FigureError) as error:
+        if isinstance(failure := error.__cause__, RecipeError) and failure.output.strip():
+            context = str(error).removesuffix(str(failure))
+            raise SettingsError(f"{context}the model's code cannot be used: {recipe_cause(failure)}") from None
         raise SettingsError(str(error)) from None
     except UnreachableError:
         raise

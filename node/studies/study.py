@@ -21,11 +21,12 @@ from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks.task_file import merge_settings, setting_schemas
 
 from .errors import SettingsError, StudyError, translated
+from .own_code import CODE_KEYS, KEY_ADVICE, RECIPE_FUNCTIONS, SPELLINGS
 from .publication import Quote, Request
 from .sites import Sites
 from .task import AnalysisTask, Report
 from .training import TrainingTask
-from .training_request import RECIPE_FUNCTIONS, SAMPLE_KEYS, SHORTHANDS, TrainingRequest, training_settings
+from .training_request import SAMPLE_KEYS, SHORTHANDS, TrainingRequest, training_settings
 
 _RESERVED = ("name", "schema", "analysis", "analyses", "evaluate")
 """Keys of a task file that the classes set themselves."""
@@ -146,22 +147,29 @@ class Node:
                 module. By default, the settings or the dataset choose a built-in one.
             data: this home's dataset that gives the input shape and the classes; needed if there are several.
             settings: keys of a task file, such as `rounds`, `outcome` or `recipe`; `epochs`, `batch_size` and
-                `learning_rate`; and for your own model, the functions `load_data` and `loss`. `probe` and
-                `validation` also take a pair (inputs, labels).
+                `learning_rate`; and for your own model, a recipe's `load_data`, `loss`, `collate`, `step`,
+                `optimiser`, `evaluate`, `head` and `input_shape`. `include` names large variables that may be copied
+                into the recipe. `probe` and `validation` also take a pair (inputs, labels).
 
         Raises:
             SettingsError: a setting is invalid, or the model cannot be built. Nothing was published.
             PublicationError: the chain refuses the task.
         """
-        known = [*_task_keys(), *_TRAINING_KEYS, *SHORTHANDS, *RECIPE_FUNCTIONS]
+        for spelling, key in SPELLINGS.items():
+            if spelling in settings and key in settings:
+                raise SettingsError(f"`{spelling}` is another name of `{key}`: give only one of them")
+        settings = {SPELLINGS.get(key, key): one for key, one in settings.items()}
+        known = [*_task_keys(), *_TRAINING_KEYS, *SHORTHANDS, *CODE_KEYS]
         _require_keys(settings, known, "a training task", {*ANALYSIS_KEYS}, "an analysis of study()")
         given = {
-            key: one if key in SAMPLE_KEYS and isinstance(one, tuple | list) else _plain(one)
+            key: one
+            if key in RECIPE_FUNCTIONS or (key in SAMPLE_KEYS and isinstance(one, tuple | list))
+            else _plain(one)
             for key, one in settings.items()
             if one is not None
         }
         with translated():
-            table, site = training_settings(self.home, model, data, {**self.sites.defaults, **given})
+            table, site = training_settings(self.home, model, data, {**self.sites.defaults, **given}, self.report)
         request = TrainingRequest(self.home, table, self.report, bool(settings.get("name")), self.sites, site)
         found, code = request.find_or_send(), _optional_path(table.get("recipe"))
         task = TrainingTask(self.sites, found, self.report, code if code and code.is_dir() else None)
@@ -270,6 +278,8 @@ def _require_keys(
     for key in (key for key in settings if key not in known):
         if key in (others or ()):
             advice = f"give it to {place}"
+        elif key in KEY_ADVICE and "loss" in known:
+            advice = KEY_ADVICE[key]
         elif key == "dry_run":
             advice = (
                 "use `bflnode task publish --dry-run`" if "loss" in known else "write study.plan().cox(...).dry_run()"

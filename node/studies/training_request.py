@@ -15,10 +15,11 @@ from bflnode.fl.loaders.options import split_off_tests
 from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.node.api.learning_types import Task, TaskLine
 from bflnode.node.config.home import Home
-from bflnode.node.data.datasets import summary
+from bflnode.node.data.datasets import NEEDS_OWN_MODEL, summary
 from bflnode.node.founding.network_file import fitting_model
 from bflnode.node.operations.review import has_settings_of
 from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary
+from bflnode.node.operations.waiting import ignore
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import Reader
 from bflnode.node.tasks.publish import Draft, complete_architecture
@@ -30,14 +31,13 @@ from bflnode.storage.errors import disk_errors
 
 from .draft_data import draft_data
 from .errors import SettingsError
+from .own_code import CODE_KEYS, own_code
+from .own_code import RECIPE_FUNCTIONS as RECIPE_FUNCTIONS
 from .publication import HASH_DIGITS, Request
-from .recipe_source import recipe_text
+from .task import Report
 
 DRAFTS = "drafts"
 """The folder in a home for the code and the samples that a program has given as objects."""
-
-RECIPE_FUNCTIONS = ("load_data", "loss")
-"""Arguments that go into the recipe of a class, beside `build_model`."""
 
 SAMPLE_KEYS = ("probe", "validation")
 """Settings that take a pair of inputs and labels, as well as a path."""
@@ -69,7 +69,7 @@ class TrainingRequest(Request):
 
 
 def training_settings(
-    home: Home, model: str | Callable[[], Any] | None, data: str, given: Mapping[str, Any]
+    home: Home, model: str | Callable[[], Any] | None, data: str, given: Mapping[str, Any], report: Report = ignore
 ) -> tuple[dict[str, Any], RecipeSite]:
     """A task file's table, and the dataset with which a recipe would describe its model."""
     table = with_inline_schema({"reward": DEFAULT_REWARD, **given}, Path())
@@ -77,14 +77,19 @@ def training_settings(
         table = merge_settings(table, {"training": training})
     pairs = {key: table[key] for key in SAMPLE_KEYS if isinstance(table.get(key), tuple | list)}
     table |= {key: str(_write_samples(home, key, pair)) for key, pair in pairs.items()}
-    functions = {key: table.pop(key) for key in RECIPE_FUNCTIONS if key in table}
+    functions = {key: table.pop(key) for key in CODE_KEYS if key in table}
+    live = None
     if model is not None and table.keys() & {"architecture", "recipe"}:
         raise SettingsError("the first argument already names the model: leave out `architecture` and `recipe`")
     if isinstance(model, str) and model.partition("/")[0] not in ALL_NAMES:
         raise SettingsError(f"{model!r} is not a built-in model: give {', '.join(ALL_NAMES)}, a class or recipe=FOLDER")
     if model is not None and not isinstance(model, str):
         classes = table.pop("classes", None) if "load_data" in functions else None  # they number its labels
-        table["recipe"] = str(_write_recipe(home, {"build_model": model, **functions}, classes))
+        own = own_code(model, functions, classes)
+        written = own.written()
+        for note in written.notes:
+            report(note)
+        table["recipe"], live = str(_write_recipe(home, own.name, written.text)), own.live(written)
     elif functions:
         raise SettingsError(f"`{min(functions)}` belongs to your own model: give its class as the first argument")
     elif model is not None:
@@ -99,6 +104,11 @@ def training_settings(
     if name and code:
         is_chosen = bool(data) or callable(model)
         site = RecipeSite(data=draft_data(home, name, code, home.root / DRAFTS, is_chosen=is_chosen))
+    if live is not None:
+        from .recipe_check import compare_with_live  # imports torch
+
+        with live as objects:
+            compare_with_live(home, objects, Path(code), site.data, report)
     return {"name": _task_name(Path(str(label)).name), **table}, site
 
 
@@ -116,6 +126,8 @@ def _with_inputs(table: dict[str, Any], dataset: Path | None) -> dict[str, Any]:
     known = summary(dataset)
     if known.folder is not None:
         raise SettingsError("the dataset is a folder that only your own code can read: give a class and `load_data`")
+    if known.needs_own_model:
+        raise SettingsError(f"the dataset {NEEDS_OWN_MODEL}")
     if any(known.schema):
         raise SettingsError('the dataset is a table: give outcome="COLUMN", or its schema="FILE.toml"')
     classes = table.get("classes", known.class_names)
@@ -125,11 +137,11 @@ def _with_inputs(table: dict[str, Any], dataset: Path | None) -> dict[str, Any]:
     return {**named, **table, "architecture": architecture}
 
 
-def _write_recipe(home: Home, functions: Mapping[str, Callable[..., Any]], classes: object) -> Path:
+def _write_recipe(home: Home, name: str, text: str) -> Path:
     """Each version has its own folder, since the sites may still need an earlier task's."""
-    content = recipe_text(functions, classes).encode()
+    content = text.encode()
     version = hashlib.sha256(content).hexdigest()[:HASH_DIGITS]
-    folder = home.root / DRAFTS / version / _task_name(functions["build_model"].__name__.removeprefix("build_"))
+    folder = home.root / DRAFTS / version / _task_name(name)
     with disk_errors(folder, "writing the recipe"):
         folder.mkdir(parents=True, exist_ok=True)
         write_durably(folder / "recipe.py", content)

@@ -1,11 +1,14 @@
 """Definitions in a notebook's cells become a recipe that runs without the notebook."""
 
+import sys
 from pathlib import Path
+from runpy import run_path
 
 import pytest
+import torch
 
 from bflnode.node.config.home import Home
-from bflnode.node.studies.recipe_source import recipe_text
+from bflnode.node.studies.recipe_source import recipe_text, write_recipe
 from bflnode.node.studies.training_request import training_settings
 from bflnode.studies import SettingsError
 from tests.e2e.notebook import run_cell
@@ -59,13 +62,13 @@ def test_a_function_brings_the_variables_of_its_closure():
 @pytest.mark.parametrize(
     ("cell", "message"),
     [
-        ("build = lambda: 1", "which a lambda lacks"),
         ("build = object()", "give a class"),
-        ("import numpy\nx = numpy.ones(2)\ndef build():\n    return x", r"variable `x` \(ndarray\)"),
+        ("import numpy\nx = numpy.random.rand(20, 2)\ndef build():\n    return x", r"variable `x` \(ndarray\)"),
         ("x = list(range(9999))\ndef build():\n    return x", "only short constants"),
         ("def build():\n    return absent", "`absent`, which is not defined"),
         ("exec('def build(): pass')", "cannot find the source code"),
-        ("from tests import installation\ndef build():\n    return installation", "other sites lack your module"),
+        ("import numpy\nx = list(numpy.ones((400, 4)))\nbuild = lambda: x", "may hold records"),
+        ("import torch\nx = torch.utils.data.TensorDataset(torch.ones(2))\nbuild = lambda: x", "never copied"),
     ],
 )
 def test_code_that_cannot_be_copied_is_refused(cell, message):
@@ -81,3 +84,112 @@ def test_a_library_outside_site_packages_is_imported_and_not_refused(tmp_path, m
     build = notebook("import targeted\ndef build():\n    return targeted")["build"]
 
     assert "\nimport targeted\n" in recipe_text({"build_model": build})
+
+
+IMPORTS = """
+import argparse, collections, enum, functools, pathlib, typing
+from dataclasses import dataclass, field
+import numpy as np, torch
+from torch import nn
+X = np.random.default_rng(0).random((90, 4)); X[0, 0] = 0.8125
+y = (3 * X[:, 1]).astype(int)
+"""
+
+CELLS = {
+    "numbers": "k, s, p = y.max() + 1, torch.ones(2, 3).shape, pathlib.Path('a')\nbuild = lambda: (k, s, p, -np.inf)",
+    "sizes": "build = lambda: (X.shape[1], len(np.unique(y)), y.max() + 1, X[0].shape, X.mean(0), X.shape[1])",
+    "levels": "build = lambda: [len(set(X[:, column])) for column in (0, 1)]",
+    "vocabulary": "v = {str(i): i for i in range(8120, 8160)} | {'<pad>': 0}\nbuild = lambda: (len(v), v['<pad>'])",
+    "formula": "T = 1000\nb = torch.linspace(0, 1, T)\na = (1 - b).cumprod(0)\nbuild = lambda t=3: a[t]",
+    "namespace": "a = argparse.Namespace(n=2, token='8125', x=X)\nbuild = functools.partial(lambda o: o.n, a)",
+    "settings class": "class C:\n    a = 1\n    b = a * 2\n    d = X.shape[1]\nC.a, C.c = 5, 7\n"
+    "build = lambda: (C.a, C.b, C.c, C.d)",
+    "settings object": "class C:\n    def __init__(self, x): self.n = len(x)\nc = C(X); c.m = 1\n"
+    "build = lambda: vars(c)",
+    "dataclass": "@dataclass\nclass C:\n    k: typing.ClassVar[int] = 3\n    a: int = 1\n"
+    "    b: list = field(default_factory=list)\nc = C(2); C.a = 4\nbuild = lambda: (c, C(), C.a)",
+    "tuples": "P = collections.namedtuple('P', 'a')\nclass E(enum.Enum):\n    A = 1\nv = P(E.A)\nbuild = lambda: v",
+    "old default": "w = 0.5\ndef build(a=w, *, b=[w], c=nn.ReLU()): return a, b, c, w\nw = 2",
+    "two lambdas": "f, g = (lambda: 1), (lambda: lambda: 2)()\nbuild = lambda: (f(), g())",
+    "two closures": "def of(w):\n    def f(): return w\n    return f\na, b = of(1), of(2)\nbuild = lambda: (a(), b())",
+    "added method": "class A:\n    def f(self): return 1\ndef g(self): return 2\nA.f = g\nbuild = lambda: A().f()",
+    "cycle": "class A:\n    def f(self): return B.n\nclass B(A):\n    n = 2\nbuild = lambda: A().f()",
+    "old base": "class A:\n    def f(self): return 1\nclass B(A): pass\nclass A: pass\nbuild = lambda: B().f()",
+    "decorators": "def twice(f):\n    @functools.wraps(f)\n    def g(): return 2 * f()\n    return g\n"
+    "@twice\ndef a(): return 1\n@torch.no_grad()\ndef b(): return torch.is_grad_enabled()\n"
+    "@functools.cache\ndef c(): return 3\n@twice\n@torch.no_grad()\ndef d(): return 4\n"
+    "build = lambda: (a(), b(), c(), d())",
+    "reserved names": "def train(): return 1\nloss, max = 2, 3\nbuild = lambda: (train(), loss, max, dict(loss=1))",
+    "loss": "f = nn.CrossEntropyLoss(torch.tensor([0.1, 2]), label_smoothing=0.1)\nbuild = lambda: vars(f)",
+    "own loss": "class F(nn.Module):\n    def __init__(self, a):\n        super().__init__()\n"
+    "        self.b, self.inner = 1 - a, nn.MSELoss()\nf = F(0.25)\nbuild = lambda: vars(f)",
+    "unused method": "class A:\n    n = 1\n    def train_dataloader(self): return X\nbuild = lambda: A.n",
+    "factory": "class A:\n    @classmethod\n    def of(cls, n=2): return n\nbuild = A.of",
+    "global module": "base = nn.Linear(X.shape[1], 2)\nbuild = lambda: base",
+}
+
+
+@pytest.mark.parametrize("case", CELLS)
+def test_the_recipe_computes_the_same_as_the_notebook_without_its_records(case, tmp_path):
+    build = notebook(IMPORTS, CELLS[case])["build"]
+    text = recipe_text({"build_model": build})
+    (tmp_path / "recipe.py").write_text(text)
+    recipe = run_path(str(tmp_path / "recipe.py"))
+
+    assert repr(recipe["build_model"]()) == repr(build()), text
+    assert "8125" not in text
+    assert not recipe.keys() & {"X", "y", "train", "loss"}
+
+
+def test_each_site_chooses_its_own_device(monkeypatch):
+    cell = """
+has_card = torch.cuda.is_available()
+device, args = torch.device("cuda" if has_card else "cpu"), argparse.Namespace(device="cpu", cuda=False)
+kind = torch.float16 if args.cuda or device.type == "cuda" else torch.float32
+class Config:
+    device = "cuda" if has_card else "cpu"
+build = lambda place=device: (has_card, place.type, args.device, args.cuda, Config.device, kind)
+"""
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
+    text = recipe_text({"build_model": notebook(IMPORTS, cell)["build"]})
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
+
+    assert notebook(text)["build_model"]() == (True, "cuda", "cuda", True, "cuda", torch.float16)
+
+
+def test_copied_values_are_named_and_large_ones_need_consent():
+    functions = {"build_model": notebook(IMPORTS, "row, n = X[0], 3\nbuild = lambda: (row, y, n)")["build"]}
+    with pytest.raises(SettingsError, match=r"give include=\['y'\]"):
+        write_recipe(functions, {})
+
+    notes = write_recipe(functions, {}, ["y"]).notes
+    assert notes == ("The recipe contains the values of `row`, `y`. Every site can read them.",)
+
+
+def test_a_timed_cell_is_found_in_the_history():
+    bodies = [f"class Net:\n    def __init__(self):\n        self.n = {number}\n" for number in (1, 2, 3)]
+    names = {"__name__": "__main__", "_ih": [f"get_ipython().run_cell_magic('time', '', {one!r})" for one in bodies]}
+    exec(compile(bodies[1], "<timed exec>", "exec"), names)  # noqa: S102 - as IPython does
+
+    assert notebook(recipe_text({"build_model": names["Net"]}))["build_model"]().n == 2
+
+
+def test_neighbouring_files_give_only_the_definitions_in_use(tmp_path, monkeypatch):
+    files = {
+        "wide": "N, ROWS = 8, [0.8125]\nclass Block:\n    def size(self): return N\ndef large(): return 9",
+        "thin": "N = 2\nclass Block:\n    def size(self):\n        from .late import M\n        return N + M",
+        "late": "M = 1",
+    }
+    (tmp_path / "parts").mkdir()
+    for name, source in files.items():
+        (tmp_path / f"parts/{name}.py").write_text(source)
+    cell = "import parts.thin\nfrom parts import wide\nfrom parts.wide import Block\nchoice = 'large'\n"
+    cell += "build = lambda: (Block().size(), parts.thin.Block().size(), wide.N, getattr(wide, choice)())"
+    with monkeypatch.context() as patch:
+        patch.syspath_prepend(tmp_path)
+        text = recipe_text({"build_model": notebook(cell)["build"]})
+    for name in ("parts", *(f"parts.{name}" for name in files)):
+        del sys.modules[name]
+
+    assert notebook(text)["build_model"]() == (8, 3, 8, 9)
+    assert "8125" not in text

@@ -1,0 +1,148 @@
+"""The arguments of `Node.train` that make up an own model, checked for the forms that a recipe needs."""
+
+import copy
+import inspect
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from types import SimpleNamespace
+from typing import Any
+
+from .errors import SettingsError
+from .live_state import preserved
+from .recipe_source import HOOKS, WrittenRecipe, class_list, write_recipe
+from .recipe_values import is_a, is_equal
+
+RECIPE_FUNCTIONS = ("load_data", "loss", *HOOKS, "evaluate")
+"""Arguments that go into the recipe of a class, beside `build_model`."""
+
+CODE_KEYS = (*RECIPE_FUNCTIONS, "input_shape", "head", "include")
+
+SPELLINGS = {"optimizer": "optimiser", "collate_fn": "collate"}
+"""PyTorch's own names, which are accepted too."""
+
+_SCHEDULE = "give optimiser=FUNCTION, which takes the parameters and returns (optimiser, scheduler)"
+
+KEY_ADVICE = {
+    **dict.fromkeys(("criterion", "loss_fn", "loss_function"), "give it as `loss`"),
+    **dict.fromkeys(("scheduler", "lr_scheduler", "schedule"), _SCHEDULE),
+    **dict.fromkeys(("training_step", "train_step", "train"), "give step=FUNCTION of the model and one batch"),
+    "data_collator": "give it as `collate`",
+    "lr": "give it as `learning_rate`",
+    "weight_decay": "give optimiser=functools.partial(torch.optim.AdamW, weight_decay=...)",
+    "device": "each site chooses its own, with its setting training.device",
+}
+"""For arguments that people know from other libraries."""
+
+_CALLS = {
+    "build_model": ((0,), "the model is built without arguments", "give `lambda: {name}(...)` or a functools.partial"),
+    "collate": ((1,), "`collate` gets a list of samples", "bind its other arguments with functools.partial"),
+    "step": ((2,), "`step` gets the model and one batch", "define step(model, batch), which returns the loss"),
+    "optimiser": ((1, 2), "`optimiser` gets the parameters", "give `lambda parameters: {name}(...)`"),
+    "evaluate": (
+        (3,),
+        "`evaluate` gets the model, a site's test Dataset and a config",
+        "define evaluate(model, data, config), which returns a dict of numbers",
+    ),
+}
+"""The numbers of arguments with which each function can be called, that call in words, and the remedy."""
+
+
+@dataclass(frozen=True, slots=True)
+class OwnCode:
+    """A recipe's functions and constants as live objects, and the variables that may be copied at any size."""
+
+    functions: Mapping[str, Callable[..., Any]]
+    constants: Mapping[str, object]
+    include: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
+
+    @property
+    def name(self) -> str:
+        """The model's name, for its task."""
+        return _name(self.functions["build_model"]).removeprefix("build_")
+
+    def written(self) -> WrittenRecipe:
+        """The source code; raises `SettingsError`."""
+        recipe = write_recipe(self.functions, self.constants, self.include)
+        return replace(recipe, notes=(*self.notes, *recipe.notes))
+
+    @contextmanager
+    def live(self, recipe: WrittenRecipe) -> Iterator[SimpleNamespace]:
+        """The counterpart of the imported recipe, for a trial that leaves the user's variables as they were."""
+        functions = dict(self.functions)
+        if is_a(functions.get("loss"), "torch.nn.Module"):
+            functions["loss"] = copy.deepcopy(functions["loss"])
+        with preserved(recipe.objects):
+            yield SimpleNamespace(**functions, **recipe.constants)
+
+
+def own_code(model: Callable[[], Any], arguments: Mapping[str, Any], classes: object = None) -> OwnCode:
+    """The code in a call's `CODE_KEYS`; raises `SettingsError`."""
+    functions = {"build_model": model, **{key: arguments[key] for key in RECIPE_FUNCTIONS if key in arguments}}
+    notes = []
+    if is_a(functions.get("optimiser"), "torch.optim.Optimizer"):
+        functions["optimiser"] = _optimiser_factory(functions["optimiser"])
+        notes.append("Each site makes a new optimiser with the same settings, for all trainable parameters.")
+    if functions.keys() >= {"loss", "step"}:
+        raise SettingsError("`step` computes the loss, so `loss` would be unused: leave it out, and call it in `step`")
+    for role, function in functions.items():
+        _require_callable(role, function)
+    constants: dict[str, object] = {} if classes is None else {"CLASSES": class_list(classes)}
+    if hooks := [name for name in HOOKS if name in functions]:
+        constants["HOOKS"] = hooks
+    if "input_shape" in arguments:
+        constants["INPUT_SHAPE"] = _items(arguments["input_shape"], int, "input_shape=(1, 8, 8)")
+    if "head" in arguments:
+        (constants["HEAD"],) = _items([arguments["head"]], str, 'head="fc"')
+    include = _items(arguments.get("include", ()), str, 'include=["vocabulary"]')
+    return OwnCode(functions, constants, include, tuple(notes))
+
+
+def _items(value: object, kind: type, example: str) -> tuple[Any, ...]:
+    if not isinstance(value, list | tuple) or not all(isinstance(one, kind) for one in value):
+        raise SettingsError(f"`{example.partition('=')[0]}` has another type: write it as in {example}")
+    return tuple(value)
+
+
+def _require_callable(role: str, function: Any) -> None:
+    name = _name(function)
+    if role == "build_model" and is_a(function, "torch.nn.Module"):
+        raise SettingsError(
+            f"each site builds the model from source code, but this {name} is built already: give a class, or "
+            f"`lambda: {name}(...)`. Trained weights go into a safetensors file for `initial`"
+        )
+    if role == "loss" and inspect.isclass(function):
+        raise SettingsError(f"`loss` is a class: give an instance, such as {name}()")
+    if not callable(function):
+        examples = {"optimiser": ", such as torch.optim.AdamW", "loss": ", or an object such as nn.MSELoss()"}
+        raise SettingsError(f"`{role}` is a {name}: give a class or a function{examples.get(role, '')}")
+    if role in _CALLS:
+        from bflnode.fl.models.own_batches import Parameters  # imports torch
+
+        (counts, call, remedy), parameters = _CALLS[role], Parameters.of(function)
+        if not any(map(parameters.accept, counts)):
+            required = ", ".join(parameters.names[: parameters.required])
+            raise SettingsError(f"{call}, but {name} takes ({required}): {remedy.format(name=name)}")
+
+
+def _optimiser_factory(optimiser: Any) -> Callable[..., Any]:
+    group, *others = optimiser.param_groups
+    if others:
+        raise SettingsError(
+            "the optimiser's parameter groups belong to your own copy of the model: give "
+            f"`lambda model: {_name(optimiser)}(...)`"
+        )
+    if "initial_lr" in group:
+        raise SettingsError(f"the optimiser has a scheduler, which would be lost: {_SCHEDULE}")
+    _, *parameters = inspect.signature(type(optimiser)).parameters.values()
+    changed = [one.name for one in parameters if not is_equal(group.get(one.name, one.default), one.default)]
+    return partial(type(optimiser), **{key: group[key] for key in ("lr", *changed) if key in group})
+
+
+def _name(function: Any) -> str:
+    if isinstance(function, partial):
+        return _name(function.func)
+    name = str(getattr(function, "__name__", type(function).__name__))
+    return name if name.isidentifier() else "model"

@@ -1,0 +1,97 @@
+"""The arguments of an own model, and the comparison of its recipe with the live code."""
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+
+from bflnode.node.studies.own_code import own_code
+from bflnode.node.studies.training_request import training_settings
+from bflnode.studies import SettingsError, connect
+from tests.node.command_line import read
+from tests.node.studies.test_recipe_source import notebook
+
+MARK = 0.8125
+
+NET = """
+import argparse, math
+from torch import nn
+args, calls = argparse.Namespace(widths=[4]), 0
+class Net(nn.Sequential):
+    built = 0
+    def __init__(self):
+        global calls
+        super().__init__(nn.Linear(args.widths[0], 2))
+        args.widths.append(2)
+        calls, Net.built, args.done = calls + 1, Net.built + 1, True
+    def forward(self, x):
+        getattr(math, "seen", []).append(x.max().item())
+        return super().forward(x * math.tau)
+"""
+
+
+@pytest.fixture
+def node(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("BFLNODE_HOME", "north")
+    np.savez("rows.npz", x=np.full((60, 4), MARK, "f"), y=np.arange(60) % 2)
+    read("found", "--name", "north", "--yes", "--home", "north")
+    read("config", "set", "training.sandbox", "false")
+    return connect("north")
+
+
+@pytest.mark.slow
+def test_a_recipe_with_another_loss_than_the_live_code_is_refused(node, monkeypatch):
+    read("data", "add", "rows", "rows.npz")
+    monkeypatch.setattr("math.tau", 1.0)
+    with pytest.raises(SettingsError, match="the losses on one batch differ"):
+        node.train(notebook(NET)["Net"])
+
+
+@pytest.mark.slow
+def test_the_comparison_reads_no_protected_record_and_leaves_the_variables_unchanged(node, monkeypatch):
+    model, lines, seen = notebook(NET)["Net"], [], []
+    first = training_settings(node.home, model, "", {}, lines.append)[0]["recipe"]
+    assert "no batch is available" in lines[-1]
+
+    read("data", "add", "rows", "rows.npz", "--privacy", "required")
+    monkeypatch.setattr("math.seen", seen, raising=False)
+    training_settings(node.home, model, "", {}, lines.append)
+    assert "not compared" not in lines[-1]
+    assert seen
+    assert MARK not in seen
+    assert own_code(model, {}).written().text == Path(first, "recipe.py").read_text()
+
+
+@pytest.mark.slow
+def test_the_exception_has_the_cause_of_a_failure(node):
+    read("data", "add", "rows", "rows.npz")
+    with pytest.raises(SettingsError, match=r"cannot be used: the model fails .* shapes cannot be multiplied"):
+        node.train(lambda: nn.Linear(5, 2))
+
+
+def test_an_optimiser_instance_gives_its_settings():
+    given = torch.optim.AdamW(nn.Linear(1, 1).parameters(), betas=(0.8, 0.9), weight_decay=0.3)
+    recipe = notebook(own_code(nn.Identity, {"optimiser": given}).written().text)
+
+    assert recipe["optimiser"](nn.Linear(1, 1).parameters()).defaults == given.defaults
+
+
+def test_unusable_arguments_are_refused_with_their_remedy(node):
+    scheduled = torch.optim.lr_scheduler.StepLR(torch.optim.SGD(nn.Linear(1, 1).parameters()), 1).optimizer
+    refusals = {
+        "is built already": {"model": nn.Linear(1, 1)},
+        r"Linear takes \(in_features, out_features\): give `lambda": {"model": nn.Linear},
+        "such as torch.optim.AdamW": {"optimizer": "adamw"},
+        "has a scheduler": {"optimizer": scheduled},
+        "give only one": {"optimizer": torch.optim.SGD, "optimiser": torch.optim.SGD},
+        r"define evaluate\(model, data, config\)": {"evaluate": lambda _model, _loader: 0},
+        "give an instance": {"loss": nn.MSELoss},
+        "would be unused": {"loss": nn.MSELoss(), "step": max},
+        "give it as `loss`": {"criterion": nn.MSELoss()},
+    }
+    for message, arguments in refusals.items():
+        with pytest.raises(SettingsError, match=message):
+            node.train(**{"model": nn.Identity, **arguments})

@@ -99,7 +99,11 @@ class NoiseRun(Run):
 @cache
 def dataset(name: str) -> Shard:
     if name == "digits":
-        return load_data("digits", None)
+        whole = load_data("digits", None)  # its own training set is too small for twelve sites
+        inputs = np.concatenate([whole.train.inputs, whole.test.inputs])
+        pooled = LabelledData(inputs, np.concatenate([whole.train.labels, whole.test.labels]), whole.train.class_names)
+        is_test = np.arange(len(pooled)) % 6 == 0
+        return Shard(pooled.take(np.flatnonzero(~is_test)), pooled.take(np.flatnonzero(is_test)))
     if name == "fashion":
         return halved(load_data("fashion-mnist", None))
 

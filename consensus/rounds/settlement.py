@@ -47,7 +47,7 @@ from .convergence import has_converged
 from .copies import ordering_height, remember_model
 from .registration import end_task, has_broken_too_often, largest_cluster, open_round, wait_for_turn
 from .revealed import aggregate_again, note_available, paid_without_aggregation
-from .screening import SCREENED_OUT, after_screening, penalised_positions, record_history
+from .screening import LEFT_OUT, after_screening, penalised_positions, record_history
 from .selection import is_out_of_patience, record_metric, scored_model
 from .sums import has_failed, previous_round, retry_without_dropouts, without_clients
 
@@ -207,7 +207,7 @@ def _update_participants(work: Workspace, current: LearningRound, aggregation: A
         current.clients[position].account: aggregation.outputs[label]
         for position, label in zip(current.included, aggregation.labels, strict=True)
     }
-    bases |= {client.account: aggregation.outputs[-1] for client in current.clients if client.exclusion in SCREENED_OUT}
+    bases |= {client.account: aggregation.outputs[-1] for client in current.clients if client.exclusion in LEFT_OUT}
     newcomers = aggregation.outputs[largest_cluster(aggregation.labels)]
     for key, participant in PARTICIPANTS.scan(work.view, task.id):
         PARTICIPANTS.put(work.view, key, replace(participant, base=bases.get(participant.account, newcomers)))
@@ -219,7 +219,7 @@ def _count_misses(work: Workspace, current: LearningRound, task: Task) -> Task:
     missed = {client.account: client.exclusion is Exclusion.NO_COMMIT for client in current.clients}
     oversized = {client.account for client in current.clients if client.exclusion is Exclusion.OVERSIZED}
     screened = () if current.screen is None else current.clients
-    delivered = {client.account for client in screened if client.is_candidate or client.exclusion in SCREENED_OUT}
+    delivered = {client.account for client in screened if client.is_candidate or client.exclusion in LEFT_OUT}
     left = 0
     for key, participant in PARTICIPANTS.scan(work.view, task.id):
         updated = participant

@@ -194,6 +194,7 @@ class OwnNetwork(Architecture):
         sample_shape: the shape in which the model takes a stored input; empty for the stored one.
         lazy_shape: that of the input which has given lazy layers their sizes; empty without such layers.
         scores: with an own loss, the class scores that a trial has found.
+        restricts_softmax: whether a site leaves its absent classes out of its update. Tasks of version 0.5 do not.
     """
 
     builder: Callable[[], nn.Module]
@@ -209,6 +210,7 @@ class OwnNetwork(Architecture):
     sample_shape: tuple[int, ...] = ()
     lazy_shape: tuple[int, ...] = ()
     scores: ClassScores | None = None
+    restricts_softmax: bool = False
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "hooks", replace(self.hooks, loss=self.loss))
@@ -402,6 +404,7 @@ def own_network(
         progress=TaskProgress(settings=settings or {}),
         sample_shape=spec.sample_shape if spec else (),
         lazy_shape=lazy_shape,
+        restricts_softmax=spec is None or bool(spec.scores or spec.hooks or spec.labels),
     )
 
 

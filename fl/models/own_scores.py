@@ -6,7 +6,7 @@ falls fastest towards each sample's own class.
 
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -17,16 +17,41 @@ from torch.nn.modules.loss import _Loss
 from .batches import Tree, map_tensors
 from .own_hooks import USER_ERRORS
 
+ABSENT_MARGIN = 12.0
+"""In nats: an absent class keeps a probability below 0.00001."""
+
 _RESHAPING = ("View", "Squeeze", "Unsqueeze", "Reshape", "UnsafeView", "Select", "Slice", "ToCopy", "Clone", "Clamp")
 
 
 @dataclass(frozen=True, slots=True)
 class ClassScores:
-    """The path of the layer that gives the scores, the number of classes, and whether the scores are probabilities."""
+    """The class scores of a model.
+
+    Attributes:
+        layer: the path of the module that returns them.
+        classes: their number; 2 for a single score.
+        are_probabilities: whether they come from a sigmoid or a softmax.
+        softmax: "Softmax" or "LogSoftmax" if the layer ends so, "loss" if the loss applies one, and otherwise empty.
+    """
 
     layer: str
     classes: int
     are_probabilities: bool
+    softmax: str = ""
+
+    def restricted(self, output: Tree, is_present: torch.Tensor) -> Tree:
+        """The layer's output with absent classes left out of the softmax, so that their scores get no gradient.
+
+        They get a finite score below the others' mean, which label smoothing then spreads over the present classes.
+        """
+        if (scores := scores_in(output)) is None or scores.shape[1:] != is_present.shape:
+            return output
+        logits = scores.clamp(min=torch.finfo(scores.dtype).tiny).log() if self.are_probabilities else scores
+        mean = (logits * is_present).sum(1, keepdim=True) / is_present.sum()
+        result = torch.where(is_present, logits, mean - ABSENT_MARGIN)
+        if self.softmax != "loss":
+            result = result.softmax(1) if self.are_probabilities else result.log_softmax(1)
+        return _with_scores(output, result)
 
 
 def scores_in(output: Any) -> torch.Tensor | None:
@@ -54,10 +79,14 @@ def as_logits(scores: torch.Tensor, *, are_probabilities: bool) -> torch.Tensor:
 
 def ends_in_probabilities(scores: torch.Tensor | None) -> bool:
     """Whether a tensor that was computed with gradients comes from a sigmoid or a softmax."""
+    return _last_operation(scores) in ("Sigmoid", "Softmax")
+
+
+def _last_operation(scores: torch.Tensor | None) -> str:
     operation: Any = None if scores is None else scores.grad_fn
     while type(operation).__name__.startswith(_RESHAPING):
         operation = operation.next_functions[0][0]
-    return type(operation).__name__.startswith(("Sigmoid", "Softmax"))
+    return type(operation).__name__.partition("Backward")[0]
 
 
 def find_scores(
@@ -80,8 +109,16 @@ def find_scores(
         found = ClassScores(layer, max(2, scores[0].numel()), ends_in_probabilities(scores))
         if (labels := class_labels(targets, found.classes)) is None:
             return None
-        is_classifier = scores[0].numel() > 1 if is_inside else _favours_labels(model, loss, found, scores, labels)
-        return found if is_classifier else None
+        if is_inside:
+            return found if scores[0].numel() > 1 else None
+        loss_of = partial(_loss_of, model.get_submodule(layer), loss)
+        undecided = torch.full_like(scores, 1 / found.classes if found.are_probabilities else 0).requires_grad_()
+        if not _favours_labels(torch.autograd.grad(value := loss_of(undecided), undecided)[0], labels):
+            return None
+        if (operation := _last_operation(scores)).endswith("Softmax"):
+            return replace(found, softmax=operation)
+        ignores_shifts = not found.are_probabilities and torch.isclose(value, loss_of(undecided + 1))
+        return replace(found, softmax="loss" if ignores_shifts else "")
     return None
 
 
@@ -101,16 +138,16 @@ def _last_output(model: nn.Module, loss: Callable[[], torch.Tensor]) -> tuple[st
     return last[0]
 
 
-def _favours_labels(
-    model: nn.Module, loss: Callable[[], torch.Tensor], found: ClassScores, scores: torch.Tensor, labels: torch.Tensor
-) -> bool:
-    undecided = torch.full_like(scores, 1 / found.classes if found.are_probabilities else 0).requires_grad_()
+def _with_scores(output: Tree, scores: torch.Tensor) -> Tree:
+    original = scores_in(output)
+    return map_tensors(lambda one: scores.clone() if one is original else one, output)
 
-    def substitute(_layer: nn.Module, _inputs: object, output: Tree) -> Tree:
-        original = scores_in(output)
-        return map_tensors(lambda one: undecided.clone() if one is original else one, output)
 
-    with model.get_submodule(found.layer).register_forward_hook(substitute):
-        (gradient,) = torch.autograd.grad(loss(), undecided)
+def _loss_of(layer: nn.Module, loss: Callable[[], torch.Tensor], scores: torch.Tensor) -> torch.Tensor:
+    with layer.register_forward_hook(lambda _, __, output: _with_scores(output, scores)):
+        return loss()
+
+
+def _favours_labels(gradient: torch.Tensor, labels: torch.Tensor) -> bool:
     best = as_logits(-gradient, are_probabilities=False).topk(2)
     return bool(((best.indices[:, 0] == labels) & (best.values[:, 0] > best.values[:, 1])).all())

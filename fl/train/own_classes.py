@@ -14,6 +14,9 @@ from bflnode.fl.models.own_network import OwnModelError, OwnNetwork
 
 from .own_data import LazyInputs
 
+_FIXED_NUMBERING = ("torchvision.datasets.mnist", "torchvision.datasets.cifar", "torchvision.datasets.stl10")
+"""Their labels are stored in the files, and so mean the same at every site."""
+
 _OPT_OUT = "or set the dataset's `classes = None` if its labels already mean the same at every site"
 
 
@@ -83,6 +86,8 @@ def _is_number(value: Any) -> bool:
 def _by_name(dataset: Any, network: OwnNetwork) -> Any:
     names = _class_names(dataset)
     if not names or (network.head is None and _has_masks(dataset, network)):
+        return dataset
+    if not network.label_names and type(dataset).__module__ in _FIXED_NUMBERING and not all(map(str.isdecimal, names)):
         return dataset
     numbers = _model_numbers(names, network)
     positions = {name: position for position, name in enumerate(names)}

@@ -49,6 +49,7 @@ class LazyInputs:
         self.form, first = form or BatchForm(), self._dataset[0]
         self.has_pairs = _is_pair(first, self.form)
         self.labels: Labels | None = None
+        self._present: set[int] = set()
         self.shape: tuple[int, ...] = (len(self._dataset), *(_pair(first, 0)[0].shape if self.has_pairs else ()))
 
     def __len__(self) -> int:
@@ -78,6 +79,15 @@ class LazyInputs:
             advice = "correct collate" if collate else "return tensors of one shape, or define collate(samples)"
             raise OwnModelError(f"the samples cannot be batched ({error}): {advice}") from error
         return map_tensors(lambda one: one.float() if one.dtype == torch.float64 else one, batch)
+
+    def present_classes(self, classes: int) -> set[int]:
+        """The labels that occur. They are read once, and only until all classes are seen."""
+        for index in () if self._present else np.random.default_rng(0).permutation(len(self)).tolist():
+            if (target := self.target(index)) is not None:
+                self._present.update(target.ravel().tolist())
+            if self._present.issuperset(range(classes)):
+                break
+        return self._present
 
     def target(self, index: int) -> NDArray[Any] | None:
         """One sample's target; None unless it is one tensor."""

@@ -3,7 +3,7 @@
 They only unpack arguments and pack results. Training is that of `site_round`. Importing this imports torch.
 """
 
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from dataclasses import asdict, dataclass, replace
 from math import nan
 from pathlib import Path
@@ -13,6 +13,7 @@ import numpy as np
 import torch
 from numpy.typing import NDArray
 from torch import nn
+from torch.utils.hooks import RemovableHandle
 
 from bflnode.fl.data.samples import LabelledData, read_npz
 from bflnode.fl.models.architectures import MASKED_BIAS
@@ -28,10 +29,10 @@ from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import Tensors, parse
 
 from .clipping import bounded
-from .fitting import TrainingConfig, together
+from .fitting import TrainingConfig, fit, together
 from .interpolation import between
 from .local import measure, measured_round
-from .own_data import evaluation_batches, lazy_data
+from .own_data import LazyInputs, evaluation_batches, lazy_data
 from .personal import MovingAverage
 from .prior import with_prior
 from .settings import SiteTraining
@@ -214,14 +215,37 @@ def _measured_by_own_loss(site: OwnSite, current: SiteRound, start: Tensors, bef
     received, _ = evaluate_model(site, before)
     module, personalises = _loaded(site, start), current.training.personalises
     with repeatable_torch(site.config.threads):
-        losses = together([current.work(module, start)])[0].losses
-    trained = parse(site.network.dump(module), site.network.table)
-    logged = _logged(site, module)
+        restriction = _restrict_softmax(site.network, module, current)
+        with restriction or nullcontext():
+            losses = together([current.work(module, start)])[0].losses
+        personal = trained = parse(site.network.dump(module), site.network.table)
+        logged = _logged(site, module)
+        if restriction:  # the site's own model should learn that those classes are absent
+            fit(module, current.data, replace(site.config, epochs=1))
+            personal = parse(site.network.dump(module), site.network.table)
     del module  # with its gradients, before another copy is loaded
-    post, _ = evaluate_model(site, trained if personalises else between(start, trained, share))
-    outputs = ("trained", "personal", "average") if personalises else ("trained",)
+    post, _ = evaluate_model(site, personal if personalises else between(start, trained, share))
+    outputs = {"trained": trained} | dict.fromkeys(("personal", "average") if personalises else (), personal)
     training = {"metrics": logged | {"loss": losses[-1]}, "samples": len(current.data)}
-    return {"received": received, "training": training, "post": post}, bundled(dict.fromkeys(outputs, trained))
+    return {"received": received, "training": training, "post": post}, bundled(outputs)
+
+
+def _restrict_softmax(network: OwnNetwork, module: OwnClassifier, current: SiteRound) -> RemovableHandle | None:
+    """A hook that leaves the site's absent classes out of the softmax, or None.
+
+    The site's update would otherwise erase them from the global model. Unlike a label prior, this does not reweight the
+    present classes, which the user's loss may do.
+    """
+    scores, data, training = network.scores, current.data, current.training
+    if not (network.restricts_softmax and scores and scores.softmax and training.personalises) or training.warms_up:
+        return None
+    present = data.inputs.present_classes(scores.classes) if isinstance(data.inputs, LazyInputs) else set(data.labels)
+    flags = [label in present for label in range(scores.classes)]
+    if all(flags) or sum(flags) < 2:  # a softmax over one class has no gradient
+        return None
+    is_present = torch.tensor(flags, device=current.config.device)
+    layer = module.model.get_submodule(scores.layer)
+    return layer.register_forward_hook(lambda _, __, output: scores.restricted(output, is_present))
 
 
 def _logged(site: OwnSite, module: OwnClassifier) -> Metrics:

@@ -199,7 +199,9 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
         Conflict(used("classes"), (_OWN_LOOP,), "a recipe reads and prepares its own data"),
         Conflict(
-            (*used("classes"), equals("similarity", "prototypes"), _PROBE), (_OWN_LOSS,), "its model has no classes"
+            (*used("classes"), equals("similarity", "prototypes"), _PROBE),
+            (_OWN_LOSS,),
+            "bflnode knows no classifier head",
         ),
         Conflict((_SHIFTS,), (_OWN_LOSS,), "its targets would not move with the images"),
         Conflict((_OWN_PROBE,), (_MODULE,), "only the recipe's process reads an aggregator's data"),

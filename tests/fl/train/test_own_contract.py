@@ -343,6 +343,22 @@ def test_a_site_that_lacks_a_class_numbers_its_labels_as_the_task_does(tmp_path)
         task.train()
 
 
+@pytest.mark.parametrize(
+    ("last", "loss", "stays"),
+    [
+        (nn.Identity(), nn.CrossEntropyLoss(label_smoothing=0.1), True),
+        (nn.LogSoftmax(1), functional.nll_loss, True),
+        (nn.Identity(), lambda outputs, labels: (outputs - functional.one_hot(labels, 3)).square().mean(), False),
+    ],
+)
+def test_a_softmax_update_does_not_erase_a_class_that_the_site_lacks(tmp_path, last, loss, stays):
+    task = Task(tmp_path, partial(mlp, 3, last), (X, Y), loss=loss, optimiser=SGD)
+    before = task.weights["2.weight"][2]
+    task.train()
+    assert np.allclose(task.weights["2.weight"][2], before, atol=1e-6) == stays
+    assert task.report["post"]["metrics"]["accuracy"] > 0.9
+
+
 def convolution():
     return nn.Sequential(nn.Conv2d(1, 2, 2), nn.Flatten(), nn.Linear(2, 2))
 

@@ -6,7 +6,7 @@ neither fetches files nor runs jobs: `duties.validator` adds peers and deadlines
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import astuple, dataclass, replace
 from functools import partial
 from itertools import compress
 from pathlib import Path
@@ -99,7 +99,7 @@ class RoundInputs:
     def screened(self, measured: ScreenResult) -> "RoundInputs":
         """The inputs of clustering and aggregation, given the result of the `screen_job`."""
         assert self.screen is not None, "only screened rounds are measured"
-        verdicts = judge(self.screen, measured.norms, measured.agreements, measured.variance_exponents)
+        verdicts = judge(self.screen, *astuple(measured))
         kept = [update.is_accepted for update in verdicts]
         return replace(
             self,
@@ -462,8 +462,8 @@ def with_measurements(body: AggregateBody, verdicts: Sequence[ScreenedUpdate]) -
         return body
     norms, agreements = tuple(one.norm for one in verdicts), tuple(one.agreement for one in verdicts)
     exponents = tuple(one.variance_exponent for one in verdicts)
-    claimed = exponents if any(exponents) else ()
-    return ScreenedAggregate(body.slot, body.triangle, body.outputs, body.opening, norms, agreements, claimed)
+    further = exponents if any(exponents) else (), tuple(one.sketch for one in verdicts if one.sketch)
+    return ScreenedAggregate(body.slot, body.triangle, body.outputs, body.opening, norms, agreements, *further)
 
 
 def wrong_measurement(inputs: RoundInputs, claim: Aggregation) -> WrongOutput | None:
@@ -482,7 +482,8 @@ def _measurement_text(update: ScreenedUpdate | None) -> str:
     if update is None:
         return "no measurement"
     variance = f", variance ratio 2^{update.variance_exponent}" if update.variance_exponent else ""
-    return f"norm {update.norm}e-9, agreement {update.agreement}e-4{variance}"
+    sketch = f", sketch {update.sketch.hex()}" if update.sketch else ""
+    return f"norm {update.norm}e-9, agreement {update.agreement}e-4{variance}{sketch}"
 
 
 def check_vector(blobs: BlobStore, blob: BlobId, sums: SumTerms) -> None:

@@ -13,9 +13,8 @@ from typing import TYPE_CHECKING, Any, assert_never
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.task import held_classes
 from bflnode.fl import runtime
-from bflnode.fl.aggregate.batch_statistics import variance_exponents
 from bflnode.fl.aggregate.robust import RobustRule
-from bflnode.fl.aggregate.screen import measure_updates
+from bflnode.fl.aggregate.screen import measure_fully
 from bflnode.fl.aggregate.strategies import AggregationRule, Aggregator, Contribution
 from bflnode.fl.data.samples import Inputs, load_shard
 from bflnode.fl.loaders.datasets import read_inputs
@@ -171,8 +170,7 @@ def _screen(job: ScreenJob) -> ScreenResult:
         raise ValueError(f"{len(job.model_paths)} models with {len(job.starts)} starts: give one each, for two or more")
     chosen = task_model(job.architecture_id, job.manifest)
     sent, _ = read_models(job.model_paths, chosen, [start.base_path for start in job.starts])
-    starts, statistics = read_starts(job.starts, chosen), chosen.roles.statistics
-    return ScreenResult(*measure_updates(sent, starts, statistics), variance_exponents(sent, starts, statistics))
+    return ScreenResult(*measure_fully(sent, read_starts(job.starts, chosen), chosen.roles.statistics))
 
 
 def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:

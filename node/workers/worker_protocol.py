@@ -261,11 +261,12 @@ class ScreenJob:
 
 @dataclass(frozen=True, slots=True)
 class ScreenResult:
-    """Each update's norm and agreement, in the chain's units."""
+    """The `FullMeasurements` of the updates, in the chain's units."""
 
     norms: tuple[int, ...]
     agreements: tuple[int, ...]
     variance_exponents: tuple[int, ...] = ()
+    sketches: tuple[bytes, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -54,7 +54,7 @@ class LabelChecks:
         return replace(job, joint=serialize(dict(tensors)), known_classes=joint.known_classes)
 
     def collect(self, run: str, results: "Mapping[int, ClientResult]") -> None:
-        """Make the round's `reports`. A client's confused classes are logged once, when a second round confirms them."""
+        """Make the round's `reports`. A client's confused classes are logged once, after two rounds in a row."""
         previous, self.reports = self.reports, {}
         for client, result in results.items():
             found = result.labels

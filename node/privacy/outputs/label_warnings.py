@@ -17,7 +17,7 @@ CLEAN_ROUNDS = 3
 
 REMEDY = (
     "check whether the folders, names or numbers of these classes are swapped, and replace the dataset "
-    "(`bflnode data add --replace`); if they are right here, another site may have swapped them; "
+    "(`bflnode data add --force`); if they are right here, another site may have swapped them; "
     "if the sites label differently on purpose, ask for a task with label_check = false"
 )
 

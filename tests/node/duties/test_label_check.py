@@ -1,0 +1,132 @@
+"""The label check on real nodes, whose sites import folders of images."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+from PIL import Image
+
+from bflnode.consensus.chain.task import Exclusion, Phase
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.node.config.home import Home
+from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.duties.client import ClientWork
+from bflnode.node.privacy.outputs.label_warnings import label_warning, record_check
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.state.privacy_ledger import Event
+from tests.node.command_line import read
+from tests.node.duties.test_compression import verified
+from tests.node.duties.test_own_models import IMAGES, write_recipe
+from tests.node.duties.test_recipes import never_reveal
+from tests.node.networks import eventually
+from tests.node.nodes import by_command, client_of, learning_round, running, settled_rounds, small_network, until_done
+from tests.node.tasks.site_data import COLOURS
+
+FIRST, SECOND, _ = COLOURS
+CONFUSION = f"in dataset images, the other sites' joint model confuses this site's {FIRST!r} with {SECOND!r}"
+TASK = 'name = "colours"\nreward = 0.1\nparticipants = 3\nwait_for_all = true\ntraining.learning_rate = 0.01\n'
+BUILT_IN = f'architecture = "mlp/3x8x8/3"\nclasses = {list(COLOURS)}\n'
+
+
+def write_folders(folder, seed, *, is_swapped):
+    generator, renamed = np.random.default_rng(seed), {FIRST: SECOND, SECOND: FIRST} if is_swapped else {}
+    for name, colour in COLOURS.items():
+        (place := folder / renamed.get(name, name)).mkdir(parents=True)
+        for number in range(30):
+            pixels = generator.integers(0, 40, (8, 8, 3)) + colour
+            Image.fromarray(pixels.astype(np.uint8)).save(place / f"{number}.png")
+    return folder
+
+
+async def succeed(node, *arguments):
+    result = await by_command(node, *arguments)
+    assert result.exit_code == 0, result.output
+
+
+async def health(node):
+    return " ".join((await by_command(node, "health")).output.split())
+
+
+async def start_task(nodes, folder, settings):
+    """The first node has swapped two class folders."""
+    await until_done(nodes)
+    (folder / "task.toml").write_text(TASK.replace("= 3", f"= {len(nodes)}") + settings)
+    await succeed(nodes[0], "task", "publish", folder / "task.toml", "--yes")
+    for seed, node in enumerate(nodes):
+        await eventually(lambda node=node: len(all_tasks(node.chain.tree)) == 2)
+        images = write_folders(folder / f"images{seed}", seed, is_swapped=not seed)
+        await succeed(node, "data", "add", "images", images, "--task", "colours")
+
+
+def reports(node):
+    return [entry for entry in node.participant.gate.ledger.entries() if entry.event is Event.LABEL_CHECK]
+
+
+@pytest.mark.slow
+async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_corrects_them(
+    tmp_path, monkeypatch, caplog
+):
+    homes, reveal = small_network(tmp_path).homes, ClientWork.reveal
+
+    def hold_round(number):
+        monkeypatch.setattr(
+            ClientWork,
+            "reveal",
+            lambda self, duty: (never_reveal if duty.slot.number == number else reveal)(self, duty),
+        )
+
+    def is_held(nodes, number):
+        rounds = map(learning_round, nodes)
+        return all(one and (one.slot.number, one.phase) == (number, Phase.REVEAL) for one in rounds)
+
+    hold_round(2)
+    async with running(homes) as nodes:
+        await start_task(nodes, tmp_path, f'{BUILT_IN}rounds = 4\ncompression = "int8"\nclusters = 2')
+        await eventually(lambda: is_held(nodes, 2))
+    hold_round(3)
+    async with running(homes) as nodes:
+        assert CONFUSION in await health(nodes[0])
+        await eventually(lambda: is_held(nodes, 3))
+        assert "confuses" not in str([nodes[0].watch.warnings(is_owner=False), nodes[1].watch.warnings()])
+        corrected = write_folders(tmp_path / "corrected", 0, is_swapped=False)
+        await succeed(nodes[0], "data", "add", "images", corrected, "--task", "colours", "--force")
+    hold_round(0)
+    async with running(homes) as nodes:
+        await until_done(nodes)
+        assert "confuses" not in await health(nodes[0])
+        rounds, released = settled_rounds(nodes[0], 1), reports(nodes[0])
+        gate, context = nodes[0].participant.gate, nodes[0].participant.context()
+        task = context.task(released[0].task)
+        with pytest.raises(PolicyError, match="no report of the label check"):
+            gate.release(context, replace(task, terms=replace(task.terms, epsilon_milli=1000)), released[0])
+    own = [client_of(settled, nodes[0].key.account) for settled in rounds]
+    paid, unpaid = (Exclusion.NONE, True), (Exclusion.LABELS, False)
+    assert [(one.exclusion, one.gross > 0) for one in own] == [paid, unpaid, unpaid, paid]
+    assert [len(settled.included) for settled in rounds] == [4, 3, 3, 4]
+    assert own[2].base == rounds[1].aggregation.outputs[-1]
+    assert [int(entry.note) for entry in released] == [one.revealed.label_report for one in own[1:]]
+    assert caplog.text.count("confuses") == caplog.text.count(CONFUSION) == 1
+    assert verified(homes[1]) == (True, [1, 4])
+    assert read("reward", "audit", "--home", homes[1].root)["is_valid"]
+
+
+@pytest.mark.slow
+async def test_two_sites_with_an_own_model_are_both_warned_and_report_nothing(tmp_path):
+    homes, folder = small_network(tmp_path, validators=2).homes, write_recipe(tmp_path / "own", IMAGES)
+    async with running(homes) as nodes:
+        await start_task(nodes, tmp_path, 'recipe = "own"\nrounds = 2')
+        for home in homes:
+            RecipeStore(home).add(folder, ["images"])
+        await until_done(nodes)
+        for node in nodes:
+            assert CONFUSION in await health(node)
+            assert reports(node) == []
+
+
+def test_an_episode_needs_two_findings_and_ends_after_three_clean_rounds(tmp_path):
+    home, task = Home(tmp_path), bytes(32)
+    home.own_models.parent.mkdir()
+    findings = enumerate(["a", "b", "", "", "a", "", "", "", "c", "", "c", "c"], 2)
+    assert [at for at, text in findings if record_check(home, Slot(task, at, 0), "version", text)] == [3, 13]
+    assert label_warning(home, task).text == "c"

@@ -1,0 +1,85 @@
+"""The label check in experiments, and the joint model that nodes share with them."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from bflnode.consensus.chain.task import Exclusion
+from bflnode.consensus.rounds.screening import verdicts_of
+from bflnode.fl.simulation.client_round import read_tensors
+from bflnode.fl.simulation.population import Population
+from bflnode.node.experiments.classifier_run import Run
+from bflnode.node.experiments.label_check import LabelChecks
+
+from .test_task import make, play
+
+__all__ = ["make"]
+
+pytestmark = pytest.mark.slow
+
+DIGITS = {"data": {"kind": "digits"}, "rounds": 3}
+
+
+@pytest.fixture
+def _swapped(monkeypatch):
+    """Client 3 has swapped the digits 0 and 1."""
+    shard = Population.shard
+
+    def mistaken(self, clients):
+        found = shard(self, clients)
+        labels = np.array([1, 0, *range(2, 10)])[found.train.labels]
+        return replace(found, train=replace(found.train, labels=labels)) if tuple(clients) == (3,) else found
+
+    monkeypatch.setattr(Population, "shard", mistaken)
+
+
+@pytest.mark.usefixtures("_swapped")
+def test_a_swap_is_named_once_and_left_out_also_in_a_resumed_run(make, caplog):
+    settled = play(make({}, **DIGITS), 3)
+    assert [client.exclusion for client in settled.clients] == [Exclusion.NONE] * 3 + [Exclusion.LABELS]
+    assert caplog.text.count("confuses") == caplog.text.count("this site's '0' with '1'") == 1
+    resumed = make({}, **DIGITS)
+    assert [play(resumed, number) for number in (1, 2, 3)][-1] == settled
+
+
+@pytest.mark.usefixtures("_swapped")
+@pytest.mark.parametrize("task", [{"label_check": False}, {"epsilon": 2}])
+def test_a_task_without_the_check_is_still_screened(make, caplog, task):
+    settled = play(make(task, **DIGITS))
+    assert [client.revealed.label_report for client in settled.clients] == [0] * 4
+    assert len(verdicts_of(settled)) == len(settled.included) == 4
+    assert "confuses" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("task", "scale", "verdict"),
+    [
+        ({"weighting": "samples", "clusters": 2}, 4, "is_clipped"),
+        ({"rule": "paa", "compression": "int8"}, 1000, "is_oversized"),
+    ],
+)
+def test_the_joint_model_is_the_aggregate_of_the_other_sites(make, monkeypatch, task, scale, verdict):
+    combine, added_to, expected, jobs = Run._combine_offer, LabelChecks.added_to, {}, {}
+
+    def combine_also_without_each(self, chain, number, sent, offer):
+        for client in range(4) if number == 2 else ():
+            others = tuple(one for one in sent if one.client != client)
+            expected[client] = combine(self, chain, number, others, offer)[1][-1]
+        return combine(self, chain, number, sent, offer)
+
+    def record(self, job):
+        self._malicious = ()
+        jobs[job.owners[0]] = added_to(self, job)
+        return job
+
+    monkeypatch.setattr(Run, "_combine_offer", combine_also_without_each)
+    monkeypatch.setattr(LabelChecks, "added_to", record)
+    folder = make(task, **DIGITS, alphas=[0.2], attack={"name": "scale", "share": 0.25, "strength": scale})
+    assert getattr(verdicts_of(play(folder))[3], verdict)
+    play(folder, 3)
+    for client in range(4):
+        joint = read_tensors(jobs[client].joint)
+        for name, tensor in expected[client].items():
+            rows = list(jobs[client].known_classes) if name.startswith("decision.") else slice(None)
+            np.testing.assert_allclose(joint[name][rows], tensor[rows], atol=1e-5)

@@ -21,7 +21,10 @@ honest    No site is faulty. With unequal sizes, the sites have 50 to 1,000 imag
 
 import argparse
 import csv
+import json
+import shutil
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from itertools import product
 from pathlib import Path
@@ -30,15 +33,24 @@ from typing import Any
 
 import numpy as np
 import tomli_w
+import torch
 
 from benchmarks.result_tables import table
+from bflnode.consensus.chain.task import Exclusion
+from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.fl.data.samples import LabelledData, Shard, as_float
-from bflnode.fl.simulation.population import MAX_GROUPS, Population, load_data, make_population
+from bflnode.fl.methods.method import Sent
+from bflnode.fl.models.networks import load_classifier
+from bflnode.fl.simulation.client_round import ClientResult, read_tensors
+from bflnode.fl.simulation.population import MAX_GROUPS, Population, PopulationOptions, load_data, make_population
+from bflnode.node.experiments.chain import ChainSetup, VirtualChain
 from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import parse_experiment
+from bflnode.node.experiments.module_run import ModuleRun, Partition, loaded_module, module_population
 from bflnode.node.experiments.pool import make_pool
-from bflnode.node.experiments.run import checked_methods, population_options
-from bflnode.node.experiments.store import RunFolder, make_folder
+from bflnode.node.experiments.round import Aggregate
+from bflnode.node.experiments.run import _pin_recipe, checked_methods, population_options
+from bflnode.node.experiments.store import ExperimentFolder, RunFolder, make_folder
 
 ROUNDS = 10
 SMALLEST_SITE, LARGEST_SITE = 50, 1_000
@@ -90,12 +102,17 @@ class Result:
     """The tables of a finished run."""
 
     folder: RunFolder
+    score: float = 0.0
+    """The accuracy of the task's result, in percent; only with a ledger, as are the verdicts in `updates`."""
+    updates: Sequence[Mapping[str, Any]] = ()
 
     def rows(self, name: str) -> Rows:
         return list(csv.DictReader(self.folder.table(f"{name}.csv").splitlines()))
 
     def accuracy(self, metric: str, sites: int) -> float:
-        """The mean percentage of the first sites in the last round."""
+        """The mean percentage of the first sites in the last round, or with "result" the `score`."""
+        if metric == "result":
+            return self.score
         last = [row for row in self.rows("clients") if int(row["round"]) == ROUNDS]
         return 100 * fmean(float(row[metric]) for row in last if int(row["client"]) < sites)
 
@@ -111,7 +128,8 @@ class Result:
 
     def barred(self, sites: int) -> int:
         """The number of sites that the ledger did not admit to the last round."""
-        last = [row for row in self.rows("payouts") if int(row["round"]) == ROUNDS]
+        payouts = self.rows("payouts")
+        last = [row for row in payouts if row["round"] == payouts[-1]["round"]]
         return sites - sum(row["exclusion"] != "no_client" for row in last)
 
 
@@ -147,6 +165,101 @@ def with_unequal_sizes(population: Population) -> Population:
 
 
 @dataclass(frozen=True)
+class Schedule:
+    """The odd sites, and the round from which they attack, or without an attack take part."""
+
+    sites: range = range(0)
+    start: int = 1
+
+
+class ScoredRun(Run):
+    """A run that follows a schedule, and scores the task's result."""
+
+    def __init__(self, schedule: Schedule, *arguments: Any) -> None:
+        self._schedule = schedule
+        super().__init__(*arguments)
+
+    def _clients(self, number: int) -> tuple[int, ...]:
+        is_early = number < self._schedule.start and self._cohort.options.attack is None
+        return tuple(site for site in super()._clients(number) if not (is_early and site in self._schedule.sites))
+
+    def _chain_setup(self) -> ChainSetup:
+        setup = super()._chain_setup()
+        return replace(setup, task=setup.task.model_copy(update={"participants": len(self._clients(1))}))
+
+    def _gather(self, number: int, results: Mapping[int, ClientResult]) -> dict[int, Sent]:
+        sent = super()._gather(number, results)
+        if number >= self._schedule.start:
+            return sent
+        return {site: replace(one, tensors=read_tensors(results[site].sent)) for site, one in sent.items()}
+
+    def _combine_offer(self, *arguments: Any) -> Aggregate:
+        matrix, outputs = super()._combine_offer(*arguments)
+        self._result = outputs[-1]
+        return matrix, outputs
+
+    def summary(self) -> dict[str, Any]:
+        """The fields of a `Result`."""
+        if self.chain is None or self.chain.task.terms is None:
+            return {}
+        test, model = self._population.held.global_test, load_classifier(self._architecture, self._result).eval()
+        with torch.no_grad():
+            predicted = model(torch.from_numpy(as_float(test.inputs[:]))).argmax(1).numpy()
+        return {"score": 100 * float(np.mean(predicted == test.labels)), "updates": list(self._updates(self.chain))}
+
+    def _updates(self, chain: VirtualChain) -> Iterator[dict[str, Any]]:
+        for number in range(1, self._experiment.rounds + 1):
+            settled = chain.settled(number)
+            verdicts = verdicts_of(settled)
+            for position, client in enumerate(settled.clients):
+                site = chain.number_of(client.account)
+                yield {
+                    "round": number,
+                    "site": site,
+                    "is_odd": site in self._schedule.sites and number >= self._schedule.start,
+                    "pay": client.gross - client.fee,
+                    "is_left_out": position not in settled.included,
+                    "fails_labels": client.exclusion is Exclusion.LABELS,
+                    "is_warned": position in verdicts and verdicts[position].is_suspect,
+                }
+
+
+class ScoredModuleRun(ScoredRun, ModuleRun):
+    """The same with a recipe's model."""
+
+
+def finished_run(path: Path, document: Mapping[str, Any], partition: Partition, schedule: Schedule) -> Result:
+    """Run an experiment with one method and seed, unless its folder has the result. An unfinished run starts again."""
+    content = tomli_w.dumps({"name": "default-method", "evaluate_every": document["rounds"], **document}).encode()
+    summary = path / "summary.json"
+    if path.exists() and not summary.exists():
+        shutil.rmtree(path)
+    folder = make_folder(path, path, parse_experiment(content, path), content)
+    (plan,), experiment = folder.plans, folder.experiment
+    if not summary.exists():
+        options = population_options(experiment, plan.alpha, plan.seed)
+        with ExitStack() as stack:
+            population = _population(folder, partition, options, stack)
+            pool = stack.enter_context(make_pool(population, 1, None, "cpu"))
+            kind = ScoredModuleRun if experiment.recipe else ScoredRun
+            run = kind(schedule, folder, plan, checked_methods(experiment)[plan.entry.title], population, pool)
+            list(run.rounds())
+            run.save()
+            summary.write_text(json.dumps(run.summary()))
+    return Result(folder.run(plan), **json.loads(summary.read_text()))
+
+
+def _population(
+    folder: ExperimentFolder, partition: Partition, options: PopulationOptions, stack: ExitStack
+) -> Population:
+    if not folder.experiment.recipe:
+        return partition(options)
+    digest = _pin_recipe(folder)
+    module = stack.enter_context(loaded_module(folder, digest))
+    return stack.enter_context(module_population(folder, digest, module, partition, options))
+
+
+@dataclass(frozen=True)
 class Runner:
     """Runs experiments, or finds their results."""
 
@@ -159,10 +272,8 @@ class Runner:
     def _run(self, setting: Setting, name: str, method: Mapping[str, Any], seed: int) -> Result:
         present = setting.sites - setting.absent
         document = {
-            "name": "default-method",
             "architecture": "mlp",
             "rounds": ROUNDS,
-            "evaluate_every": ROUNDS,
             "clients": present,
             "seeds": [seed],
             "alphas": [setting.alpha],
@@ -170,23 +281,15 @@ class Runner:
             "shift": setting.shift,
             **method,
         }
-        path, content = self.output / setting.name / name / str(seed), tomli_w.dumps(document).encode()
-        folder = make_folder(path, path, parse_experiment(content, path), content)
-        (plan,) = folder.plans
-        state = folder.run(plan).state()
-        if state is None or state.round < ROUNDS:
-            options = population_options(folder.experiment, setting.alpha, seed)
+
+        def partition(options: PopulationOptions) -> Population:
             population = make_population(setting.data, replace(options, clients=setting.sites))
             population = replace(population, options=options, assignments=population.assignments[:present])
             if setting.permutes_labels:
                 population = with_permuted_labels(population)
-            if setting.has_unequal_sizes:
-                population = with_unequal_sizes(population)
-            with make_pool(population, 1, None, "cpu") as pool:
-                run = Run(folder, plan, checked_methods(folder.experiment)[plan.entry.title], population, pool)
-                list(run.rounds())
-                run.save()
-        return Result(folder.run(plan))
+            return with_unequal_sizes(population) if setting.has_unequal_sizes else population
+
+        return finished_run(self.output / setting.name / name / str(seed), document, partition, Schedule())
 
 
 def difference(ours: Sequence[Result], theirs: Sequence[Result], metric: str, sites: int) -> str:
@@ -246,9 +349,9 @@ def faults_table(runner: Runner, fashion: Shard) -> str:
         for name, (attack, task) in FAULTS.items():
             found = runner.results(setting, name, {**task, "attack": {**attack, "share": faulty / sites}})
             pay = fmean(one.pay(range(honest, sites)) / one.pay(range(honest)) for one in found)
-            changes = (difference(found, reference, metric, honest) for metric in ("post", "global"))
+            changes = (difference(found, reference, metric, honest) for metric in ("post", "global", "result"))
             rows.append((f"{faulty} of {sites}", name, *changes, f"{pay:.2f}"))
-    return table(("sites", "fault", "POST", "GLOBAL", "pay"), rows)
+    return table(("sites", "fault", "POST", "GLOBAL", "result", "pay"), rows)
 
 
 def honest_table(runner: Runner, fashion: Shard) -> str:

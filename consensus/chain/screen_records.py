@@ -27,6 +27,10 @@ VarianceExponent = Annotated[int, Between(-255, 255)]
 OUTLYING_EXPONENT = 6
 """A site is told from a variance ratio of 64, which inputs on eight times the scale cause."""
 
+SKETCH_BYTES = 64
+Sketch = Annotated[bytes, AtMost(SKETCH_BYTES)]
+"""The direction of an update as a count sketch, so that later rounds can compare with it; empty if there is none."""
+
 AgreementSum = Annotated[int, Between(-(2**53), 2**53)]
 Position = Annotated[int, Between(0, MAX_CLIENTS - 1)]
 
@@ -48,6 +52,12 @@ class SiteContext(Record):
     """The client trains with a label prior on a single class, so its update is close to zero."""
     label_report: Annotated[int, Between(0, 255)] = 0
     """The site's result of the label check. It comes from the REVEAL, so it is 0 in the state."""
+    sketch: Sketch = b""
+    """The reference sketch: of the last accepted update, or without `accepted_rounds` of the last tested one."""
+    accepted_rounds: Unsigned = 0
+    """The number of tested updates that were accepted; see `rounds.opposition`."""
+    is_opposed: bool = False
+    """The last tested update was opposed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +79,11 @@ class ScreenContext(Record):
     uses_median_statistics: bool = False
     """BatchNorm statistics are aggregated by the median."""
 
+    @property
+    def uses_sketches(self) -> bool:
+        """Whether the round is tested for opposed updates."""
+        return self.screens_mistakes and not self.is_noisy
+
 
 @dataclass(frozen=True, slots=True)
 class ScreenedUpdate(Record):
@@ -89,8 +104,9 @@ class ScreenedUpdate(Record):
     """The update is left out for its direction or its site's labels."""
     fails_label_check: bool = False
     is_opposed: bool = False
-    """The update points against the others, while these agree with each other."""
+    """The update points against the others, or against its site's earlier updates. It then also `disagrees`."""
     variance_exponent: VarianceExponent = 0
+    sketch: Sketch = b""
 
     @property
     def has_outlying_statistics(self) -> bool:

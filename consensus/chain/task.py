@@ -28,7 +28,7 @@ from bflnode.consensus.codec.types import (
 )
 
 from .block import Validator
-from .screen_records import RECENT_ROUNDS, AgreementSum, Norm, ScreenContext, ScreenedUpdate
+from .screen_records import RECENT_ROUNDS, AgreementSum, Norm, ScreenContext, ScreenedUpdate, Sketch
 from .selection_terms import MetricSeries, PooledMetric, ReportBytes
 from .specification import TaskSpecification
 from .terms import NO_BLOB, Terms, selection_of
@@ -249,7 +249,10 @@ class Participant(Record):
     """Those of the `included` rounds in which its model was unchanged, and earned nothing."""
     agreement_sum: AgreementSum = 0
     expected_sum: AgreementSum = 0
-    """Both sums as in `SiteContext`."""
+    """Both sums, and the next three fields, as in `SiteContext`."""
+    sketch: Sketch = b""
+    accepted_rounds: Unsigned = 0
+    is_opposed: bool = False
 
 
 class Exclusion(IntEnum):

@@ -35,7 +35,7 @@ from bflnode.consensus.codec.types import (
     Unsigned,
 )
 
-from .screen_records import Agreement, Norm, VarianceExponent
+from .screen_records import Agreement, Norm, Sketch, VarianceExponent
 from .selection_terms import ReportBytes
 from .specification import TaskSpecification
 from .terms import MAX_LOSSES_BYTES, Terms
@@ -431,6 +431,8 @@ class ScreenedAggregate(AggregateBody):
     agreements: Annotated[tuple[Agreement, ...], AtMost(MAX_CLIENTS)]
     variance_exponents: Annotated[tuple[VarianceExponent, ...], AtMost(MAX_CLIENTS)] = ()
     """Empty if all are 0, or if the round does not take the median of BatchNorm statistics."""
+    sketches: Annotated[tuple[Sketch, ...], AtMost(MAX_CLIENTS)] = ()
+    """Empty unless the task screens for mistakes."""
 
 
 class SumOutcome(IntEnum):

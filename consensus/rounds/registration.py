@@ -100,7 +100,10 @@ def register(work: Workspace, sender: AccountId, body: TaskRegister) -> None:
         included=0 if known is None else known.included,
         agreement_sum=0 if known is None else known.agreement_sum,
         expected_sum=0 if known is None else known.expected_sum,
+        accepted_rounds=0 if known is None else known.accepted_rounds,
     )
+    if known is not None and is_same:  # other data may give updates another direction
+        participant = replace(participant, sketch=known.sketch, is_opposed=known.is_opposed)
     PARTICIPANTS.put(work.view, key, participant)
     work.put_task(replace(task, clients=task.clients + 1))
 

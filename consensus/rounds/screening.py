@@ -5,12 +5,20 @@ The aggregator publishes each update's norm and agreement, which the committee r
 the round is settled, so a false measurement that the committee refuses harms nobody.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from fractions import Fraction
+from itertools import compress
 from statistics import median_high, median_low
 
-from bflnode.consensus.chain.screen_records import MAX_NORM, RECENT_ROUNDS, ScreenContext, ScreenedUpdate, SiteContext
+from bflnode.consensus.chain.screen_records import (
+    MAX_NORM,
+    RECENT_ROUNDS,
+    SKETCH_BYTES,
+    ScreenContext,
+    ScreenedUpdate,
+    SiteContext,
+)
 from bflnode.consensus.chain.specification import Combination, Rule
 from bflnode.consensus.chain.task import MOST_MEDIAN_SAMPLES, Exclusion, LearningRound, Participant, SettledRound, Task
 from bflnode.consensus.chain.terms import NO_BLOB, Screen, checks_labels, has_own_loop, screen_of
@@ -21,6 +29,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import Workspace
 
 from .label_check import failing, label_report
+from .opposition import AGREEING, is_learning, opposed
 from .sums import previous_round
 
 MIN_SITES = 3
@@ -44,11 +53,17 @@ MIN_EXPECTED_AGREEMENT = 1_000
 AGREEMENT_DIVISOR = 6
 """A site disagrees below this fraction of the expected agreement; noise has none, and a sign flip less than none."""
 
-SCREENED_OUT = frozenset({Exclusion.OVERSIZED, Exclusion.DISAGREES, Exclusion.LABELS})
+SCREENED_OUT = frozenset({Exclusion.OVERSIZED, Exclusion.DISAGREES})
+LEFT_OUT = SCREENED_OUT | {Exclusion.LABELS}
+"""The exclusions of clients that delivered an update, and that still receive the global model."""
 
 
 def judge(
-    context: ScreenContext, norms: Sequence[int], agreements: Sequence[int], variance_exponents: Sequence[int] = ()
+    context: ScreenContext,
+    norms: Sequence[int],
+    agreements: Sequence[int],
+    variance_exponents: Sequence[int] = (),
+    sketches: Sequence[bytes] = (),
 ) -> tuple[ScreenedUpdate, ...]:
     """The verdicts on the measured updates of `context.sites`. At least one update is always accepted."""
     usual = max(median_norm(context, norms), context.recent_norm)
@@ -69,8 +84,11 @@ def judge(
     if context.uses_median_statistics and variance_exponents:
         measured = zip(updates, variance_exponents, strict=True)
         updates = [replace(update, variance_exponent=exponent) for update, exponent in measured]
+    if context.uses_sketches and sketches:
+        updates = [replace(update, sketch=sketch) for update, sketch in zip(updates, sketches, strict=True)]
+        updates = _test_opposition(context, updates)
     if not context.is_noisy:
-        updates = _test_agreement(updates)
+        updates = _test_agreement(context, updates)
     failures = failing([site.label_report for site in context.sites])
     updates = [replace(update, fails_label_check=fails) for update, fails in zip(updates, failures, strict=True)]
     updates = _omit(updates, lambda update: update.is_opposed)
@@ -103,14 +121,34 @@ def _size_ratios(context: ScreenContext) -> list[Fraction]:
     return [max(ratio, Fraction(1)) for ratio in ratios]
 
 
-def _test_agreement(updates: list[ScreenedUpdate]) -> list[ScreenedUpdate]:
+def _tested(context: ScreenContext, updates: Iterable[ScreenedUpdate]) -> dict[int, ScreenedUpdate]:
+    """The updates whose direction is meaningful, by position."""
+    exempt = {site.position for site in context.sites if site.has_trivial_labels and context.screens_mistakes}
+    return {one.position: one for one in updates if one.norm and not one.is_oversized and one.position not in exempt}
+
+
+def _test_opposition(context: ScreenContext, updates: list[ScreenedUpdate]) -> list[ScreenedUpdate]:
+    tested = _tested(context, updates)
+    sites = [site for site in context.sites if site.position in tested]
+    sketches, agreements = [one.sketch for one in tested.values()], [one.agreement for one in tested.values()]
+    found = set(compress(tested, opposed(sites, sketches, agreements, len(updates))))
+    return [replace(one, is_opposed=True, disagrees=True) if one.position in found else one for one in updates]
+
+
+def _test_agreement(context: ScreenContext, updates: list[ScreenedUpdate]) -> list[ScreenedUpdate]:
     """Add this round to the sums of the updates that have a direction, and mark those that fall behind."""
-    tested = {update.position: update for update in updates if update.norm and update.is_accepted}
+    tested = _tested(context, updates)
     if len(tested) < MIN_AGREEMENT_SITES:
         return updates
     typical = median_low(update.agreement for update in tested.values())
+    sketches = [update.sketch for update in tested.values() if update.sketch and not update.is_opposed]
+    is_converged = bool(sketches) and (typical < AGREEING or not is_learning(sketches))
     for position, update in tested.items():
-        own, expected = update.agreement_sum + update.agreement, update.expected_sum + typical
+        if update.is_opposed:  # its sums stay, so that the warning ends with the fault
+            continue
+        own, expected = update.agreement_sum, update.expected_sum
+        if not is_converged or update.agreement >= typical > 0:
+            own, expected = own + update.agreement, expected + typical
         disagrees = expected > MIN_EXPECTED_AGREEMENT and AGREEMENT_DIVISOR * own < expected
         tested[position] = replace(update, agreement_sum=own, expected_sum=expected, disagrees=disagrees)
     return [tested.get(update.position, update) for update in updates]
@@ -132,6 +170,9 @@ def opening_context(reader: StateReader, task: Task, participants: Sequence[Part
             agreement_sum=participant.agreement_sum,
             expected_sum=participant.expected_sum,
             has_trivial_labels=has_prior and participant.samples in participant.histogram,
+            sketch=participant.sketch,
+            accepted_rounds=participant.accepted_rounds,
+            is_opposed=participant.is_opposed,
         )
         for position, participant in enumerate(participants)
     )
@@ -180,7 +221,12 @@ def claimed_verdicts(current: LearningRound, body: AggregateBody) -> tuple[Scree
     expected = len(context.sites)
     if not len(body.norms) == len(body.agreements) == expected:
         raise Rejection(Reason.WRONG_SIZE, norms=len(body.norms), agreements=len(body.agreements), expected=expected)
-    return judge(context, body.norms, body.agreements)
+    exponents, sketches = body.variance_exponents, body.sketches
+    if (exponents and not context.uses_median_statistics) or (sketches and not context.uses_sketches):
+        raise Rejection(Reason.UNSUPPORTED, fault="this round does not use these measurements")
+    if not {len(exponents), len(sketches)} <= {0, expected} or any(len(one) != SKETCH_BYTES for one in sketches):
+        raise Rejection(Reason.WRONG_SIZE, exponents=len(exponents), sketches=len(sketches), expected=expected)
+    return judge(context, body.norms, body.agreements, exponents, sketches)
 
 
 def verdicts_of(found: LearningRound | SettledRound) -> dict[int, ScreenedUpdate]:
@@ -212,17 +258,30 @@ def penalised_positions(found: LearningRound | SettledRound) -> frozenset[int]:
     return frozenset(update.position for update in updates if update.is_oversized)
 
 
+def _with_direction(participant: Participant, update: ScreenedUpdate) -> Participant:
+    """The participant with the history that `opposition` needs, after a tested update."""
+    rounds = participant.accepted_rounds
+    if update.is_opposed:
+        return replace(participant, sketch=participant.sketch if rounds else update.sketch, is_opposed=True)
+    if update.is_accepted:
+        return replace(participant, sketch=update.sketch, accepted_rounds=rounds + 1, is_opposed=False)
+    return replace(participant, sketch=b"", is_opposed=False)  # so correcting the mistake is no reversal
+
+
 def record_history(work: Workspace, current: LearningRound, task: Task) -> Task:
     """Store the agreement sums of a round that is being settled, and return the task with its median norm."""
     updates = verdicts_of(current)
     context = context_for(current, updates)
     if context is None:
         return task
+    tested = _tested(context, updates.values())
     for position, update in updates.items():
         key = participant_key(task.id, current.clients[position].account)
         participant = PARTICIPANTS.get(work.view, key)
         assert participant is not None, "participants are kept"
         summed = replace(participant, agreement_sum=update.agreement_sum, expected_sum=update.expected_sum)
+        if update.sketch and position in tested:
+            summed = _with_direction(summed, update)
         PARTICIPANTS.put(work.view, key, summed)
     median = median_norm(context, [update.norm for update in updates.values()])
     recent = (*task.recent_norms, median)[-RECENT_ROUNDS:]

@@ -6,6 +6,7 @@ add them in any order. One pass reads the models, and holds one chunk of each in
 """
 
 from collections.abc import Collection, Sequence
+from hashlib import shake_256
 from typing import NamedTuple
 
 import numpy as np
@@ -14,6 +15,8 @@ from numpy.typing import NDArray
 from bflnode.fl.tensors.arithmetic import moved, statistics_among
 from bflnode.fl.tensors.parts import elements, sizes
 from bflnode.fl.tensors.weights import Tensors
+
+from .batch_statistics import variance_exponents
 
 BLOCK_ELEMENTS, MANTISSA_BITS = 2**16, 18
 """A sum of 2^16 products of integers up to 2^18 is at most 2^52. Both numbers are part of the protocol."""
@@ -27,12 +30,24 @@ MAX_NORM = 2**53 - 1
 SITES_PER_PEER = 5
 """Agreement is the cosine with the ceil(n/5)-th closest peer, so a fifth of the sites cannot vouch for each other."""
 
+SKETCH_BUCKETS, SKETCH_LEVELS = 128, 7
+"""A count sketch (Charikar et al. 2002) of 128 integers from -7 to 7 keeps cosines with a standard error below 0.1."""
+
 
 class Measurements(NamedTuple):
     """Each update's L2 norm, rounded up, and its agreement. A zero update has a cosine of 0 with every other."""
 
     norms: tuple[int, ...]
     agreements: tuple[int, ...]
+
+
+class FullMeasurements(NamedTuple):
+    """`Measurements`, followed by the further fields of a SCREENED_AGGREGATE."""
+
+    norms: tuple[int, ...]
+    agreements: tuple[int, ...]
+    variance_exponents: tuple[int, ...]
+    sketches: tuple[bytes, ...]
 
 
 def measure_updates(
@@ -45,12 +60,31 @@ def measure_updates(
         starts: the model that each client started from; one object for equal models saves time.
         statistics: the tensors to ignore besides integers; see `statistics_among`.
     """
-    products = _inner_products(sent, starts, statistics_among(sent[0], statistics))
+    products, _ = _projections(sent, starts, statistics_among(sent[0], statistics))
+    return _measurements(products)
+
+
+def measure_fully(
+    sent: Sequence[Tensors], starts: Sequence[Tensors], statistics: Collection[str] | None = None
+) -> FullMeasurements:
+    """Like `measure_updates`, for a task that also screens for mistakes."""
+    products, buckets = _projections(sent, starts, statistics_among(sent[0], statistics))
+    exponents, sketches = variance_exponents(sent, starts, statistics), tuple(map(_sketch, buckets))
+    return FullMeasurements(*_measurements(products), exponents if any(exponents) else (), sketches)
+
+
+def _sketch(buckets: NDArray[np.float64]) -> bytes:
+    """One hexadecimal digit per bucket, in which 8 stands for zero."""
+    levels = np.rint(buckets / (np.abs(buckets).max() or 1.0) * SKETCH_LEVELS)
+    return bytes.fromhex("".join(f"{int(level) + 8:x}" for level in levels))
+
+
+def _measurements(products: NDArray[np.float64]) -> Measurements:
     norms = np.sqrt(np.diagonal(products))
     divisors = np.where(norms > 0, norms, 1.0)
     cosines = np.rint(products / np.outer(divisors, divisors) * COSINE_SCALE)
     np.fill_diagonal(cosines, -COSINE_SCALE)
-    rank = (len(sent) + SITES_PER_PEER - 1) // SITES_PER_PEER
+    rank = (len(products) + SITES_PER_PEER - 1) // SITES_PER_PEER
     agreements = np.sort(cosines, axis=1)[:, -rank]
     scaled_norms = np.minimum(np.ceil(norms * NORM_SCALE), MAX_NORM)
     return Measurements(tuple(map(int, scaled_norms)), tuple(map(int, agreements)))
@@ -61,15 +95,16 @@ def clipped_model(sent: Tensors, start: Tensors, factor: float) -> Tensors:
     return sent if factor == 1 else moved(start, sent, factor)
 
 
-def _inner_products(
+def _projections(
     sent: Sequence[Tensors], starts: Sequence[Tensors], ignored: Collection[str]
-) -> NDArray[np.float64]:
-    """The (clients, clients) Gram matrix of the rounded updates. Blocks are added in the order of tensor names."""
+) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
+    """The Gram matrix of the rounded updates, and their sketches' buckets. Blocks are added in the order of tensor names."""
     clients = len(sent)
     learned = {name: size for name, size in sizes(sent[0], floats_only=True).items() if name not in ignored}
     distinct_starts = {id(start): start for start in starts}
     buffer = np.empty(clients * min(BLOCK_ELEMENTS, max(learned.values(), default=0)))
-    products = np.zeros((clients, clients))
+    products, buckets = np.zeros((clients, clients)), np.zeros((clients, SKETCH_BUCKETS))
+    offset = 0
     for name, size in sorted(learned.items()):
         for first in range(0, size, BLOCK_ELEMENTS):
             span = slice(first, min(size, first + BLOCK_ELEMENTS))
@@ -81,7 +116,20 @@ def _inner_products(
                 np.subtract(block, origins[id(start)], out=block)
                 units.append(_round_block(block))
             products += (blocks @ blocks.T) * np.outer(units, units)
-    return products
+            buckets += _bucket_sums(blocks, offset) * np.array(units)[:, None]
+            offset += blocks.shape[1]
+    return products, buckets
+
+
+def _bucket_sums(blocks: NDArray[np.float64], offset: int) -> NDArray[np.float64]:
+    """The exact signed sums, by bucket, of rounded blocks that start at this element. Overwrites the blocks."""
+    clients, size = blocks.shape
+    stream = shake_256(offset.to_bytes(8, "big")).digest((size + 7) // 8)
+    blocks *= 1.0 - 2.0 * np.unpackbits(np.frombuffer(stream, np.uint8), count=size)
+    whole = size - size % SKETCH_BUCKETS
+    sums = blocks[:, :whole].reshape(clients, -1, SKETCH_BUCKETS).sum(axis=1)
+    sums[:, : size - whole] += blocks[:, whole:]
+    return np.asarray(np.roll(sums, offset, axis=1))
 
 
 def _round_block(block: NDArray[np.float64]) -> float:

@@ -321,6 +321,10 @@ class Screening(TypedDict):
     """Its cosine similarity with a close peer's update."""
     is_clipped: bool
     disagrees: bool
+    is_opposed: NotRequired[bool]
+    fails_label_check: NotRequired[bool]
+    has_outlying_statistics: NotRequired[bool]
+    """Its BatchNorm variances suggest inputs on another scale."""
 
 
 class RoundClient(TypedDict):

@@ -142,6 +142,8 @@ def _field_facts(field: str, value: Any, labels: Mapping[str, str]) -> Iterator[
         yield name, _tokens(value)
     elif field in _PACKED and isinstance(value, str):
         yield name, f"{size_text(len(value) // 2)} (see --json)"
+    elif field == "sketches":
+        yield "update sketches", f"{len(values)} (see --json)"
     elif field in ("bitmap", "flags"):
         yield name, int(value, 16).bit_count()
     elif unit in ("bytes", "size"):

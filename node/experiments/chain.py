@@ -81,7 +81,7 @@ from bflnode.consensus.store.tables import (
 from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
 from bflnode.consensus.store.workspace import BlockContext, EventKind
 from bflnode.consensus.validators.leaders import current_leader
-from bflnode.fl.aggregate.screen import Measurements
+from bflnode.fl.aggregate.screen import FullMeasurements, Measurements
 from bflnode.node.data.joint_model import JointSource
 from bflnode.node.tasks.assembly import assemble
 from bflnode.node.tasks.builder import OrderError, TaskInputs
@@ -150,7 +150,7 @@ class Outcome:
 
     triangle: bytes
     outputs: tuple[BlobId, ...]
-    measurements: Measurements | None = None
+    measurements: Measurements | FullMeasurements | None = None
     """Only in a screened round, whose similarities and outputs are those of the accepted updates."""
 
 

@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING
 from bflnode.consensus.chain.screen_records import ScreenContext
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.rounds.screening import judge
-from bflnode.fl.aggregate.batch_statistics import variance_exponents
-from bflnode.fl.aggregate.screen import Measurements, clipped_model, measure_updates
+from bflnode.fl.aggregate.screen import FullMeasurements, Measurements, clipped_model, measure_fully
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.momentum import looked_ahead
 
@@ -23,7 +22,7 @@ def screen_updates(
     read_model: Callable[[str], Tensors],
     look_ahead: float,
     statistics: Collection[str] | None,
-) -> "tuple[tuple[Sent, ...], Measurements]":
+) -> "tuple[tuple[Sent, ...], Measurements | FullMeasurements]":
     """The accepted updates after clipping, and the measurements of all.
 
     Args:
@@ -39,20 +38,20 @@ def screen_updates(
         else looked_ahead(update.received, read_model(site.previous_base.hex()), look_ahead, statistics)
         for update, site in zip(updates, context.sites, strict=True)
     ]
-    measured = measure_updates([update.tensors for update in updates], starts, statistics)
+    measured = measure_fully([update.tensors for update in updates], starts, statistics)
     accepted = tuple(
         replace(update, tensors=clipped_model(update.tensors, start, verdict.factor))
         for update, start, verdict in zip(updates, starts, judge(context, *measured), strict=True)
         if verdict.is_accepted
     )
-    return accepted, measured
+    return accepted, _claimed(context, measured)
 
 
-def claimed_exponents(
-    context: ScreenContext | None, updates: "Sequence[Sent]", statistics: Collection[str] | None
-) -> tuple[int, ...]:
-    """The `variance_exponents` of a round's SCREENED_AGGREGATE."""
-    if context is None or not context.uses_median_statistics:
-        return ()
-    exponents = variance_exponents([one.tensors for one in updates], [one.received for one in updates], statistics)
-    return exponents if any(exponents) else ()
+def _claimed(context: ScreenContext, measured: FullMeasurements) -> Measurements | FullMeasurements:
+    """The measurements that the round's SCREENED_AGGREGATE carries."""
+    if not context.screens_mistakes:
+        return Measurements(measured.norms, measured.agreements)
+    return measured._replace(
+        variance_exponents=measured.variance_exponents if context.uses_median_statistics else (),
+        sketches=measured.sketches if context.uses_sketches else (),
+    )

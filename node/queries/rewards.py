@@ -27,7 +27,7 @@ from bflnode.consensus.economy.history import found_worths
 from bflnode.consensus.economy.reputation import POINT
 from bflnode.consensus.economy.rewards import Payout, Ratio, bfln_payout
 from bflnode.consensus.rounds.registration import is_expelled
-from bflnode.consensus.rounds.screening import SCREENED_OUT
+from bflnode.consensus.rounds.screening import LEFT_OUT
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules, settled_key
 from bflnode.consensus.store.task_tables import WORTH
 from bflnode.consensus.store.tree import StateReader, StateTree
@@ -282,7 +282,7 @@ def _client_sentences(
     repeated = [REPEATED_AS_COPY] if is_own_repeat(client, before) else []
     if settled.aggregation is None:
         return [*_unaggregated_sentences(settled, client), *repeated, *([UNCHANGED] if client.is_unchanged else [])]
-    if client.exclusion in SCREENED_OUT:
+    if client.exclusion in LEFT_OUT:
         return ["The client received no payout."]
     if position not in settled.included:
         return [

@@ -343,6 +343,9 @@ def _screening_json(update: ScreenedUpdate | None) -> learning_types.Screening |
         "agreement": update.agreement / COSINE_SCALE,
         "is_clipped": update.is_clipped,
         "disagrees": update.disagrees,
+        "is_opposed": update.is_opposed,
+        "fails_label_check": update.fails_label_check,
+        "has_outlying_statistics": update.has_outlying_statistics,
     }
 
 

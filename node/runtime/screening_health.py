@@ -21,6 +21,9 @@ _log = logging.getLogger(__name__)
 MAX_LOGGED_ROUNDS = 10
 """Rounds of one task that are logged at once: a node that catches up may pass thousands."""
 
+CLEAN_ROUNDS = 10
+"""Rounds without a verdict that end its episode, so that a borderline site is not warned again and again."""
+
 REMEDY = (
     "check the scale, units and labels of this site's data, and its training loss (`bflnode journal`); if the data is "
     "correct but unusual, "
@@ -28,21 +31,23 @@ REMEDY = (
 
 
 def screening_findings(state: StateReader, task: Task, account: AccountId, *, since_ms: int) -> Iterator[Finding]:
-    """A finding on the task's last round; for an ended task, only if it left the update out after `since_ms`.
+    """A finding on the task's last round; for an ended task, only on more than disagreement, after `since_ms`.
 
     Clipping is no finding, because it also happens to honest sites.
     """
     for settled, update in _own_updates(state, task, account, last_settled(state, task)):
-        is_recent_loss = not update.is_accepted and settled.settled_header_ms > since_ms
-        if (update.is_oversized or update.disagrees) and (task.status not in ENDED or is_recent_loss):
+        is_serious = not update.is_accepted or update.has_outlying_statistics
+        is_recent_loss = is_serious and settled.settled_header_ms > since_ms
+        if update.is_suspect and (task.status not in ENDED or is_recent_loss):
             yield _finding(task, settled, update)
 
 
 class ScreeningLog:
-    """Logs each verdict on one account's updates once."""
+    """Logs the verdicts on one account's updates, with one warning per episode and cause."""
 
     def __init__(self) -> None:
         self._logged: dict[Hash, int] = {}
+        self._last_seen: dict[tuple[Hash, str], int] = {}
 
     def follow(self, state: StateReader, account: AccountId) -> None:
         """Log the rounds that were settled since the last call, also of tasks that have ended meanwhile."""
@@ -54,12 +59,25 @@ class ScreeningLog:
             for number in range(known + 1, last_settled(state, task) + 1)[-MAX_LOGGED_ROUNDS:]:
                 for settled, update in _own_updates(state, task, account, number):
                     was_rejected |= update.is_oversized
-                    if update.is_oversized or update.disagrees:
+                    if self._begins_episode(task, number, update):
                         _log.warning("%s", _finding(task, settled, update))
-                    elif update.is_clipped:
+                    elif update.is_clipped or update.is_suspect:
                         _log.info("%s", _finding(task, settled, update).text)
             if was_rejected and has_expelled(state, task, account):
                 _log.warning("%s", expulsion_text(task))
+        self._last_seen = {key: number for key, number in self._last_seen.items() if key[0] in self._logged}
+
+    def _begins_episode(self, task: Task, number: int, update: ScreenedUpdate) -> bool:
+        causes = {
+            "size": update.is_oversized,
+            "omission": update.is_omitted,
+            "direction": update.disagrees,
+            "statistics": update.has_outlying_statistics,
+        }
+        keys = [(task.id, cause) for cause, applies in causes.items() if applies]
+        begins = any(key not in self._last_seen or number - self._last_seen[key] > CLEAN_ROUNDS for key in keys)
+        self._last_seen |= dict.fromkeys(keys, number)
+        return begins
 
 
 def _own_updates(
@@ -77,6 +95,11 @@ def _own_updates(
 def _finding(task: Task, settled: SettledRound, update: ScreenedUpdate) -> Finding:
     place = f"learning round {settled.slot.number} of task {task.number} ({task.specification.name!r})"
     text = f"in {place}, this node's update {screening_text(settled, update)}"
-    milder = "off" if update.is_oversized else "on"
-    otherwise = "ignore this" if update.is_accepted else f'ask the requester for a task with screen = "{milder}"'
+    otherwise = "ignore this" if update.is_accepted else f"ask the requester for a task with {_milder_setting(update)}"
     return Finding(Cause.SCREENED, "this node", text, REMEDY + otherwise)
+
+
+def _milder_setting(update: ScreenedUpdate) -> str:
+    if update.is_oversized or update.is_opposed:
+        return 'screen = "off"'
+    return "label_check = false" if update.fails_label_check else 'screen = "on"'

@@ -19,7 +19,7 @@ from bflnode.consensus.chain.terms import (
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.duties import last_part
 from bflnode.consensus.rounds.registration import largest_cluster
-from bflnode.consensus.rounds.screening import SCREENED_OUT
+from bflnode.consensus.rounds.screening import LEFT_OUT
 from bflnode.consensus.rounds.sums import state_among
 from bflnode.consensus.store.membership import current_key, lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
@@ -85,7 +85,7 @@ def received_model(state: StateReader, settled: SettledRound, account: AccountId
     is_site = any(PARTICIPANTS.get(state, participant_key(settled.slot.task, key)) for key in keys)
     if aggregation is None or not is_site:
         return NO_BLOB
-    if any(one.account in keys and one.exclusion in SCREENED_OUT for one in settled.clients):
+    if any(one.account in keys and one.exclusion in LEFT_OUT for one in settled.clients):
         return aggregation.outputs[-1]
     members = zip(settled.included, aggregation.labels, strict=True)
     own = (label for position, label in members if settled.clients[position].account in keys)

@@ -1,5 +1,7 @@
 """The verdict of screening in words, for queries, the node's health and its log."""
 
+from collections.abc import Iterator
+
 from bflnode.consensus.chain.screen_records import COSINE_SCALE, MAX_NORM, NORM_SCALE, ScreenedUpdate
 from bflnode.consensus.chain.task import LearningRound, SettledRound
 from bflnode.consensus.rounds.screening import penalised_positions
@@ -19,11 +21,27 @@ def screening_text(found: LearningRound | SettledRound, update: ScreenedUpdate) 
     parts = []
     if update.is_clipped:
         parts.append(f"was clipped from an L2 norm of {norm} to {update.limit / NORM_SCALE:.4g}, without a penalty")
-    if update.disagrees:
+    if objections := list(_objections(update)):
         outcome = "was left out unpaid, but costs no reputation" if update.is_omitted else "was still aggregated"
+        parts.append(f"{', and '.join(objections)}; it {outcome}")
+    if update.has_outlying_statistics:
+        direction = "larger" if update.variance_exponent > 0 else "smaller"
         parts.append(
-            f"disagrees with the others: its cosine similarity with close peers adds up to "
-            f"{update.agreement_sum / COSINE_SCALE:.2f} over the rounds, against a typical "
-            f"{update.expected_sum / COSINE_SCALE:.2f}; it {outcome}"
+            f"has BatchNorm variances at least {2 ** abs(update.variance_exponent):,} times {direction} than the other "
+            "sites', so its inputs probably have another scale, such as 0 to 255 against 0 to 1; the task's model "
+            "takes the median of these statistics, and will not suit such inputs"
         )
     return ", and ".join(parts)
+
+
+def _objections(update: ScreenedUpdate) -> Iterator[str]:
+    if update.fails_label_check:
+        yield "failed the label check: the site reported that its labels contradict the other sites' joint model"
+    if update.is_opposed:
+        yield "disagrees with the others: it is opposed to their updates, or to the site's own earlier updates"
+    elif update.disagrees:
+        yield (
+            f"disagrees with the others: its cosine similarity with close peers adds up to "
+            f"{update.agreement_sum / COSINE_SCALE:.2f} over the rounds, against a typical "
+            f"{update.expected_sum / COSINE_SCALE:.2f}"
+        )

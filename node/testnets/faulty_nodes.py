@@ -32,6 +32,8 @@ class ScreeningLine:
         disagreeing: the number that failed the agreement test.
         pay: for its updates, in micro-tokens.
         is_barred: whether the chain has removed it from the testnet's task.
+        outlying_statistics: the number of its updates with BatchNorm statistics far from the other nodes'.
+        failed_label_checks: the number of rounds in which it failed the label check.
     """
 
     node: str
@@ -41,6 +43,8 @@ class ScreeningLine:
     disagreeing: int
     pay: Amount
     is_barred: bool
+    outlying_statistics: int = 0
+    failed_label_checks: int = 0
 
 
 def make_faulty(homes: Sequence[Home], count: int) -> None:
@@ -89,7 +93,9 @@ def screening_lines(
             disagreeing=sum(update.disagrees for update in updates),
             pay=earnings.rounds + earnings.worth,
             is_barred=is_expelled(known),
+            outlying_statistics=sum(update.has_outlying_statistics for update in updates),
+            failed_label_checks=sum(update.fails_label_check for update in updates),
         )
-        if line.is_faulty or line.left_out or line.disagreeing:
+        if line.is_faulty or any(update.is_suspect for update in updates):
             lines.append(line)
     return tuple(lines)

@@ -31,10 +31,6 @@ CLEAR_GRADE = 4
 GRADE_DIVISOR = 4
 """A site fails below this fraction of the median grade. Shuffled labels have a grade close to 0."""
 
-MIN_GROUP, GROUP_DIVISOR = 3, 4
-"""Three sites that are also a quarter of those that report are a subpopulation, not an accident. If they were left out,
-the model would never learn their data, and they would fail for ever."""
-
 
 def encode_report(auc: float, *, is_confused: bool) -> int:
     """A site's report. It has one of 22 values, and names no class."""
@@ -78,5 +74,9 @@ def failing(reports: Sequence[int]) -> list[bool]:
         report != NO_REPORT and (bool(report & CONFUSED) or GRADE_DIVISOR * grade_of(report) < expected)
         for report in reports
     ]
-    is_group = sum(failures) >= MIN_GROUP and GROUP_DIVISOR * sum(failures) >= len(grades)
-    return [False] * len(reports) if is_group else failures
+    return [False] * len(reports) if _is_subpopulation(sum(failures), len(grades)) else failures
+
+
+def _is_subpopulation(failures: int, reports: int) -> bool:
+    """Whether too many fail for an accident. Without them the model would never learn their data, nor they pass."""
+    return (failures >= 2 and 3 * failures > reports) or (failures >= 3 and 4 * failures >= reports)

@@ -37,6 +37,9 @@ sampling error, which is the same in every round and would look like lasting evi
 ESTABLISHED_WEIGHT = 12_500
 """The weight from which a site helps to form groups: two to four rounds. Label skew shows most in the first ones."""
 
+PEER_WEIGHT = 2_500
+"""The weight from which a site counts as another's nearest peer. A newcomer after convergence resembles even noise."""
+
 MAX_WEIGHT = 25_000
 """The most that the past weighs: about four early rounds, so that a change at a site still shows."""
 
@@ -102,9 +105,8 @@ def choose_clusters(
         for index in present:
             sites[index] = replace(sites[index], weight=min(MAX_WEIGHT, sites[index].weight + weight))
 
-    established = [index for index, site in enumerate(sites) if site.weight >= ESTABLISHED_WEIGHT]
-    outliers = _outliers(means, sites, established)
-    core = [index for index in established if index not in outliers]
+    outliers = _outliers(means, sites)
+    core = [index for index, site in enumerate(sites) if site.weight >= ESTABLISHED_WEIGHT and index not in outliers]
     groups = _groups(means, core, history.groups, max_clusters - bool(outliers))
 
     labels = {index: label for label, group in enumerate(groups) for index in group}
@@ -172,11 +174,12 @@ def _nearest(matrix: Integers, peers: Sequence[int]) -> list[int]:
     return [int(value) for value in others[:, list(peers)].max(axis=1)]
 
 
-def _outliers(means: Integers, sites: Sequence[ComparedSite], established: Sequence[int]) -> frozenset[int]:
+def _outliers(means: Integers, sites: Sequence[ComparedSite]) -> frozenset[int]:
     """The largest minority whose nearest-peer similarities are all far below those of every other site."""
     if len(sites) < MIN_PEERS:
         return frozenset()
-    nearest = _nearest(means, established if len(established) >= MIN_PEERS else range(len(sites)))
+    peers = [index for index, site in enumerate(sites) if site.weight >= PEER_WEIGHT]
+    nearest = _nearest(means, peers if len(peers) >= MIN_PEERS else range(len(sites)))
     order = sorted(range(len(sites)), key=nearest.__getitem__)
     for count in range((len(sites) - 1) // 2, 0, -1):
         reference = nearest[order[count]]

@@ -208,6 +208,10 @@ def _screening_text(line: dict[str, Any]) -> str:
         verdict = f"the screen left out {line['left_out']} of its {line['screened']} updates"
     if line["disagreeing"]:
         verdict += f", and {line['disagreeing']} failed the agreement test"
+    if failed := line.get("failed_label_checks"):
+        verdict += f", and {failed} failed the label check"
+    if outlying := line.get("outlying_statistics"):
+        verdict += f", and {outlying} had outlying BatchNorm statistics: check the scale of its inputs"
     name = printable(line["node"]) + (" is faulty" if line["is_faulty"] else "")
     barred = ", and was barred from the task" if line["is_barred"] else ""
     return f"{name}: {verdict}. It earned {plain_tokens(line['pay'])} tokens for them{barred}."

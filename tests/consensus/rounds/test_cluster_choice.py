@@ -87,6 +87,19 @@ def test_sites_miss_rounds_join_and_leave_while_similarities_fall():
     assert len(sites.history.sites) == 3
 
 
+def test_a_site_is_no_outlier_because_its_only_peer_missed_rounds():
+    sites = Sites()
+    sites.play("aaabb")
+    assert sites.play("aaab-", 3) == "0000"
+    assert sites.play("aaabb", 2) == "00011"
+
+
+def test_a_newcomer_after_convergence_releases_no_outlier():
+    sites = Sites()
+    sites.play("aaax", 3, between=0)
+    assert sites.play("aaaxa", within=500, between=0) == "00010"
+
+
 def test_the_history_is_bounded_when_all_sites_change():
     sites = Sites()
     for start in (200, 0):

@@ -16,6 +16,8 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.storage.errors import disk_errors
 
+from .errors import SettingsError
+
 _log = logging.getLogger(__name__)
 
 
@@ -45,6 +47,16 @@ def draft_data(home: Home, name: str, recipe: str, drafts: Path, *, is_chosen: b
             return None
         return _write_stand_in(file, drafts / f"generated-{name}{SUFFIX}")
     return recipe_input(file)
+
+
+def readable_paths(given: object, *, has_code: bool) -> tuple[Path, ...]:
+    """The paths in the argument `sandbox_read`, with links resolved; raises `SettingsError`."""
+    paths = tuple(expanded(str(one)).resolve() for one in (given if isinstance(given, list) else [given]))
+    if paths and not has_code:
+        raise SettingsError("`sandbox_read` belongs to your own model or a recipe: leave it out")
+    if absent := [path for path in paths if not path.exists()]:
+        raise SettingsError(f"{absent[0]} does not exist: give `sandbox_read` the path of a file or folder")
+    return paths
 
 
 def _require_approval(home: Home, name: str, recipe: str) -> None:

@@ -116,7 +116,7 @@ class Request:
             if note.startswith("Warning"):
                 self.report(note)
         if self.sites is not None:
-            self.sites.prepare(order)
+            self.sites.prepare(order, self.recipe_site.readable if self.recipe_site else ())
         try:
             sent = publish_draft(reader, self.home, order, notify=self.report)
         except KeyboardInterrupt:

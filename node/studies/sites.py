@@ -28,8 +28,8 @@ class Sites:
         """The task settings that follow from these sites."""
         return {}
 
-    def prepare(self, order: Draft) -> None:
-        """Called before a task is published."""
+    def prepare(self, order: Draft, readable: tuple[Path, ...] = ()) -> None:
+        """Called before a task is published, with the paths that its recipe may read in the sandbox."""
 
     def approve(self, task: PublishedTask, code: Path | None = None, /) -> None:
         """Called for a task that was published or reused, with the folder of its recipe."""

@@ -62,14 +62,14 @@ class _AllSites(Sites):
     def defaults(self) -> Mapping[str, Any]:
         return {"participants": len(self.testnet.nodes)}
 
-    def prepare(self, order: Draft) -> None:
+    def prepare(self, order: Draft, readable: tuple[Path, ...] = ()) -> None:
         if order.model.manifest.preprocessing:
             raise SettingsError(
                 "these sites have imported their data without an encoder or an intensity range: leave that setting "
                 "out, or use `bflnode testnet run`"
             )
         if order.settings is not None and order.settings.needs_code_approval:
-            approve_code(self.testnet, expanded(order.settings.recipe))
+            approve_code(self.testnet, expanded(order.settings.recipe), readable)
             if self.home.load_testnet_seed() and order.model.manifest.module is None:
                 self._report("`seed` does not apply to a recipe's own training loop, which may draw privacy noise.")
         for home in self.testnet.homes:  # an approval reads these, possibly before the node has fetched them

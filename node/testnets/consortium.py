@@ -112,12 +112,12 @@ def _genesis(testnet: Testnet, seed: int | None) -> Genesis:
     )
 
 
-def approve_code(testnet: Testnet, folder: Path) -> None:
+def approve_code(testnet: Testnet, folder: Path, readable: tuple[Path, ...] = ()) -> None:
     """Approve a recipe at every site, for training and for validation; raises `OrderError`."""
     for index, home in enumerate(testnet.homes):
         place = {"partition-id": index, "num-partitions": len(testnet.nodes)}
         with recipe_errors(f"{home.root.name}: "):
-            RecipeStore(home).add(folder, [FIRST], validates=True, node_config=place)
+            RecipeStore(home).add(folder, [FIRST], validates=True, node_config=place, readable=readable)
 
 
 def approve_task(home: Home, identifier: str, notify: Notify) -> None:

@@ -1,13 +1,19 @@
-"""The benchmark that waits for a GPU runs, on a processor."""
+"""Benchmarks run: the one for GPUs on a processor, and the one of faulty sites."""
 
 import sys
+from argparse import Namespace
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
 
+import numpy as np
 import pytest
 
-from benchmarks import clients_at_once, frameworks, gpu, plain_app
+from benchmarks import clients_at_once, faulty_sites, frameworks, gpu, plain_app
 from benchmarks.exercise import Exercise
 from benchmarks.round_times import Taken, run
+from bflnode.fl.data.samples import as_float
+from bflnode.fl.simulation.population import load_data
 from bflnode.fl.train import local as training
 from tests.ready_python import ready_python
 
@@ -43,3 +49,19 @@ def test_a_benchmark_without_its_gpu_says_so_before_it_begins(monkeypatch: pytes
     monkeypatch.setattr(training, "_fault_of_gpu", lambda: "torch finds no usable GPU")
     with pytest.raises(SystemExit, match="device is cuda, but torch "):
         gpu.main(["--cases", "digits"])
+
+
+@pytest.mark.slow
+def test_the_result_of_an_experiment_survives_a_site_with_inputs_times_255(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    digits, name = load_data("digits", None).train, "x 255, dense"
+    np.savez(tmp_path / "mnist.npz", x=as_float(digits.inputs), y=digits.labels)
+    monkeypatch.setattr("benchmarks.odd_sites.TEST_IMAGES", 200)
+    monkeypatch.setitem(faulty_sites.CASES, name, replace(faulty_sites.CASES[name], rounds=2))
+    old, new = (
+        faulty_sites.run_case(Namespace(output=tmp_path, data=tmp_path, edition=edition), name, "mnist", 4, 1)
+        for edition in (6, 7)
+    )
+    assert old.score < 30 < 60 < new.score
+    assert {update["site"] for update in new.updates if update["is_warned"]} == {3}

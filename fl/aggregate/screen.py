@@ -98,7 +98,7 @@ def clipped_model(sent: Tensors, start: Tensors, factor: float) -> Tensors:
 def _projections(
     sent: Sequence[Tensors], starts: Sequence[Tensors], ignored: Collection[str]
 ) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
-    """The Gram matrix of the rounded updates, and their sketches' buckets. Blocks are added in the order of tensor names."""
+    """The Gram matrix and sketch buckets of the rounded updates. Blocks are added in the order of tensor names."""
     clients = len(sent)
     learned = {name: size for name, size in sizes(sent[0], floats_only=True).items() if name not in ignored}
     distinct_starts = {id(start): start for start in starts}

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain import screen_records
-from bflnode.fl.aggregate.screen import clipped_model, measure_updates
+from bflnode.fl.aggregate.screen import clipped_model, measure_fully, measure_updates
 
 
 def model(*weights, **others):
@@ -64,3 +64,17 @@ def test_the_arithmetic_of_edition_6_is_pinned():
     digest = hashlib.sha256(clipped_model(drawn(1), drawn(0), 1 / 3)["b"].tobytes()).hexdigest()
     assert measured == ((239415001677, 246584635367, 247597855533), (4640, 4640, 180))
     assert digest == "97a2d916d4c5b488c163bcf929d0989c5bbf9a9620f365e1f0b76bc4dcdcbf77"
+
+
+def test_a_sketch_is_what_the_protocol_defines():
+    sent, start, buckets, offset = drawn(1), drawn(0), [0.0] * 128, 0
+    for name, span in (("a", slice(100)), ("b", slice(65_536)), ("b", slice(65_536, None))):
+        block = (sent[name][span].astype(float) - start[name][span]).tolist()
+        unit, sums = 2.0 ** (math.frexp(max(map(abs, block)))[1] - 18), [0] * 128
+        stream = hashlib.shake_256(offset.to_bytes(8, "big")).digest(8192)
+        for at, value in enumerate(block):
+            sums[(offset + at) % 128] += round(value / unit) * (-1 if stream[at // 8] & 128 >> at % 8 else 1)
+        buckets, offset = [old + unit * new for old, new in zip(buckets, sums, strict=True)], offset + len(block)
+    expected = "".join(f"{round(value / max(map(abs, buckets)) * 7) + 8:x}" for value in buckets)
+    found = measure_fully([sent, start], [start, start])
+    assert [sketch.hex() for sketch in found.sketches] == [expected, "88" * screen_records.SKETCH_BYTES]

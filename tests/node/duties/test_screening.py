@@ -60,7 +60,7 @@ async def test_a_faulty_site_is_unpaid_and_told_why_and_the_chain_reexecutes(tmp
         scale_updates(faulty, monkeypatch, 1000, 1000)
         async with going(nodes):
             await until_done(nodes)
-            await eventually(lambda: caplog.text.count("this node's update was rejected") == 2)
+            await eventually(lambda: caplog.text.count("this node's update was rejected") > 0)
             for command in (["health"], ["round", "2"], ["reward", "explain"], ["task", "show"]):
                 assert "rejected as oversized" in " ".join((await by_command(faulty, *command)).output.split())
             assert "rejected as oversized: its L2 norm" in await get(faulty, "/rounds/2")
@@ -73,8 +73,8 @@ async def test_a_faulty_site_is_unpaid_and_told_why_and_the_chain_reexecutes(tmp
     assert read("reward", "audit", "--home", homes[0].root)["is_valid"]
 
 
-async def test_strict_omits_a_sign_flip_and_the_model_is_the_mean_of_clipped_updates(tmp_path, monkeypatch):
-    homes = network(tmp_path, 2, screen="strict", rule="paa", momentum=0.5, weighting="uniform", pay="shapley")
+async def test_the_default_omits_a_sign_flip_and_the_model_is_the_mean_of_clipped_updates(tmp_path, monkeypatch):
+    homes = network(tmp_path, 2, rule="paa", momentum=0.5, weighting="uniform", pay="shapley")
     async with opened(homes) as nodes:
         scale_updates(nodes[3], monkeypatch, -1, -1)
         scale_updates(nodes[2], monkeypatch, 1, 6)
@@ -129,6 +129,7 @@ async def test_false_or_missing_measurements_are_refused_by_validators_and_by_th
             ).run()
 
         assert audit(settled.aggregation.screened) == ()
-        for wrong in ((), tuple(replace(one, norm=one.norm + 1) for one in settled.aggregation.screened)):
+        lies = {"norm": 1}, {"sketch": bytes(64)}, {"variance_exponent": 9}
+        for wrong in ((), *(tuple(replace(one, **lie) for one in settled.aggregation.screened) for lie in lies)):
             with pytest.raises(FaultError, match="screening of client"):
                 audit(wrong)

@@ -89,7 +89,10 @@ CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
         "hostile": (0.34, "specification.hostile_permille", 340),
     },
     "compression": {"compression": ("int8", "terms.compression", Compression.INT8)},
-    "screening": {"screen": ("Strict", "terms.screen", Screen.STRICT)},
+    "screening": {
+        "screen": ("Strict", "terms.screen", Screen.STRICT),
+        "label_check": (False, "terms.skips_label_check", True),
+    },
     "local training": {
         "local_training": ("Plain", "terms.local_training", LocalTraining.PLAIN),
         "min_steps": (33, "terms.min_steps", 33),

@@ -1,0 +1,124 @@
+"""Opposed updates and warnings on a ledger, with the measurements of small hand-made updates."""
+
+import logging
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext
+from bflnode.consensus.chain.task import Exclusion, Phase
+from bflnode.consensus.chain.terms import NO_BLOB, terms_in_force, unsupported_term
+from bflnode.consensus.chain.transaction import ScreenedAggregate
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.rounds.screening import context_for, judge
+from bflnode.fl.aggregate.screen import measure_fully
+from bflnode.node.runtime.screening_health import ScreeningLog
+from tests.consensus.economy.contract_harness import TERMS, ordered
+
+from .test_screening import FOUR, findings, letters
+
+LEARNING = np.hstack([np.ones((4, 1)), np.eye(4)])
+"""Each site has a common direction and its own."""
+
+CONVERGED = np.array([[-1, 1, 0, 0, 0], [1, -1, 2, -1, -1], [1, -1, -1, 2, -1], [1, -1, -1, -1, 2]]) * [
+    1,
+    1,
+    0.4,
+    0.4,
+    0.4,
+]
+"""Three sites agree with each other, and pull against the first."""
+
+FLIPPED = LEARNING * [[-1], [1], [1], [1]]
+
+
+def measured(updates):
+    return measure_fully([{"w": np.float32(row)} for row in updates], [{"w": np.float32(0 * row)} for row in updates])
+
+
+def claim(harness, updates, **changes):
+    harness.play_to(Phase.AGGREGATE)
+    current, found = harness.round, measured(updates)
+    verdicts = judge(context_for(current, current.included), *found)
+    plain = harness.aggregate(labels=harness.planted(sum(one.is_accepted for one in verdicts))).body
+    body = ScreenedAggregate(plain.slot, plain.triangle, plain.outputs, None, *found._replace(**changes))
+    return harness.sign(harness.actor(current.aggregator), body)
+
+
+def play(harness, updates, **changes):
+    harness.block(claim(harness, updates, **changes))
+    return harness.play_round()
+
+
+HISTORIES = {
+    "a flip from the start, corrected": ([FLIPPED] * 3 + [LEARNING], "OOO."),
+    "a late flip, corrected": ([LEARNING] * 2 + [FLIPPED] * 2 + [LEARNING], "..OO."),
+    "a flip while no sites agree": ([np.eye(4)] * 2 + [np.diag([-1, 1, 1, 1])] * 2, "..OO"),
+    "convergence": ([LEARNING] * 2 + [CONVERGED] * 4, "......"),
+    "all overshoot": ([np.eye(4)] * 2 + [-np.eye(4)], "..."),
+}
+
+
+@pytest.mark.parametrize("case", HISTORIES)
+def test_only_flips_are_left_out_and_at_no_cost_in_reputation(case):
+    history, expected = HISTORIES[case]
+    harness = ordered(TERMS, FOUR, rounds=len(history))
+    for updates, letter in zip(history, expected, strict=True):
+        settled = play(harness, updates)
+        assert letters(settled.aggregation.screened) == letter + "..."
+        outcome = settled.clients[0].exclusion, settled.clients[0].gross > 0
+        assert outcome == ((Exclusion.DISAGREES, False) if letter == "O" else (Exclusion.NONE, True))
+    assert harness.participant(0).reputation == expected.count(".")
+
+
+@pytest.mark.parametrize(
+    ("updates", "is_trivial", "old", "new"),
+    [
+        (FLIPPED, False, "D...", "O..."),
+        (FLIPPED, True, "D...", "...."),
+        (np.array([[-1]] * 2 + [[1]] * 3), False, ".....", "....."),
+    ],
+    ids=["a flip", "one class", "a group"],
+)
+def test_first_round_verdicts_of_both_editions(updates, is_trivial, old, new):
+    sites = tuple(SiteContext(at, 9, NO_BLOB, has_trivial_labels=is_trivial and not at) for at in range(len(updates)))
+    for edition, expected in ((6, old), (7, new)):
+        context = ScreenContext(sites, screens_mistakes=terms_in_force(TERMS, rules_of(edition)).screens_mistakes)
+        assert letters(judge(context, *measured(updates))) == expected
+
+
+def test_registering_again_keeps_the_direction_of_the_same_data():
+    harness = ordered(TERMS, FOUR, rounds=4)
+    play(harness, LEARNING)
+    play(harness, FLIPPED)
+    before = harness.participant(0)
+    harness.play_to(Phase.AGGREGATE)
+    for samples, sketch in ((before.samples, before.sketch), (before.samples + 1, b"")):
+        harness.block(harness.leave(0))
+        harness.block(harness.register(0, task=harness.task_id, samples=samples))
+        after = harness.participant(0)
+        assert (after.sketch, after.is_opposed, after.accepted_rounds) == (sketch, bool(sketch), 1)
+
+
+def test_further_measurements_must_fit_the_round():
+    harness, private = ordered(TERMS, FOUR), ordered(replace(TERMS, epsilon_milli=1000), FOUR)
+    for wrong in ({"sketches": (b"x",) * 4}, {"sketches": (bytes(64),)}, {"variance_exponents": (1,)}):
+        assert harness.refusal(claim(harness, LEARNING, **wrong)) == (Rejection, Reason.WRONG_SIZE)
+    assert private.refusal(claim(private, LEARNING)) == (Rejection, Reason.UNSUPPORTED)
+    assert unsupported_term(replace(TERMS, screens_mistakes=True), rules_of(6)) == "screens_mistakes"
+
+
+def test_each_cause_warns_once_per_episode(caplog, monkeypatch):
+    monkeypatch.setattr("bflnode.node.runtime.screening_health.CLEAN_ROUNDS", 2)
+    harness, log, counts = ordered(TERMS, FOUR, rounds=7), ScreeningLog(), []
+    log.follow(harness.tree, harness.account(0))
+    for number, updates in enumerate([FLIPPED, LEARNING, FLIPPED, LEARNING, LEARNING, FLIPPED, LEARNING], 1):
+        settled = play(harness, updates, variance_exponents=(6 if number > 3 else 5, 0, 0, 0))
+        log.follow(harness.tree, harness.account(0))
+        counts.append(sum(record.levelno == logging.WARNING for record in caplog.records))
+    assert counts == [1, 1, 1, 2, 2, 3, 3]
+    assert "BatchNorm variances at least 64 times larger" in caplog.text
+    assert settled.clients[0].gross > 0
+    assert ("screened", False) in findings(harness, 0)

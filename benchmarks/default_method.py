@@ -1,6 +1,7 @@
 """Compare a default task with other methods in twelve settings, and measure its screen with faulty and honest sites.
 
     python -m benchmarks.default_method settings OUTPUT --cifar10 FOLDER
+    python -m benchmarks.default_method editions OUTPUT --cifar10 FOLDER
     python -m benchmarks.default_method small OUTPUT --cifar10 FOLDER
     python -m benchmarks.default_method faults OUTPUT --fashion-mnist FOLDER
     python -m benchmarks.default_method honest OUTPUT --fashion-mnist FOLDER
@@ -12,6 +13,7 @@ and standard deviation of differences that are paired by seed. Faulty sites neve
 settings  Ten sites have label skew (alpha 0.1), IID data, four rotations or four permutations of the labels (both at
           alpha 0.5). Five epochs are about 10 steps on digits, and 20 or 80 on CIFAR-10. The baselines are FedAvg
           with local fine-tuning, local-only training, PAA and a default task of edition 5.
+editions  The same settings, against a default task of edition 6.
 small     Five sites have 50 or 200 images on average (alpha 1), also of Debian's Fashion-MNIST. Local-only takes about
           350 steps.
 faults    Two of ten sites, or one of four, are faulty (alpha 0.5, 250 images per site on average). Ten sites are
@@ -325,6 +327,17 @@ def settings_table(runner: Runner, cifar10: Shard) -> str:
     return table(("POST, %", *BASELINES, "default", "lead over the best"), rows)
 
 
+def editions_table(runner: Runner, cifar10: Shard) -> str:
+    rows = []
+    for setting in twelve_settings(cifar10):
+        found = runner.results(setting, "default", DEFAULT)
+        before = runner.results(setting, "edition 6", {**DEFAULT, "edition": 6})
+        changes = (difference(found, before, metric, setting.sites) for metric in ("post", "result"))
+        omitted = fmean(one.omitted(setting.sites) for one in found) / (ROUNDS * setting.sites)
+        rows.append((setting.name, *changes, f"{100 * omitted:.1f} %"))
+    return table(("against edition 6", "POST", "result", "updates left out"), rows)
+
+
 def small_sites_table(runner: Runner, cifar10: Shard) -> str:
     datasets = {
         "digits": load_data("digits", None),
@@ -375,6 +388,7 @@ def main() -> None:
     commands = parser.add_subparsers(required=True)
     for name, flag, kind, make_table in (
         ("settings", "--cifar10", "imagefolder", settings_table),
+        ("editions", "--cifar10", "imagefolder", editions_table),
         ("small", "--cifar10", "imagefolder", small_sites_table),
         ("faults", "--fashion-mnist", "fashion-mnist", faults_table),
         ("honest", "--fashion-mnist", "fashion-mnist", honest_table),

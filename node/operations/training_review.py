@@ -34,6 +34,11 @@ def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
     profile = profile_of(draft.body)
     if profile.defines_inputs or not variances(draft.model.roles.statistics):
         return
+    if not rules.screens_mistakes and draft.body.specification.combination is Combination.MEAN:
+        yield (
+            "Warning: before edition 7, BatchNorm statistics are averaged, so one site with inputs on another scale "
+            "can ruin the task's model unnoticed. Agree on the scale, or see `bflnode chain upgrade status`."
+        )
     remedy = "If a BatchNorm layer sees raw values, such as incomes, divide them by a constant first."
     if profile.colluders is not None:
         yield f"Secure aggregation cannot sum the variance of a standard deviation above about 8,000. {remedy}"

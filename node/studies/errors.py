@@ -46,7 +46,8 @@ def recipe_cause(error: RecipeError) -> str:
     starts = [place for place, line in enumerate(lines) if re.match(r"[\w.]*(Error|Exception)\b", line)]
     first, *others = lines[max(starts, default=-1) :] or [str(error)]
     is_quoted = any(first.partition(": ")[2] in line for line in others)
-    return " ".join(others if is_quoted else [first, *others])
+    cause = " ".join(others if is_quoted else [first, *others])
+    return f"{cause} In train(), that option is sandbox_read=PATH." if "--sandbox-read" in cause else cause
 
 
 @contextmanager

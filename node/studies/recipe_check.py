@@ -27,7 +27,12 @@ _REMEDY = (
 
 
 def compare_with_live(
-    home: Home, live: object, folder: Path, data: Path | None, report: Callable[[str], object]
+    home: Home,
+    live: object,
+    folder: Path,
+    data: Path | None,
+    report: Callable[[str], object],
+    readable: tuple[Path, ...] = (),
 ) -> None:
     """Raise `SettingsError` if the losses differ, and report if they cannot be compared.
 
@@ -37,6 +42,7 @@ def compare_with_live(
         folder: the recipe.
         data: samples that the gate allows this code to read.
         report: receives the warning.
+        readable: further paths in that sandbox.
     """
     if data is None:
         report(f"{_NOT_COMPARED} no batch is available: name a dataset that your code may read in `data`.")
@@ -47,7 +53,7 @@ def compare_with_live(
         report(f"{_NOT_COMPARED} your code fails on a batch here ({type(error).__name__}: {error}).")
         return
     file = folder / "recipe.py"
-    with RecipeStore(home).trial(folder) as installation:
+    with RecipeStore(home).trial(folder, readable=readable) as installation:
         try:
             found = run_on_module(installation, site_batch_loss, RecipeConfig(), data, tensors)[0]["loss"]
         except RecipeError as error:

@@ -32,7 +32,7 @@ from .recipe_values import (
     is_device,
     is_equal,
 )
-from .source_expressions import evaluates_to, find_summary, is_on_device, site_expression
+from .source_expressions import evaluates_to, find_member, find_summary, is_on_device, site_expression
 from .source_lookup import Definition, Scope, is_installed, library_path, plain_function
 from .source_names import FunctionNode, Use, bound_names, free_names, replace_child
 
@@ -411,7 +411,7 @@ class _Writer:
             try:
                 name = self._bind(_identifier(node), value, home, variable)
             except RecordsError:
-                if (summary := find_summary(use, uses, scope)) is None:
+                if (summary := find_summary(use, uses, scope) or find_member(use, scope[use.node.id])) is None:
                     raise
         if summary is not None:
             node, label = summary[0], ast.unparse(summary[0])

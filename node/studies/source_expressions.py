@@ -50,6 +50,16 @@ def find_summary(use: Use, uses: list[Use], scope: Scope, *, sizes_only: bool = 
     return None
 
 
+def find_member(use: Use, value: Any) -> tuple[ast.expr, Any] | None:
+    """The one attribute or key that the code reads of a larger object, such as `dataset.field_dims`, and its value."""
+    match node := use.parents[0]:
+        case ast.Attribute(attr=name, ctx=ast.Load()) if name in getattr(value, "__dict__", ()):
+            return node, getattr(value, name)
+        case ast.Subscript(slice=ast.Constant(str(key)), ctx=ast.Load()) if isinstance(value, dict) and key in value:
+            return node, value[key]
+    return None
+
+
 def site_expression(name: str, value: object, scope: Scope, depth: int = 0) -> ast.expr | None:
     """A variable's defining expression, if it depends on the hardware, or computes an array from constants alone."""
     is_setting = isinstance(value, bool | int | str | type) or is_a(value, "torch.dtype")

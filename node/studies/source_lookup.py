@@ -7,6 +7,7 @@ import inspect
 import linecache
 import sys
 import textwrap
+import types
 import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -141,7 +142,7 @@ def library_path(value: object) -> tuple[str, str] | None:
     for path in (".".join(parts[: count + 1]) for count in range(len(parts))):
         if name and getattr(sys.modules.get(path), name, None) is value:
             return path, name
-    return None
+    return next((("types", one) for one in types.__all__ if getattr(types, one) is value), None)
 
 
 def imported_from(name: str, value: object, scope: Scope) -> tuple[str, str] | None:

@@ -149,7 +149,8 @@ class Node:
             settings: keys of a task file, such as `rounds`, `outcome` or `recipe`; `epochs`, `batch_size` and
                 `learning_rate`; and for your own model, a recipe's `load_data`, `loss`, `collate`, `step`,
                 `optimiser`, `evaluate`, `head` and `input_shape`. `include` names large variables that may be copied
-                into the recipe. `probe` and `validation` also take a pair (inputs, labels).
+                into the recipe. `probe` and `validation` also take a pair (inputs, labels). `sandbox_read` is a path or
+                a list of paths, as for `recipe add`, and applies to this home or to all sites of a testnet.
 
         Raises:
             SettingsError: a setting is invalid, or the model cannot be built. Nothing was published.
@@ -159,7 +160,7 @@ class Node:
             if spelling in settings and key in settings:
                 raise SettingsError(f"`{spelling}` is another name of `{key}`: give only one of them")
         settings = {SPELLINGS.get(key, key): one for key, one in settings.items()}
-        known = [*_task_keys(), *_TRAINING_KEYS, *SHORTHANDS, *CODE_KEYS]
+        known = [*_task_keys(), *_TRAINING_KEYS, *SHORTHANDS, *CODE_KEYS, "sandbox_read"]
         _require_keys(settings, known, "a training task", {*ANALYSIS_KEYS}, "an analysis of study()")
         given = {
             key: one

@@ -4,7 +4,7 @@ import hashlib
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -29,7 +29,7 @@ from bflnode.node.tasks.task_file import Training, merge_settings
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
-from .draft_data import draft_data
+from .draft_data import draft_data, readable_paths
 from .errors import SettingsError
 from .own_code import CODE_KEYS, own_code
 from .own_code import RECIPE_FUNCTIONS as RECIPE_FUNCTIONS
@@ -77,6 +77,7 @@ def training_settings(
         table = merge_settings(table, {"training": training})
     pairs = {key: table[key] for key in SAMPLE_KEYS if isinstance(table.get(key), tuple | list)}
     table |= {key: str(_write_samples(home, key, pair)) for key, pair in pairs.items()}
+    readable = readable_paths(table.pop("sandbox_read", []), has_code=callable(model) or "recipe" in table)
     functions = {key: table.pop(key) for key in CODE_KEYS if key in table}
     live = None
     if model is not None and table.keys() & {"architecture", "recipe"}:
@@ -104,11 +105,13 @@ def training_settings(
     if name and code:
         is_chosen = bool(data) or callable(model)
         site = RecipeSite(data=draft_data(home, name, code, home.root / DRAFTS, is_chosen=is_chosen))
+    if readable:
+        site = replace(site, readable=readable)
     if live is not None:
         from .recipe_check import compare_with_live  # imports torch
 
         with live as objects:
-            compare_with_live(home, objects, Path(code), site.data, report)
+            compare_with_live(home, objects, Path(code), site.data, report, readable)
     return {"name": _task_name(Path(str(label)).name), **table}, site
 
 

@@ -7,6 +7,7 @@ import pytest
 import torch
 from torch import nn
 
+from bflnode.node.config.settings import change_settings
 from bflnode.node.studies.own_code import own_code
 from bflnode.node.studies.training_request import training_settings
 from bflnode.studies import SettingsError, connect
@@ -28,7 +29,7 @@ class Net(nn.Sequential):
         calls, Net.built, args.done = calls + 1, Net.built + 1, True
     def forward(self, x):
         getattr(math, "seen", []).append(x.max().item())
-        return super().forward(x * math.tau)
+        return super().forward(x.flatten(1) * math.tau)
 """
 
 
@@ -36,9 +37,9 @@ class Net(nn.Sequential):
 def node(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("BFLNODE_HOME", "north")
-    np.savez("rows.npz", x=np.full((60, 4), MARK, "f"), y=np.arange(60) % 2)
+    np.savez("rows.npz", x=np.full((60, 1, 2, 2), MARK, "f"), y=np.arange(60) % 2)
     read("found", "--name", "north", "--yes", "--home", "north")
-    read("config", "set", "training.sandbox", "false")
+    change_settings(connect("north").home, {"training": {"sandbox": False}})
     return connect("north")
 
 

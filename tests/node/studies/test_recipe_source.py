@@ -99,6 +99,8 @@ CELLS = {
     "numbers": "k, s, p = y.max() + 1, torch.ones(2, 3).shape, pathlib.Path('a')\nbuild = lambda: (k, s, p, -np.inf)",
     "sizes": "build = lambda: (X.shape[1], len(np.unique(y)), y.max() + 1, X[0].shape, X.mean(0), X.shape[1])",
     "levels": "build = lambda: [len(set(X[:, column])) for column in (0, 1)]",
+    "member": "d = torch.utils.data.Subset(X, [1]); c = {'x': X, 'n': 2}\nbuild = lambda: (d.indices, c['n'])",
+    "builtin type": "from types import FunctionType\nbuild = lambda: FunctionType",
     "vocabulary": "v = {str(i): i for i in range(8120, 8160)} | {'<pad>': 0}\nbuild = lambda: (len(v), v['<pad>'])",
     "formula": "T = 1000\nb = torch.linspace(0, 1, T)\na = (1 - b).cumprod(0)\nbuild = lambda t=3: a[t]",
     "namespace": "a = argparse.Namespace(n=2, token='8125', x=X)\nbuild = functools.partial(lambda o: o.n, a)",

@@ -76,6 +76,7 @@ nav:
       - privacy.md
       - explanation/secure-aggregation.md
       - explanation/screening.md
+      - explanation/label-check.md
       - explanation/economy.md
   - Evidence:
       - results.md

@@ -10,9 +10,9 @@ import torch
 from torch import nn
 from torch.nn.utils.rnn import PackedSequence
 
-from .batches import Tree
+from bflnode.fl.data.sample_trees import TARGET_NAMES as TARGET_NAMES
 
-TARGET_NAMES = ("labels", "label", "targets", "target", "y")
+from .batches import Tree
 
 _WHOLE_BATCH_NAMES = ("batch", "sample", "samples")
 

@@ -13,7 +13,7 @@ import torch
 from torch import nn
 
 from .batches import Tree
-from .own_batches import call_model, tree_text
+from .own_batches import Parameters, call_model, tree_text
 
 _OWN_LOSS = "for any other model, define loss(outputs, targets)"
 
@@ -90,11 +90,19 @@ def verify_head(model: nn.Module, name: str, batch: Tree) -> None:
 def copied_model(model: nn.Module, shared: dict[int, Any]) -> nn.Module:
     """A deep copy with replacements by id. It detaches computed attributes, such as those of `weight_norm`."""
     attributes = (one for layer in model.modules() for one in vars(layer).values() if isinstance(one, torch.Tensor))
-    return copy.deepcopy(model, shared | {id(one): one.detach().clone() for one in attributes if not one.is_leaf})
+    result = copy.deepcopy(model, shared | {id(one): one.detach().clone() for one in attributes if not one.is_leaf})
+    for parameter in result.parameters():
+        if not parameter.is_leaf:  # a scripted module's copy would send its gradients to the original
+            parameter.detach_().requires_grad_()
+    return result
 
 
 def _linear_layers(model: nn.Module) -> dict[str, nn.Linear]:
-    return {name: layer for name, layer in model.named_modules() if isinstance(layer, nn.Linear)}
+    return {
+        name: layer
+        for name, layer in model.named_modules()
+        if isinstance(layer, nn.Linear) and Parameters.of(layer).accept(1)
+    }
 
 
 def _last_called(model: nn.Module, names: list[str]) -> str:

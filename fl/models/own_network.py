@@ -222,7 +222,7 @@ class OwnNetwork(Architecture):
             head=self.head_tensors,
             classes=0 if self.head is None else self.classes,
             class_names=self.class_names,
-            input_shape=self.input_shape or self.lazy_shape,
+            input_shape=tuple(self.input_shape) or self.lazy_shape,
             loads_data=loads_data,
             frozen=self.frozen,
             hooks=self.hooks.names,
@@ -484,9 +484,9 @@ def seeded(seed: int) -> Iterator[None]:
         random.seed(seed)
         np.random.seed(seed % 2**32)
         torch.default_generator.manual_seed(seed % 2**64)
-        if torch.cuda.is_initialized():  # type: ignore[no-untyped-call]
-            restore.callback(torch.cuda.set_rng_state, torch.cuda.get_rng_state())
-            torch.cuda.manual_seed(seed % 2**64)
+        for generator in torch.cuda.default_generators:  # none until CUDA is initialised
+            restore.callback(generator.set_state, generator.get_state())
+            generator.manual_seed(seed % 2**64)
         yield
 
 

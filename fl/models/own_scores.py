@@ -102,7 +102,7 @@ def find_scores(
     """
     if class_labels(targets, 2**31) is None:
         return None
-    with suppress(*USER_ERRORS), torch.enable_grad():  # type: ignore[no-untyped-call]
+    with suppress(*USER_ERRORS), torch.enable_grad():
         layer, scores = _last_output(model, loss)
         if len(scores) != len(targets) or scores.shape[2:].numel() != 1:
             return None

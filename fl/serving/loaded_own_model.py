@@ -39,7 +39,11 @@ class LoadedOwnModel(LoadedModel):
         self.input_shape = cast(Any, spec.input_shape)
         self._spec, self._form = spec, network.hooks.form
 
-    def forward(self, inputs: Any = None, *more: Any, **named: Any) -> torch.Tensor:
+    def __call__(self, inputs: Any = None, *more: Any, **named: Any) -> Any:
+        """Also with named arguments alone, as in `model(**batch)`."""
+        return super().__call__(inputs, *more, **named)
+
+    def forward(self, inputs: Any, *more: Any, **named: Any) -> torch.Tensor:
         """Logits, or the output of a model with its own loss, for the arguments of the user's `forward` or their dict.
 
         One uint8 tensor is divided by 255 where training did so.

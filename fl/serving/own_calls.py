@@ -106,7 +106,7 @@ def export(site: OwnSite, tensors: Tensors, *, counts: Sequence[int], form: str,
     if site.path is None:
         example = torch.zeros((EXAMPLES, *about["input_shape"]))
     else:  # a program stores its example, so only the type and the shape of a real sample may be used
-        first = site.data("train").inputs[:1]
+        first: Any = site.data("train").inputs[:1]
         sample = (as_tensor(first) if isinstance(first, np.ndarray) else first)[0]
         example = sample.new_zeros((EXAMPLES, *sample.shape))
     example = without_added_axes(example, site.network.sample_shape)

@@ -174,7 +174,8 @@ def as_dataset(data: LabelledData, sample_shape: tuple[int, ...] = ()) -> Tensor
 
 def first_input(data: LabelledData) -> bytes:
     """The values of the first sample's inputs, to compare reads."""
-    if isinstance(inputs := data.inputs[:1], np.ndarray):
+    inputs: Tree = data.inputs[:1]
+    if isinstance(inputs, np.ndarray):
         return inputs.tobytes()
     tensors: list[torch.Tensor] = []
     map_tensors(tensors.append, inputs)

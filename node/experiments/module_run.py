@@ -203,6 +203,10 @@ class ModuleRun(Run):
         self._probe = population.held.probe
         if probe:
             self._probe = LazyData(*module_samples(probe, spec.module), self._probe.class_names)
+        elif isinstance(self._probe.inputs, LazyInputs):
+            if getattr(method, "similarity", "") == "prototypes":
+                raise ExperimentError('prototypes need samples that are plain pairs: set similarity = "updates"')
+            self._probe = replace(self._probe, inputs=self._probe.labels[:, None].astype("float32"))  # never run
         with running(module.code, *EXPLAINED_ERRORS):
             self._initial = module.network.initial_weights(plan.seed)
             if self._task is not None and self._task.pay == "shapley":
@@ -212,6 +216,8 @@ class ModuleRun(Run):
     def _held_validation(self) -> bytes:
         held = self._population.held
         data = held.global_test if self._experiment.has_sites else held.validation
+        if isinstance(data.inputs, LazyInputs) and not data.inputs.has_pairs:
+            raise ExperimentError("Shapley pay needs samples that are plain pairs: give a validation set, or other pay")
         return pack_subset(data, MOST_VALIDATION_SAMPLES, self._plan.seed)
 
     def _chain_setup(self) -> ChainSetup:

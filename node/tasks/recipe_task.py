@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -98,12 +99,14 @@ class RecipeSite:
         data: a dataset, for a client that reads one before it returns its parameters.
         node_config: the site's own settings, such as a script's command line.
         home: the home whose sandbox applies, if there is one.
+        readable: further paths that the recipe can read in that sandbox.
     """
 
     python: str | Path | None = None
     data: Path | None = None
     node_config: Mapping[str, object] = field(default_factory=dict)
     home: Home | None = None
+    readable: tuple[Path, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,7 +224,7 @@ def try_samples(
 
 @contextmanager
 def _installed(code: Path, site: RecipeSite, values: Values) -> Iterator[Installation]:
-    install = trial if site.home is None else RecipeStore(site.home).trial
+    install = trial if site.home is None else partial(RecipeStore(site.home).trial, readable=site.readable)
     with install(code, site.python or None, site.node_config) as plain:
         yield replace(plain, settings=json.dumps(dict(values)))
 

@@ -163,6 +163,7 @@ OTHERS = {
     "unused labels": (partial(mlp, 4), (X, Y), {"step": lambda net, batch: (net(batch[0]) - batch[0]).square().mean()}),
     "regression on 0 and 1": (partial(mlp, 1), (X, Y[:, None].float()), {"loss": nn.MSELoss()}),
     "siamese": (Siamese, (X, X.abs(), 2 * Y - 1), {"loss": nn.CosineEmbeddingLoss()}),
+    "scripted": (lambda: torch.jit.script(mlp(4)), (X, X), {"loss": nn.MSELoss()}),
     "loss in forward": (NextWord, (IDS, IDS), {}),
     "view in the loss": (
         lambda: nn.Sequential(nn.Conv2d(1, 2, 1), nn.Conv2d(2, 2, 3, padding=1)),
@@ -172,6 +173,7 @@ OTHERS = {
 }
 
 
+@pytest.mark.filterwarnings("ignore:.*torch.jit")
 @pytest.mark.parametrize("name", OTHERS)
 def test_other_models_learn_and_report_no_accuracy(tmp_path, name):
     build, data, hooks = OTHERS[name]

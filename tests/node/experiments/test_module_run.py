@@ -155,3 +155,25 @@ def test_a_recipe_can_ask_for_a_gpu_at_import_without_initialising_cuda(tmp_path
     monkeypatch.delenv("PYTORCH_NVML_BASED_CUDA_CHECK", raising=False)
     module_recipe(tmp_path / "recipe", f"{CLASSIFIER}\nimport os\nassert os.environ['PYTORCH_NVML_BASED_CUDA_CHECK']")
     run(make(tmp_path, rounds=1, **SMALL))
+
+
+TWO_INPUTS = """
+import numpy as np, torch
+class Net(torch.nn.Sequential):
+    def forward(self, top, bottom): return super().forward(torch.cat([top, bottom], 1))
+def build_model(): return Net(torch.nn.Linear(64, 10))
+def load_data(path, split):
+    arrays = np.load(path)
+    rows = torch.tensor(arrays[f"x_{split}"]).flatten(1).float()
+    return *(rows / rows.max()).chunk(2, 1), arrays[f"y_{split}"]
+optimiser = torch.optim.AdamW
+"""
+
+
+@pytest.mark.slow
+def test_a_model_with_two_inputs_and_its_own_optimiser_learns(tmp_path):
+    module_recipe(tmp_path / "recipe", TWO_INPUTS)
+    settings = SMALL | {"methods": entries(["fedavg", "prior-rows"]), "task": {"clusters": 2}, "alphas": [0.1]}
+    folder = run(make(tmp_path, "own", **settings, recipe="recipe"))
+    accuracies = read_table(folder, "clients.csv", lambda row: float(row["post"]))
+    assert sum(accuracies) / len(accuracies) > 0.6

@@ -135,7 +135,7 @@ class _Reader(Dataset[Tree]):
         if not isinstance(self._samples, LabelledData):
             return _as_inputs(self._samples[indices])
         inputs, targets = self._samples.batch(indices)
-        return _as_inputs(inputs), torch.from_numpy(targets) if isinstance(targets, np.ndarray) else targets
+        return _as_inputs(inputs), _as_targets(targets)
 
     __getitem__ = read
 
@@ -153,6 +153,10 @@ def _size_bytes(tree: Tree) -> int:
 
 def _as_inputs(inputs: Tree) -> Tree:
     return as_tensor(inputs) if isinstance(inputs, np.ndarray) else inputs
+
+
+def _as_targets(targets: Tree) -> Tree:
+    return torch.from_numpy(targets) if isinstance(targets, np.ndarray) else targets
 
 
 def _read_by_workers(reader: _Reader, order: Iterable[Indices], workers: int, pins: bool) -> Iterable[Tree]:

@@ -231,7 +231,7 @@ class TrainerPool(JobRunner):
 
     def _turns_of(self, job: Job) -> _Turns:
         task = _task_of(job)
-        turns = self._turns[task] = self._turns.pop(task, None) or _Turns()  # the least recently used come first
+        turns = self._turns[task] = self._turns.pop(task, _Turns())  # the least recently used come first
         if len(self._turns) > MAX_TASKS:
             del self._turns[next(iter(self._turns))]
         return turns

@@ -175,5 +175,5 @@ def test_a_model_with_two_inputs_and_its_own_optimiser_learns(tmp_path):
     module_recipe(tmp_path / "recipe", TWO_INPUTS)
     settings = SMALL | {"methods": entries(["fedavg", "prior-rows"]), "task": {"clusters": 2}, "alphas": [0.1]}
     folder = run(make(tmp_path, "own", **settings, recipe="recipe"))
-    accuracies = read_table(folder, "clients.csv", lambda row: float(row["post"]))
+    accuracies = [float(row["post"]) for row in read_table(folder, "clients.csv", dict)]
     assert sum(accuracies) / len(accuracies) > 0.6

@@ -158,7 +158,8 @@ def _updated_means(
     updated = means + _weighted_step(np.array(drift), weight, pair_weights.max())
     updated[block] += _weighted_step(changes - drift, weight, pair_weights)
     np.fill_diagonal(updated, SIMILARITY_ONE)
-    return np.clip(updated, -SIMILARITY_ONE, SIMILARITY_ONE)
+    clipped: Integers = np.clip(updated, -SIMILARITY_ONE, SIMILARITY_ONE)
+    return clipped
 
 
 def _weighted_step(changes: Integers, weight: int, past_weights: Integers) -> Integers:

@@ -50,7 +50,7 @@ class _AdaptiveClustering:
     updated: ClusterHistory | None = None
 
     def __call__(self, matrix: CorrelationMatrix, _clusters: int) -> tuple[int, ...]:
-        triangle = triangle_from_matrix(matrix)
+        triangle = triangle_from_matrix(matrix.astype("int64"))
         labels, self.updated = choose_clusters(self.history, self.accounts, triangle, MAX_ADAPTIVE_CLUSTERS)
         return labels
 

@@ -17,7 +17,7 @@ from tests.installation import ROOT
 
 PAGE = (ROOT / "docs/reference/python-api.md").read_text(encoding="utf-8")
 MODULES = sorted(f"bflnode.{path.stem}".removesuffix(".__init__") for path in (ROOT / "package").glob("*.py"))
-_, NODE, EXPERIMENT, _, _, DATASET, WEIGHTS = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+_, NODE, EXPERIMENT, *_, DATASET, WEIGHTS = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 
 @pytest.mark.parametrize("name", MODULES)

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import cache
 from itertools import pairwise
-from typing import Any, Self
+from typing import Any, Self, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -159,7 +159,7 @@ def _array(content: bytes, dtype: str, shape: list[int], offset: int) -> NDArray
 @cache
 def _named_tuple(fields: tuple[str, ...]) -> Any:
     """Loader workers send batches to their parent, which cannot import this class by name."""
-    made: Any = namedtuple("Sample", fields, rename=True)  # type: ignore[misc]  # the fields are data
+    made = cast(Any, namedtuple)("Sample", fields, rename=True)
     made.__reduce__ = lambda sample: (_named_sample, (fields, tuple(sample)))
     return made
 

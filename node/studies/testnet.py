@@ -189,7 +189,8 @@ def _datasets(
     if data is not None and not is_site_mapping(data) and isinstance(sites, int):
         if table.schema is not None or table.unit:
             raise SettingsError("a table cannot be partitioned: give a table for each site in `sites`")
-        return partition_dataset(with_outcome(data, outcome), sites, alpha, seed)
+        skew = DEFAULT_ALPHA if alpha is None else alpha
+        return partition_dataset(with_outcome(data, outcome), sites, skew, seed, is_chosen=alpha is not None)
     if data is not None or not isinstance(sites, str | os.PathLike | Mapping):
         raise SettingsError('give a dataset and a number of sites, or only sites={"north": DATA, ...} or sites=FOLDER')
     if alpha is not None:

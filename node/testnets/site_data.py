@@ -23,7 +23,6 @@ from bflnode.node.data.datasets import FOLDER, TABLE, kind_and_place, shown
 from bflnode.node.founding.network_file import MAX_NAME, MOST_FOUNDERS, common_classes
 from bflnode.node.founding.sites import TAKEN_FOLDERS
 
-from .folder import TestnetOptions
 from .homes import MIN_SHARD_TRAIN
 
 Data: TypeAlias = Any
@@ -34,10 +33,10 @@ SiteDatasets: TypeAlias = Mapping[str, Shard | FolderDataset]
 _log = logging.getLogger(__name__)
 
 
-def partition_dataset(data: Data, sites: int, alpha: float | None, seed: int) -> SiteDatasets:
+def partition_dataset(data: Data, sites: int, alpha: float, seed: int, *, is_chosen: bool = True) -> SiteDatasets:
     """Partition a dataset with Dirichlet label skew, or evenly if `alpha` is 0; raises `DatasetError`.
 
-    By default, data with classes has the skew of any testnet, and other data is partitioned evenly.
+    Data without classes is partitioned evenly, unless the user has chosen `alpha`.
     """
     _check_count(sites)
     if isinstance(data, str | os.PathLike) and kind_and_place(os.fspath(data))[0] in (TABLE, FOLDER):
@@ -45,10 +44,10 @@ def partition_dataset(data: Data, sites: int, alpha: float | None, seed: int) ->
     whole = _read(data, LoadOptions(seed=seed, is_for_new_model=True))
     assert isinstance(whole, Shard), "folders were refused"
     has_classes = whole.train.form is None or whole.train.form.has_classes
-    if alpha and not has_classes:
+    if not has_classes and not is_chosen:
+        alpha = 0
+    elif alpha and not has_classes:
         _log.warning("these targets are not classes, so `alpha` only varies the sizes of the sites")
-    if alpha is None and has_classes:
-        alpha = TestnetOptions().alpha
     spread = partition.Spread(clients=sites, seed=seed, min_train=MIN_SHARD_TRAIN)
     parts = partition.dirichlet_topped_up(whole, alpha, spread) if alpha else partition.iid(whole, spread)
     shards = partition.shards_of(whole, parts)

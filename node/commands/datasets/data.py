@@ -105,7 +105,7 @@ def _content_cells(row: dict[str, Any]) -> tuple[object, ...]:
         return ("folder", "-", "-", "-", "-")
     if row["table"]:
         return ("table", "-", row["train"], row["test"], size_text(row["size_bytes"]))
-    shape = "x".join(map(str, row["input_shape"] or ())) or "unreadable"
+    shape = "x".join(map(str, row["input_shape"] or ())) or ("tensors" if row["train"] else "unreadable")
     return (shape, len(row["class_names"]), row["train"], row["test"], size_text(row["size_bytes"]))
 
 
@@ -360,7 +360,7 @@ def _name_of(home: "Home", path: Path) -> str:
 def _summary_json(found: "Summary", path: Path) -> dict[str, Any]:
     encoder, intensity = found.preprocessing.encoder, found.preprocessing.intensity
     return {
-        "input_shape": None if found.folder or found.is_table else list(found.input_shape),
+        "input_shape": None if found.folder or found.is_table or found.needs_own_model else list(found.input_shape),
         "class_names": [] if found.is_table else list(found.class_names),
         "train": sum(found.histogram),
         "test": found.tests,

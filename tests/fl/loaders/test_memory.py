@@ -55,7 +55,7 @@ TREES = {
 @pytest.mark.parametrize("kind", TREES)
 def test_the_sites_hold_every_sample_once_with_its_types_shapes_and_values(kind, tmp_path):
     (data, expected), found = TREES[kind], []
-    for name, shard in partition_dataset(data, 2, None, 0).items():
+    for name, shard in partition_dataset(data, 2, 0.5, 0, is_chosen=False).items():
         save_shard(tmp_path / name, shard)
         stored = read_samples(tmp_path / name)
         found += [*stored.train, *stored.test]
@@ -155,7 +155,7 @@ def test_trees_have_fingerprints_and_a_keyed_split_and_fit_no_built_in_model():
 )
 def test_unusable_data_is_refused_with_a_remedy(data, message):
     with pytest.raises(DatasetError, match=message):
-        partition_dataset(data, 2, None, 0)
+        partition_dataset(data, 2, 0.5, 0, is_chosen=False)
 
 
 def test_damaged_records_and_python_objects_are_refused(tmp_path):

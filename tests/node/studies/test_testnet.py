@@ -61,6 +61,8 @@ def test_a_built_in_model_trains_once_and_an_interrupt_stops_every_process(tmp_p
             net.train("mlp/1x9x9/10")
         with pytest.raises(StudyError, match="without an encoder or an intensity range"):
             net.train(intensity=[0, 100])
+        with pytest.raises(StudyError, match="`sandbox_read` belongs to your own model"):
+            net.train(sandbox_read=tmp_path)
         settings = {"rounds": 2, "reward": 3, "pay": "shapley", "validation": PAIR}
         task = net.train(**settings)
         results = task.wait(300)

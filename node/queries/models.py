@@ -271,9 +271,10 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
     scores = SiteScores() if stored is None else stored.scores
     has_new_split = bool(scores.models) and not found["schema"] and _may_have_new_split(store, files)
     best = scores.best if scores.best and not has_new_split else files.default  # an overfitted model would win
+    can_predict = not scores.models or _can_predict(store.home, task)
     site: SiteModels = {
         "status": "none" if stored is None else stored.outcome,
-        "scores": [_score_json(one, files) for one in scores.models],
+        "scores": [_score_json(one, files, can_predict) for one in scores.models],
         "result": part.result.hex() if any(part.result) else "",
         "default": files.default,
         "best": best,
@@ -305,7 +306,16 @@ def without_site_models(found: Model, home: Home) -> Model:
     return public
 
 
-def _score_json(score: ModelMetrics, files: SiteFiles) -> ModelScore:
+def _can_predict(home: Home, task: Task) -> bool:
+    """`model predict` needs one input and one output tensor. A model with its own step may return anything."""
+    model = known_model(BlobStore(home.blobs, is_shared=True), task) if profile_of(task).trains_module else None
+    if model is None or (module := model.manifest.module) is None:
+        return True
+    has_step = not {"step", "training_step"}.isdisjoint(module.hooks)
+    return not module.has_several_inputs and (bool(module.scores) or not has_step)
+
+
+def _score_json(score: ModelMetrics, files: SiteFiles, can_predict: bool) -> ModelScore:
     return {
         "kind": score.kind,
         "id": score.id,
@@ -313,11 +323,11 @@ def _score_json(score: ModelMetrics, files: SiteFiles) -> ModelScore:
         "class_rates": score.class_rates,
         "metrics": dict(score.metrics),
         "samples": score.samples,
-        "command": f"bflnode {_command(score, files)}",
+        "command": f"bflnode {_command(score, files, can_predict)}",
     }
 
 
-def _command(score: ModelMetrics, files: SiteFiles) -> str:
+def _command(score: ModelMetrics, files: SiteFiles, can_predict: bool) -> str:
     task, profile = files.part.task, profile_of(files.part.task)
     if score.kind == BEST_ROUND:
         return f"task result {task.number} --best -o FILE"
@@ -328,6 +338,9 @@ def _command(score: ModelMetrics, files: SiteFiles) -> str:
         return f"model get -o FILE --task {task.number}{'' if score.kind == SHARED else option}"
     if score.kind == SHARED:
         option = " --no-prior" if profile.personalisation is Personalisation.NONE else " --prior"
+    if not can_predict:
+        rates = " --class-rates site" if (score.kind, score.class_rates) == (GLOBAL, SITE) else ""
+        return f"model get --described -o FILE --task {task.number}{option.removesuffix(' --no-prior')}{rates}"
     output = "" if profile.has_classes else " -o OUTPUT.npz"
     return f"model predict FILE{output} --task {task.number}{option}"
 

@@ -34,6 +34,8 @@ pidfd_open = runpy.run_path(str(Path(__file__).parents[1] / "storage/system_call
 def serve(arguments: Sequence[str]) -> NoReturn:
     """Fork a program for each caller. SIGTERM ends this process and all that it has forked."""
     callers: dict[int, socket.socket] = {}
+    for module in arguments[1:]:
+        importlib.import_module(module)
 
     def end(*_: object) -> None:
         for process in callers:
@@ -142,6 +144,10 @@ def _become(python: str, arguments: Sequence[str], folder: str, environment: Map
     named = [path for path in environment.get("PYTHONPATH", "").split(os.pathsep) if path]
     sys.path[:] = [*named, *(path for path in sys.path if path not in (*named, *OWN_PATHS))]
     sys.executable, subprocess.Popen = python, _Popen  # type: ignore[misc]
+    if arguments[0] == "-u":  # a recipe's runner, which is in the working directory
+        del arguments[0]
+        sys.path.insert(0, folder)
+        sys.stdout.reconfigure(write_through=True)
     if arguments[0] == "-m":
         sys.argv = arguments[1:]
         sys.modules.pop(arguments[1], None)  # runpy warns of modules that are there already

@@ -51,20 +51,25 @@ os._exit(status)
 
 
 @cache
-def ready_python() -> str:
-    """Its path. It takes `-m MODULE` and `FILE.py`, before which `-P` may stand; for all else it is real Python."""
-    folder = fork_server().client.socket_path.with_name(str(os.getpid()))  # the server may be shared
+def ready_python(*modules: str) -> str:
+    """Its path. It takes `-m MODULE` and `FILE.py`, before which `-P` may stand; for all else it is real Python.
+
+    It has imported `modules` too.
+    """
+    folder = fork_server().client.socket_path.with_name(
+        str(os.getpid()) + "+" * len(modules)
+    )  # the server may be shared
     folder.mkdir()
-    request = StartProcess("node", "tests.program_server:serve", (f"{folder}/socket",), f"{folder}/log")
+    request = StartProcess("node", "tests.program_server:serve", (f"{folder}/socket", *modules), f"{folder}/log")
     fork_server().client.start(request)
     return _caller(folder)
 
 
 @contextmanager
-def starting_at_once() -> Iterator[None]:
+def starting_at_once(*modules: str) -> Iterator[None]:
     """Let programs that the product starts from this process meanwhile be forked."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(sys, "executable", ready_python())
+        patch.setattr(sys, "executable", ready_python(*modules))
         yield
 
 

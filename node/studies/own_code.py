@@ -138,7 +138,8 @@ def _optimiser_factory(optimiser: Any) -> Callable[..., Any]:
         raise SettingsError(f"the optimiser has a scheduler, which would be lost: {_SCHEDULE}")
     _, *parameters = inspect.signature(type(optimiser)).parameters.values()
     changed = [one.name for one in parameters if not is_equal(group.get(one.name, one.default), one.default)]
-    return partial(type(optimiser), **{key: group[key] for key in ("lr", *changed) if key in group})
+    kind: Callable[..., Any] = type(optimiser)
+    return partial(kind, **{key: group[key] for key in ("lr", *changed) if key in group})
 
 
 def _name(function: Any) -> str:

@@ -271,7 +271,7 @@ class _Writer:
             self._define_class(name, value)
             return
         is_own_wrapper = isinstance(value, FunctionType) and not is_installed(value.__globals__.get("__name__", ""))
-        function = value if is_own_wrapper else plain_function(value)
+        function: Any = value if is_own_wrapper else plain_function(value)
         found = lookup.function_definition(function) if function else None
         if not function or not found or (function is not value and not getattr(found.node, "decorator_list", ())):
             raise _no_source(name)
@@ -404,7 +404,7 @@ class _Writer:
             is_own_module = isinstance(value, ModuleType) and not is_installed(value.__name__)
             if not (is_own_module and isinstance(parent, ast.Attribute) and parent.attr in vars(value)):
                 break
-            node, variable, home, value = parent, parent.attr, vars(value), getattr(value, parent.attr)
+            node, variable, home, value = parent, parent.attr, dict(vars(value)), getattr(value, parent.attr)
         has_items = is_data(value) or (isinstance(value, list | dict | set) and len(value) > MAX_TABLE_SIZE)
         name, summary = "", find_summary(use, uses, scope, sizes_only=not is_data(value)) if has_items else None
         if summary is None:

@@ -1,7 +1,9 @@
 """One small task for each kind of predictive model. All data is imbalanced, and north lacks the third class."""
 
 from dataclasses import dataclass
+from importlib import import_module
 from pathlib import Path
+from types import ModuleType
 
 import numpy as np
 
@@ -48,6 +50,7 @@ class Kind:
     recipe: str = ""
     is_numeric: bool = False
     assumes_equal_rates: bool = False
+    maps_one_tensor: bool = True
 
     @property
     def approval(self) -> str:
@@ -77,6 +80,21 @@ KINDS = {
     "own-loss": own("own-loss", "incomes", is_numeric=True),
     "own-loop": own("own-loop", "points"),
 }
+
+WITH_OWN_LOSS = ("one_logit", "multi_label", "numeric_target", "causal_lm", "lightning_module", "vae", "class_weights")
+WITH_HEAD = ("cnn", "data_frame", "string_labels", "lstm", "bert", "lora", "two_inputs", "resnet", "own_optimiser")
+WITH_TREES = ("lstm", "bert", "lora", "two_inputs", "vae")
+"""Their inputs or outputs are not one tensor."""
+
+NOTEBOOKS = {
+    name: Kind("", name, recipe=name, assumes_equal_rates=name in WITH_HEAD, maps_one_tensor=name not in WITH_TREES)
+    for name in (*WITH_HEAD, *WITH_OWN_LOSS)
+}
+KINDS |= NOTEBOOKS
+
+
+def notebook(name: str) -> ModuleType:
+    return import_module(f"tests.e2e.delivered_models.notebooks.{name}")
 
 
 def save_recipes() -> None:

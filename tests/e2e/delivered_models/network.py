@@ -2,25 +2,45 @@
 
 import json
 import shutil
+import tomllib
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from bflnode import studies
 from bflnode.consensus.chain.task import Phase
+from bflnode.fl.loaders.memory import load_memory
 from bflnode.node.api.site_scores import is_scoring
 from bflnode.node.config.settings import change_settings
+from bflnode.node.operations.datasets import open_datasets
+from bflnode.node.privacy.owner.importing import store_dataset
+from bflnode.node.privacy.policy import Policy
 from bflnode.node.queries.reader import connect
 from bflnode.node.testnets.folder import free_ports
-from tests.e2e.delivered_models.kinds import TOPICS, Kind, save_data, save_recipes
-from tests.e2e.task_results.consortium import REQUESTER, SITES, WITNESS, Consortium, wait
+from tests.e2e.delivered_models.kinds import NOTEBOOKS, TOPICS, Kind, notebook, save_data, save_recipes
+from tests.e2e.task_results.consortium import REQUESTER, SITES, WITNESS, Consortium
 from tests.e2e.task_results.kinds import DICTIONARY, TABLE
 from tests.e2e.test_first_year import ask, catch_up, do, home
 from tests.fl.encoders.tiny import tiny_checkpoint
 from tests.node.command_line import read
+from tests.ready_python import ready_python, starting_at_once
+from tests.waiting import DEADLINE_S, eventually
 
 SITE = "north"
 
 TEXT_OPTIONS = f"--encoder tiny/bert --text text --target topic --classes {','.join(TOPICS)}"
+
+TERMS = "reward = 0.001\nparticipants = 3\nmin_participants = 3\nwait_for_all = true\ntimes.training = 1200\n"
+
+LIBRARIES = {
+    "cnn": "onnxscript",
+    "bert": "transformers.models.bert.modeling_bert",
+    "lora": "peft",
+    "causal_lm": "transformers.models.gpt2.modeling_gpt2",
+    "resnet": "timm",
+    "lightning_module": "lightning",
+}
+"""A case starts a dozen recipe processes, so they are forked from one that has made these slow imports."""
 
 BACKED_UP = ("config", "data/privacy", "data/own", "data/recipes")
 """As in docs/how-to/operations.md."""
@@ -29,10 +49,13 @@ BACKED_UP = ("config", "data/privacy", "data/own", "data/recipes")
 class Network(Consortium):
     """`site` is the home that has north's models, and `first_scores` are its scores before any event."""
 
+    patience_s = DEADLINE_S
+
     def __init__(self, kinds: Mapping[str, Kind]) -> None:
         super().__init__()
         self.validator, self.kinds, self.site = REQUESTER, kinds, SITE
         self.event, self.first_scores = "undisturbed", {}
+        self._libraries = ["bflnode.fl.train.own_trial", *(LIBRARIES[name] for name in kinds if name in LIBRARIES)]
 
     def found(self) -> None:
         members = (REQUESTER, *SITES)
@@ -64,6 +87,11 @@ class Network(Consortium):
             "tickets": f"{site}-tickets.csv {TEXT_OPTIONS}",
             "incomes": f"folder:{site}-incomes",
         }
+        for name in sorted(NOTEBOOKS.keys() & self.kinds.keys()):  # stored as `start_testnet` does
+            store, context, _ = open_datasets(home(site))
+            samples = load_memory(notebook(name).data(1 + SITES.index(site)))
+            policy = Policy(privacy="optional")
+            store_dataset(store, context, name, samples, policy=policy, chosen=["privacy"], ask=lambda _: False)
         for name in sorted(sources.keys() & {kind.dataset for kind in self.kinds.values()}):
             do(site, f"data add {name} {sources[name]} --privacy optional --disjoint")
 
@@ -73,11 +101,10 @@ class Network(Consortium):
             return
         kind, self.first_scores[name] = self.kinds[name], None
         self.recover()
+        task = self._publish_notebook(name) if name in NOTEBOOKS else self._publish_file(name)
         for site in SITES if kind.recipe else ():
-            do(site, f"recipe add {kind.recipe} --data {kind.dataset}")
-        waiting = "participants = 3\nmin_participants = 3\nwait_for_all = true\ntimes.training = 600\n"
-        Path("task.toml").write_text(f'name = "{name}"\nreward = 0.001\n{waiting}{kind.settings}\n')
-        task = ask(REQUESTER, "task publish task.toml --yes")["id"]
+            python = f"--python {ready_python(*self._libraries)}" if name in NOTEBOOKS else ""
+            do(site, f"recipe add {kind.recipe} --data {kind.dataset} {python}")
         self.set_trap(SITE, 2, Phase.COMMIT)
         for site in SITES:
             self._approve(site, task, kind)
@@ -89,17 +116,33 @@ class Network(Consortium):
         assert self.wait_for_end(task)["status"] == "done"
         self.first_scores[name] = self.models(name)["scores"]
 
+    def _publish_file(self, name: str) -> str:
+        Path("task.toml").write_text(f'name = "{name}"\n{TERMS}{self.kinds[name].settings}\n')
+        return ask(REQUESTER, "task publish task.toml --yes")["id"]
+
+    def _publish_notebook(self, name: str) -> str:
+        """A site publishes it, because the trial needs data."""
+        lines, settings = [], {**tomllib.loads(TERMS), "rounds": 2, "learning_rate": 0.02, **notebook(name).TRAIN}
+        with starting_at_once(*self._libraries):
+            task = studies.connect(WITNESS, report=lines.append).train(name=name, data=name, **settings)
+        assert not [line for line in lines if "not compared" in line]
+        shutil.copytree(task.code, name)
+        catch_up(REQUESTER, WITNESS)
+        return task.id
+
     def _approve(self, site: str, task: str, kind: Kind) -> None:
         catch_up(site, REQUESTER)
         with connect(site) as node:
             needed = ("schema", "manifest")
-            wait("the files", lambda: all(one["is_stored"] for one in node.models(task=task) if one["kind"] in needed))
+            eventually(
+                "the files", lambda: all(one["is_stored"] for one in node.models(task=task) if one["kind"] in needed)
+            )
         do(site, f"task approve {task} {kind.approval}")
 
     def models(self, task: str) -> Any:
         """North's final scores, as `model list` reports them."""
         with connect(self.site) as node:
-            wait(f"{task} is scored", lambda: not is_scoring(node.model(task=task)["site"]))
+            eventually(f"{task} is scored", lambda: not is_scoring(node.model(task=task)["site"]))
         return ask(self.site, f"model list --scores --task {task}")
 
     def undergo(self, event: str) -> None:

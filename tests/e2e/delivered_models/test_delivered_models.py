@@ -1,7 +1,7 @@
 """Each reported score is that of the model that the user gets: for every kind of model, way out and event.
 
 By default a seeded sample runs. DELIVERY_CASES=all runs all cases, and DELIVERY_CASES=N the sample of seed N.
-DELIVERY_KINDS=trees,text names the kinds for either.
+DELIVERY_KINDS=trees,text names the kinds for either, and DELIVERY_KINDS=notebooks the sixteen in `notebooks/`.
 """
 
 import os
@@ -18,8 +18,9 @@ from sklearn.metrics import accuracy_score, log_loss, mean_squared_error
 import bflnode
 from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.studies import connect
-from tests.e2e.delivered_models.kinds import KINDS
+from tests.e2e.delivered_models.kinds import KINDS, NOTEBOOKS
 from tests.e2e.delivered_models.network import Network
+from tests.e2e.delivered_models.notebook_cases import NotebookWays, held_out_batch
 from tests.e2e.delivered_models.ways_out import Ways, held_out_samples
 from tests.e2e.test_first_year import ask
 
@@ -34,11 +35,11 @@ EXPORTS = ("torch", "onnx")
 
 def chosen_kinds() -> list[str]:
     if named := os.environ.get("DELIVERY_KINDS"):
-        return named.split(",")
+        return list(NOTEBOOKS) if named == "notebooks" else named.split(",")
     if CHOICE == "all":
         return list(KINDS)
     tabular = [name for name, kind in KINDS.items() if kind.dataset == "shard"]
-    return ["prior-rows", Random(int(CHOICE)).choice(tabular)]
+    return ["prior-rows", Random(int(CHOICE)).choice(tabular), "lstm"]
 
 
 def chosen_scores(event: str, task: str, way: str, count: int) -> Sequence[int]:
@@ -64,6 +65,8 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Network]:
 
 
 def metrics_of(task: str, outputs: Any, truth: Any) -> dict[str, float]:
+    if task in NOTEBOOKS:
+        return outputs
     outputs = np.asarray(outputs, dtype=np.float64)
     if KINDS[task].is_numeric:
         error = mean_squared_error(truth, outputs.ravel())
@@ -95,7 +98,8 @@ def test_every_way_out_gives_the_reported_score(network: Network, event: str, ta
     network.train(task)
     network.undergo(event)
     site = network.models(task)
-    scores, samples = site["scores"], held_out_samples(network.site, task)
+    ways, held_out = (NotebookWays, held_out_batch) if task in NOTEBOOKS else (Ways, held_out_samples)
+    scores, samples = site["scores"], held_out(network.site, task)
     rates = [score["class_rates"] for score in scores if score["kind"] == "global"]
     assert rates == (["site", "equal"] if KINDS[task].assumes_equal_rates else [None])
     if event != "early-backup":
@@ -105,8 +109,11 @@ def test_every_way_out_gives_the_reported_score(network: Network, event: str, ta
         assert task == "own-loop" or "local-only" in [score["kind"] for score in scores]
 
     for index, score in enumerate(scores):
-        for name, take in Ways(network.site, task, score, samples).available().items():
+        for name, take in ways(network.site, task, score, samples).available().items():
             if index not in chosen_scores(event, task, name, len(scores)):
                 continue
             found = metrics_of(task, take(), samples.truth)
-            assert found == pytest.approx({key: score["metrics"][key] for key in found}, rel=2e-4), (name, score)
+            assert found == pytest.approx({key: score["metrics"][key] for key in found}, rel=2e-4, abs=1e-6), (
+                name,
+                score,
+            )

@@ -20,7 +20,7 @@ from bflnode.datasets import load_shard
 from bflnode.node.operations.local_models import own_data
 from bflnode.node.queries.reader import connect
 from bflnode.studies import connect as connect_notebook
-from tests.e2e.delivered_models.kinds import KINDS, TOPICS
+from tests.e2e.delivered_models.kinds import KINDS, NOTEBOOKS, TOPICS
 from tests.e2e.delivered_models.network import SITE
 from tests.e2e.test_first_year import ask, home
 from tests.node.command_line import run
@@ -105,7 +105,9 @@ class Ways:
 
     def from_home(self) -> Any:
         rates = "equal" if self.rates == "equal" else None
-        return self._apply(bflnode.load_model(self.site, task=self.task, which=self.model, class_rates=rates))
+        code = self.task if self.task in NOTEBOOKS else None  # which is approved for another interpreter
+        model = bflnode.load_model(self.site, task=self.task, which=self.model, class_rates=rates, recipe=code)
+        return self._apply(model)
 
     def notebook(self) -> Any:
         rates = "equal" if self.rates == "equal" else None

@@ -52,11 +52,13 @@ def main(arguments: Sequence[str]) -> int:
     return daemon.main(arguments)
 
 
-def wait(what: str, find: Callable[[], Any]) -> Any:
-    return eventually(what, find, PATIENCE_S, interval_s=0.2)
+def wait(what: str, find: Callable[[], Any], patience_s: float = PATIENCE_S) -> Any:
+    return eventually(what, find, patience_s, interval_s=0.2)
 
 
 class Consortium:
+    patience_s = PATIENCE_S
+
     def __init__(self) -> None:
         self.validator, self.spare = "hub", "spare"
         self.nodes: dict[str, Forked] = {}
@@ -99,25 +101,25 @@ class Consortium:
         for name in names:
             home(name).address_file.unlink(missing_ok=True)
             self.nodes[name] = fork_node(fork_server().client, home(name), f"{__name__}:main")
-        wait(f"{names} run", lambda: all(home(name).address_file.exists() for name in names))
+        wait(f"{names} run", lambda: all(home(name).address_file.exists() for name in names), self.patience_s)
 
     def stop(self, *names: str) -> None:
         for name in names:
             if running_pid(home(name).root):
                 os.kill(self.nodes[name].process_id, signal.SIGTERM)
         for name in names:
-            self.nodes.pop(name).wait(PATIENCE_S)
+            self.nodes.pop(name).wait(self.patience_s)
 
     def set_trap(self, name: str, number: int, phase: Phase) -> None:
         Path(name, "trap").write_text(json.dumps([number, phase]))
 
     def wait_for_death(self, name: str) -> None:
-        assert self.nodes[name].wait(PATIENCE_S) == -signal.SIGKILL
+        assert self.nodes[name].wait(self.patience_s) == -signal.SIGKILL
         del self.nodes[name]
 
     def wait_for_task(self, task: str, holds: Callable[[Any], bool]) -> Any:
         with connect(WITNESS) as node:
-            return wait(f"task {task} goes on", lambda: holds(found := node.task(task)) and found)
+            return wait(f"task {task} goes on", lambda: holds(found := node.task(task)) and found, self.patience_s)
 
     def wait_for_end(self, task: str) -> Any:
         found = self.wait_for_task(task, lambda found: found["status"] in ("done", "cancelled"))
@@ -134,7 +136,7 @@ class Consortium:
         catch_up(REQUESTER, WITNESS)
         last = ask(REQUESTER, "task list")[-1]
         if last["status"] not in ("done", "cancelled"):
-            do(REQUESTER, f"task cancel {last['id']}")
+            do(WITNESS if last["requester"] == account(WITNESS) else REQUESTER, f"task cancel {last['id']}")
             self.wait_for_end(last["id"])
 
     def replace_validator(self, task: str) -> None:

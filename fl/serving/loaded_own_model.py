@@ -38,6 +38,7 @@ class LoadedOwnModel(LoadedModel):
         self.classifier = cast(Any, self.classifier).model
         self.input_shape = cast(Any, spec.input_shape)
         self._spec, self._form = spec, network.hooks.form
+        self._has_loss = network.hooks.loss is not None
 
     def __call__(self, inputs: Any = None, *more: Any, **named: Any) -> Any:
         """Also with named arguments alone, as in `model(**batch)`."""
@@ -66,16 +67,22 @@ class LoadedOwnModel(LoadedModel):
         return self._adjusted(logits_of(outputs)) if self._spec.classes else outputs
 
     def predict(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> torch.Tensor:
-        """Each sample's index into `class_names`; without classes, the outputs. Several inputs are a tuple or dict."""
+        """`predict_classes`; but the outputs if the recipe defines `loss` or has no classes, and no rule is given."""
+        if threshold is not None or positive or (self.class_names and not self._has_loss):
+            return self.predict_classes(inputs, threshold=threshold, positive=positive)
+        with torch.no_grad():
+            return self.forward(inputs)
+
+    def predict_classes(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> torch.Tensor:
+        """Each sample's index into `class_names`, whatever the loss. Several inputs are a tuple or a dict."""
         if self._spec.classes:
             return super().predict(inputs, threshold=threshold, positive=positive)
-        if not self.class_names and (threshold is not None or positive):
-            raise ValueError("this model with its own loss has no classes: leave out `threshold` and `positive`")
-        with torch.no_grad():
-            outputs = self.forward(inputs)
         if not self.class_names:
-            return outputs
-        scores = scores_in(outputs)
+            raise ValueError(
+                "this model with its own loss has no classes: call `predict`, and leave out `threshold` and `positive`"
+            )
+        with torch.no_grad():
+            scores = scores_in(self.forward(inputs))
         if scores is None or max(2, scores[0].numel()) != len(self.class_names):
             raise ValueError("the model's forward does not return its class scores: call `classifier` yourself")
         logits = as_logits(scores, are_probabilities=self._spec.has_probabilities)

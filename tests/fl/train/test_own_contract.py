@@ -145,7 +145,10 @@ def test_a_classifier_has_accuracy_and_named_predictions_with_any_loss(tmp_path,
     task = Task(tmp_path, build, data, CLASSES=["no", "yes"], **hooks)
     assert task.train()["accuracy"] == task.report["post"]["metrics"]["accuracy"] == 1
     assert task.delivered().class_names == ("no", "yes")
-    assert task.delivered().predict(inputs).tolist() == Y.tolist()
+    model = task.delivered()
+    assert model.predict_classes(inputs).tolist() == Y.tolist()
+    as_released = model(inputs) if "loss" in hooks else Y
+    torch.testing.assert_close(model.predict(inputs), as_released)
     sent = bundled({"model": task.weights, "samples": {"inputs": (IMAGES if inputs is IMAGES else X).numpy()}})
     if isinstance(inputs, tuple):
         with pytest.raises(Failure, match="whose input is one tensor"):
@@ -339,7 +342,7 @@ def test_a_site_that_lacks_a_class_numbers_its_labels_as_the_task_does(tmp_path)
     task = Task(site("ant", "bee", "cat"), partial(mlp, 3), loss=nn.CrossEntropyLoss())
     task.path = site("bee", "cat")
     task.train()
-    assert task.delivered().predict(X).tolist() == (Y + 1).tolist()
+    assert task.delivered().predict_classes(X).tolist() == (Y + 1).tolist()
     task.path = site("cat", "dog")
     with pytest.raises(Failure, match="has the class 'dog'"):
         task.train()

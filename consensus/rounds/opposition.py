@@ -11,7 +11,7 @@ from statistics import median_high, median_low
 
 import numpy as np
 
-from bflnode.consensus.chain.screen_records import COSINE_SCALE, SiteContext
+from bflnode.consensus.chain.screen_records import COSINE_SCALE, ScreenedUpdate, SiteContext
 
 MIN_COMPARED = 3
 """Two other updates are the fewest that can agree with each other."""
@@ -54,10 +54,9 @@ def is_learning(sketches: Sequence[bytes]) -> bool:
     return sum(pairs) >= LEARNING * len(pairs)
 
 
-def opposed(
-    sites: Sequence[SiteContext], sketches: Sequence[bytes], agreements: Sequence[int], updates: int
-) -> list[bool]:
+def opposed(sites: Sequence[SiteContext], tested: Sequence[ScreenedUpdate], updates: int) -> list[bool]:
     """Whether each tested update is opposed. `updates` also counts the round's updates that are not tested."""
+    sketches, agreements = [one.sketch for one in tested], [one.agreement for one in tested]
     turns = [_turn(site, sketch) for site, sketch in zip(sites, sketches, strict=True)]
     continuing = [_continues(site, turn) for site, turn in zip(sites, turns, strict=True)]
     if len(sites) < MIN_COMPARED:
@@ -66,7 +65,8 @@ def opposed(
     for index, (site, turn, row) in enumerate(zip(sites, turns, cosines(sketches), strict=True)):
         others = [other for other in range(len(sites)) if other != index]
         alignment = median_high(row[other] for other in others)
-        if alignment >= (REALIGNED if site.is_opposed and site.accepted_rounds else ALIGNED):
+        is_aligned = alignment >= (REALIGNED if site.is_opposed and site.accepted_rounds else ALIGNED)
+        if is_aligned or _is_ordinary(tested[index], [tested[other] for other in others]):
             continuing[index] = False
             continue
         others_agree = median_low(agreements[other] for other in others) >= AGREEING
@@ -77,6 +77,12 @@ def opposed(
     if 3 * sum(beginning) >= updates:  # so many are a group with other data, which clustering serves
         return continuing
     return [begins or continues for begins, continues in zip(beginning, continuing, strict=True)]
+
+
+def _is_ordinary(update: ScreenedUpdate, others: Sequence[ScreenedUpdate]) -> bool:
+    """Whether an update has a usual norm and agreement. Under label skew, honest updates are close to orthogonal."""
+    agrees = update.agreement > 0 and 3 * update.agreement >= median_low(other.agreement for other in others)
+    return agrees and update.norm <= 2 * median_high(other.norm for other in others)
 
 
 def _turn(site: SiteContext, sketch: bytes) -> int:

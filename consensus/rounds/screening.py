@@ -130,8 +130,7 @@ def _tested(context: ScreenContext, updates: Iterable[ScreenedUpdate]) -> dict[i
 def _test_opposition(context: ScreenContext, updates: list[ScreenedUpdate]) -> list[ScreenedUpdate]:
     tested = _tested(context, updates)
     sites = [site for site in context.sites if site.position in tested]
-    sketches, agreements = [one.sketch for one in tested.values()], [one.agreement for one in tested.values()]
-    found = set(compress(tested, opposed(sites, sketches, agreements, len(updates))))
+    found = set(compress(tested, opposed(sites, list(tested.values()), len(updates))))
     return [replace(one, is_opposed=True, disagrees=True) if one.position in found else one for one in updates]
 
 

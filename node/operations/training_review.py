@@ -32,13 +32,15 @@ def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
     if draft.settings is not None and (warning := lost_steps_warning(draft.settings, rules)):
         yield warning
     profile = profile_of(draft.body)
-    if profile.defines_inputs or not variances(draft.model.roles.statistics):
+    if not profile.trains_locally or not variances(draft.model.roles.statistics):
         return
     if not rules.screens_mistakes and draft.body.specification.combination is Combination.MEAN:
         yield (
             "Warning: before edition 7, BatchNorm statistics are averaged, so one site with inputs on another scale "
             "can ruin the task's model unnoticed. Agree on the scale, or see `bflnode chain upgrade status`."
         )
+    if profile.defines_inputs:
+        return
     remedy = "If a BatchNorm layer sees raw values, such as incomes, divide them by a constant first."
     if profile.colluders is not None:
         yield f"Secure aggregation cannot sum the variance of a standard deviation above about 8,000. {remedy}"

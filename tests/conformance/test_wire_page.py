@@ -97,7 +97,7 @@ def _items(text: str) -> int:
     depth, commas, array = 0, 0, _array(text)
     for character in array:
         depth += (character in "[(") - (character in "])")
-        commas += character == "," and depth == 1
+        commas += character in ",;" and depth == 1
     return commas + 1 if array[1:-1].strip() else 0
 
 

@@ -57,6 +57,7 @@ HISTORIES = {
     "a late flip, corrected": ([LEARNING] * 2 + [FLIPPED] * 2 + [LEARNING], "..OO."),
     "a flip while no sites agree": ([np.eye(4)] * 2 + [np.diag([-1, 1, 1, 1])] * 2, "..OO"),
     "convergence": ([LEARNING] * 2 + [CONVERGED] * 4, "......"),
+    "a skewed site overshoots": ([np.eye(4)] * 2 + [np.hstack([np.diag([-1, 1, 1, 1]), np.full((4, 1), 0.2)])], "..."),
     "all overshoot": ([np.eye(4)] * 2 + [-np.eye(4)], "..."),
 }
 

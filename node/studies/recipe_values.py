@@ -22,8 +22,6 @@ from pathlib import Path, PurePath
 from types import ModuleType, SimpleNamespace
 from typing import Any, Protocol
 
-import numpy as np
-
 from .errors import SettingsError
 from .source_lookup import is_installed, library_path
 
@@ -152,10 +150,10 @@ class ValueWriter:
         return text
 
     def _numeric(self, value: Any) -> str:
-        if isinstance(value, np.number | np.bool_ | np.str_):
+        if is_a(value, "numpy.number", "numpy.bool_", "numpy.str_"):
             return self.call(type(value), [value.item()])
-        if isinstance(value, np.dtype):
-            return self.call(np.dtype, [str(value)])
+        if is_a(value, "numpy.dtype"):
+            return self.call(sys.modules["numpy"].dtype, [str(value)])
         if is_a(value, "torch.dtype", "torch.memory_format"):
             return self._names.reference(sys.modules["torch"]) + str(value).removeprefix("torch")
         if is_a(value, "torch.device"):
@@ -176,8 +174,8 @@ class ValueWriter:
         self._limit(self._count, MAX_VALUES)
         self.has_data = True
         items = ValueWriter(self._names, is_unlimited=True).text(value.tolist())
-        if isinstance(value, np.ndarray):
-            return f"{self._names.reference(np)}.array({items}, dtype={str(value.dtype)!r})"
+        if is_a(value, "numpy.ndarray"):
+            return f"{self._names.reference(sys.modules['numpy'])}.array({items}, dtype={str(value.dtype)!r})"
         return f"{self._names.reference(sys.modules['torch'])}.tensor({items}, dtype={self.text(value.dtype)})"
 
     def _object(self, value: Any) -> str:
@@ -295,7 +293,7 @@ def is_equal(first: Any, second: Any, depth: int = 0) -> bool:
         return first.keys() == second.keys() and all(is_equal(first[key], second[key], depth + 1) for key in first)
     if isinstance(first, list | tuple):
         return len(first) == len(second) and all(map(partial(is_equal, depth=depth + 1), first, second))
-    if isinstance(first, (*_SCALARS, set, frozenset, PurePath, np.generic)):
+    if isinstance(first, (*_SCALARS, set, frozenset, PurePath)) or is_a(first, "numpy.generic"):
         return bool(first == second)
     return (state := _state(first)) is not None and is_equal(state, _state(second), depth + 1)
 

@@ -10,6 +10,7 @@ from typing import Any
 from bflnode import studies
 from bflnode.consensus.chain.task import Phase
 from bflnode.fl.loaders.memory import load_memory
+from bflnode.fl.tables.loading import TableOptions
 from bflnode.node.api.site_scores import is_scoring
 from bflnode.node.config.settings import change_settings
 from bflnode.node.operations.datasets import open_datasets
@@ -17,6 +18,7 @@ from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.policy import Policy
 from bflnode.node.queries.reader import connect
 from bflnode.node.testnets.folder import free_ports
+from bflnode.node.testnets.site_data import read_sites
 from tests.e2e.delivered_models.kinds import NOTEBOOKS, TOPICS, Kind, notebook, save_data, save_recipes
 from tests.e2e.task_results.consortium import REQUESTER, SITES, WITNESS, Consortium
 from tests.e2e.task_results.kinds import DICTIONARY, TABLE
@@ -89,7 +91,9 @@ class Network(Consortium):
         }
         for name in sorted(NOTEBOOKS.keys() & self.kinds.keys()):  # stored as `start_testnet` does
             store, context, _ = open_datasets(home(site))
-            samples = load_memory(notebook(name).data(1 + SITES.index(site)))
+            data = {one: notebook(name).data(seed) for seed, one in enumerate(SITES, 1)}
+            # Approval for a classifier head needs the task's class names; otherwise north numbers its own classes.
+            samples = read_sites(data, TableOptions(), 0)[site] if name == "string_labels" else load_memory(data[site])
             policy = Policy(privacy="optional")
             store_dataset(store, context, name, samples, policy=policy, chosen=["privacy"], ask=lambda _: False)
         for name in sorted(sources.keys() & {kind.dataset for kind in self.kinds.values()}):

@@ -52,6 +52,13 @@ PORT_ATTEMPTS = 100
 """Random places to try before saying that no ports are free."""
 
 
+class _DefaultClusters(int):
+    """Tells the released default of `TestnetOptions.clusters` from the same number as a caller's choice."""
+
+
+_DEFAULT_CLUSTERS = _DefaultClusters(STANDARD_TASK.clusters)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TestnetOptions:
     """What a testnet shall be. The defaults: five nodes, BFLN's settings but for the rule, digits.
@@ -103,7 +110,7 @@ class TestnetOptions:
     dataset: str = "digits"
     dataset_path: str = ""
     alpha: float = 0.5
-    clusters: int = STANDARD_TASK.clusters
+    clusters: int = _DEFAULT_CLUSTERS
     architecture: str = ""
     initial: str = ""
     samples: int = 0
@@ -147,6 +154,11 @@ class TestnetOptions:
     def nodes(self) -> int:
         """The number of nodes at the start; all of them train."""
         return self.validators + self.clients
+
+    @property
+    def fixes_clusters(self) -> bool:
+        """Whether `clusters` was given, so that the data does not choose their number."""
+        return not isinstance(self.clusters, _DefaultClusters)
 
     @property
     def clients_min(self) -> int:

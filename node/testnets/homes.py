@@ -437,6 +437,8 @@ def _make_genesis(
     validators = sorted(home.load_account() for home in homes[: options.validators])
     requester = min(homes[: max(1, len(homes) - options.faulty)], key=Home.load_account)
     settings, key = data.settings, Hash(secrets.token_bytes(32))
+    if options.fixes_clusters:
+        settings = settings.with_adaptive_clusters(is_supported=False)
     validation = data.validation
     if settings.pay == "shapley":
         validation = seal(validation, key)

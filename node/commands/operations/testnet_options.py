@@ -359,8 +359,7 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
     from_file = _read_task(Path(given.pop("task")), typed, has_sites) if "task" in given else {}
     given |= {key: typed[key] for key in ("encoder", "recipe") if key in typed}
     has_head_rounds = "encoder" in given and "rounds" in flags  # they select DP-SGD even if they equal the default
-    fixes_clusters = flags.get("clusters") == TestnetOptions().clusters  # in its field, this value means "not chosen"
-    if has_sites or from_file or assigned or flags.keys() & SETTING_FLAGS or has_head_rounds or fixes_clusters:
+    if has_sites or from_file or assigned or flags.keys() & SETTING_FLAGS or has_head_rounds:
         options = TestnetOptions(**given, agreed=nest(from_file | typed))
     else:
         options = TestnetOptions(**given, **option_fields(flags))

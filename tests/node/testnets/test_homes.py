@@ -113,6 +113,13 @@ def test_sets_of_samples_are_made_for_rules_that_use_them_and_for_nodes_of_the_f
     assert blobs.has(specification.validation_set) == has_validation
 
 
+@pytest.mark.parametrize(("changes", "expected"), [({}, (8, True)), ({"clusters": 2}, (2, False))])
+def test_two_clusters_are_fixed_only_if_they_were_asked_for(tmp_path, changes, expected):
+    (task,) = make_testnet(tmp_path / "net", replace(OPTIONS, **changes)).homes[0].load_genesis().tasks
+
+    assert (task.specification.clusters, task.terms.adapts_clusters) == expected
+
+
 def test_the_task_is_what_was_asked_for(tmp_path: Path) -> None:
     options = replace(
         OPTIONS,

@@ -50,8 +50,7 @@ def test_a_partition_that_changes_every_round_is_no_evidence():
 
 
 def test_sizes_form_no_groups():
-    precision = np.array([70, 70, 70, 99, 99, 99])
-    matrix, sites = np.outer(precision, precision), Sites()
+    matrix, sites = np.kron([[6000, 6200], [6200, 9500]], np.ones((3, 3), int)), Sites()
     np.fill_diagonal(matrix, 10_000)
     assert {sites.observe(range(6), matrix) for _ in range(5)} == {(0,) * 6}
 

@@ -131,7 +131,7 @@ def federate(base_folder: Path) -> dict[str, float]:
             sys.exit("the example has failed, or ended before the node was killed")
         results = {site: connect(site).training(0).wait(DEADLINE_S) for site in SITES}
         print(results["north"].clusters(), *(one.accuracy() for one in results.values()), sep="\n")
-        print(f"CPU time until here, without the killed workers: {cpu_s(os.getpid()) + sum(os.times()[2:4]):.0f} s")
+        print(f"CPU time so far, without ended sandboxes: {cpu_s(os.getpid()) + sum(os.times()[2:4]):.0f} s")
         return {site: one.accuracy().records[0]["global_equal"] for site, one in results.items()}
 
 

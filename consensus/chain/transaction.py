@@ -87,6 +87,8 @@ class Kind(IntEnum):
     TASK_ABSTAIN = 25
     REPORT_REVEAL = 26
     SCREENED_AGGREGATE = 27
+    CHECKED_REVEAL = 28
+    SKETCHED_AGGREGATE = 29
 
 
 class Fault(IntEnum):
@@ -384,12 +386,18 @@ class Reveal(Record):
 
 @dataclass(frozen=True, slots=True)
 class ReportReveal(Reveal):
-    """A REVEAL with a report for model selection, one of the label check, or both."""
+    """A REVEAL with a report for model selection."""
 
     report: ReportBytes
     """The site's metric of the round's scored model, masked if its update is; see `consensus.rounds.selection`."""
-    label_report: Annotated[int, Between(0, 255)] = 0
-    """The site's result of the label check, or 0; see `consensus.rounds.label_check`."""
+
+
+@dataclass(frozen=True, slots=True)
+class CheckedReveal(ReportReveal):
+    """A REVEAL with a report of the label check. Its `report` may be empty."""
+
+    label_report: Annotated[int, Between(1, 255)]
+    """The site's result of the label check; see `consensus.rounds.label_check`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -429,9 +437,15 @@ class ScreenedAggregate(AggregateBody):
 
     norms: Annotated[tuple[Norm, ...], AtMost(MAX_CLIENTS)]
     agreements: Annotated[tuple[Agreement, ...], AtMost(MAX_CLIENTS)]
-    variance_exponents: Annotated[tuple[VarianceExponent, ...], AtMost(MAX_CLIENTS)] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class SketchedAggregate(ScreenedAggregate):
+    """A SCREENED_AGGREGATE with the measurements that find ordinary mistakes."""
+
+    variance_exponents: Annotated[tuple[VarianceExponent, ...], AtMost(MAX_CLIENTS)]
     """Empty if all are 0, or if the round does not take the median of BatchNorm statistics."""
-    sketches: Annotated[tuple[Sketch, ...], AtMost(MAX_CLIENTS)] = ()
+    sketches: Annotated[tuple[Sketch, ...], AtMost(MAX_CLIENTS)]
     """Empty unless the task screens for mistakes."""
 
 
@@ -501,6 +515,8 @@ BODIES: dict[Kind, type[Body]] = {
     Kind.TASK_ABSTAIN: TaskAbstain,
     Kind.REPORT_REVEAL: ReportReveal,
     Kind.SCREENED_AGGREGATE: ScreenedAggregate,
+    Kind.CHECKED_REVEAL: CheckedReveal,
+    Kind.SKETCHED_AGGREGATE: SketchedAggregate,
 }
 KINDS = {body: kind for kind, body in BODIES.items()}
 ROUND_KINDS = frozenset(
@@ -515,6 +531,8 @@ ROUND_KINDS = frozenset(
         Kind.SUM_AGGREGATE,
         Kind.REPORT_REVEAL,
         Kind.SCREENED_AGGREGATE,
+        Kind.CHECKED_REVEAL,
+        Kind.SKETCHED_AGGREGATE,
     }
 )
 """Kinds that belong to a learning round."""
@@ -634,10 +652,24 @@ def sign_transaction(
 
 
 def reveal_body(slot: Slot, model: BlobId, size: int, salt: Hash, report: bytes, *, label_report: int = 0) -> Reveal:
-    """A REPORT_REVEAL, or a REVEAL if there is nothing to report."""
-    if report or label_report:
-        return ReportReveal(slot, model, size, salt, report, label_report)
-    return Reveal(slot, model, size, salt)
+    """The shortest kind of REVEAL that holds these reports."""
+    if label_report:
+        return CheckedReveal(slot, model, size, salt, report, label_report)
+    return ReportReveal(slot, model, size, salt, report) if report else Reveal(slot, model, size, salt)
+
+
+def screened_body(
+    body: AggregateBody,
+    norms: tuple[int, ...],
+    agreements: tuple[int, ...],
+    variance_exponents: tuple[int, ...] = (),
+    sketches: tuple[bytes, ...] = (),
+) -> ScreenedAggregate:
+    """The shortest kind of AGGREGATE that holds these measurements."""
+    common = body.slot, body.triangle, body.outputs, body.opening, norms, agreements
+    if variance_exponents or sketches:
+        return SketchedAggregate(*common, variance_exponents, sketches)
+    return ScreenedAggregate(*common)
 
 
 def model_commitment(

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from statistics import median_low
 
 from bflnode.consensus.chain.task import LearningRound, Revealed
-from bflnode.consensus.chain.transaction import ReportReveal, Reveal
+from bflnode.consensus.chain.transaction import CheckedReveal, Reveal
 from bflnode.consensus.codec.rejection import Reason, Rejection
 
 NO_REPORT = 0
@@ -50,7 +50,7 @@ def takes_label_reports(current: LearningRound | None) -> bool:
 
 def checked_label_report(current: LearningRound, body: Reveal) -> int:
     """The label report of a REVEAL, or `NO_REPORT`; raises the `Rejection` UNSUPPORTED."""
-    if not isinstance(body, ReportReveal) or body.label_report == NO_REPORT:
+    if not isinstance(body, CheckedReveal):
         return NO_REPORT
     if not takes_label_reports(current):
         raise Rejection(Reason.UNSUPPORTED, fault="the round does not check labels")

@@ -33,6 +33,7 @@ from bflnode.consensus.chain.transaction import (
     AggregateBody,
     Attest,
     Available,
+    CheckedReveal,
     Commit,
     MaskedCommit,
     Probe,
@@ -40,6 +41,7 @@ from bflnode.consensus.chain.transaction import (
     Reveal,
     RoundBody,
     ScreenedAggregate,
+    SketchedAggregate,
     Slot,
     SumAggregate,
     Transaction,
@@ -120,8 +122,8 @@ def apply(work: Workspace, transaction: Transaction, body: RoundBody) -> None:
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
     if isinstance(body, ReportReveal) and not work.rules.has_selection:
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
-    if isinstance(body, ReportReveal) and body.label_report and not work.rules.screens_mistakes:
-        raise Rejection(Reason.UNSUPPORTED, field="label_report", advice="see `bflnode chain upgrade`")
+    if isinstance(body, (CheckedReveal, SketchedAggregate)) and not work.rules.screens_mistakes:
+        raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
     if isinstance(body, ScreenedAggregate) and not work.rules.screens_updates:
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
     match body:

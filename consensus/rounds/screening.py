@@ -22,7 +22,7 @@ from bflnode.consensus.chain.screen_records import (
 from bflnode.consensus.chain.specification import Combination, Rule
 from bflnode.consensus.chain.task import MOST_MEDIAN_SAMPLES, Exclusion, LearningRound, Participant, SettledRound, Task
 from bflnode.consensus.chain.terms import NO_BLOB, Screen, checks_labels, has_own_loop, screen_of
-from bflnode.consensus.chain.transaction import AggregateBody, ScreenedAggregate
+from bflnode.consensus.chain.transaction import AggregateBody, ScreenedAggregate, SketchedAggregate
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.store.tree import StateReader
@@ -220,6 +220,8 @@ def claimed_verdicts(current: LearningRound, body: AggregateBody) -> tuple[Scree
     expected = len(context.sites)
     if not len(body.norms) == len(body.agreements) == expected:
         raise Rejection(Reason.WRONG_SIZE, norms=len(body.norms), agreements=len(body.agreements), expected=expected)
+    if not isinstance(body, SketchedAggregate):
+        return judge(context, body.norms, body.agreements)
     exponents, sketches = body.variance_exponents, body.sketches
     if (exponents and not context.uses_median_statistics) or (sketches and not context.uses_sketches):
         raise Rejection(Reason.UNSUPPORTED, fault="this round does not use these measurements")

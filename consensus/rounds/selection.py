@@ -12,7 +12,7 @@ from bflnode.consensus.chain.selection_terms import MILLIONTHS, REPORT_BYTES, Me
 from bflnode.consensus.chain.specification import Combination
 from bflnode.consensus.chain.task import LearningRound, Task
 from bflnode.consensus.chain.terms import NO_BLOB, is_masked, scores_initial_model, scores_received_models, selection_of
-from bflnode.consensus.chain.transaction import ReportReveal, Reveal
+from bflnode.consensus.chain.transaction import CheckedReveal, ReportReveal, Reveal
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import MAX_INTEGER, BlobId
@@ -49,7 +49,7 @@ def checked_report(current: LearningRound, body: Reveal) -> bytes:
     Raises:
         Rejection: UNSUPPORTED (the round scores no model), WRONG_SIZE.
     """
-    if not isinstance(body, ReportReveal) or (body.label_report and not body.report):
+    if not isinstance(body, ReportReveal) or (isinstance(body, CheckedReveal) and not body.report):
         return b""
     if current.scored == NO_BLOB:
         raise Rejection(Reason.UNSUPPORTED, fault="the round scores no model")

@@ -42,7 +42,7 @@ class Measurements(NamedTuple):
 
 
 class FullMeasurements(NamedTuple):
-    """`Measurements`, followed by the further fields of a SCREENED_AGGREGATE."""
+    """`Measurements`, followed by the further fields of a SKETCHED_AGGREGATE."""
 
     norms: tuple[int, ...]
     agreements: tuple[int, ...]

@@ -43,7 +43,6 @@ from bflnode.consensus.chain.transaction import (
     Fault,
     Probe,
     ProbeOpening,
-    ScreenedAggregate,
     Slot,
     TaskJudge,
     TaskLeave,
@@ -54,6 +53,7 @@ from bflnode.consensus.chain.transaction import (
     model_commitment,
     probe_commitment,
     reveal_body,
+    screened_body,
     sign_transaction,
 )
 from bflnode.consensus.codec.bitmaps import bitmap
@@ -422,7 +422,9 @@ class VirtualChain:
                 outcome = aggregate(Offer(self._clients_of(duty.models), duty.probe_seed, owner, duty.screen))
                 if outcome.measurements is None:
                     return AggregateBody(slot, outcome.triangle, outcome.outputs, opening)
-                return ScreenedAggregate(slot, outcome.triangle, outcome.outputs, opening, *outcome.measurements)
+                return screened_body(
+                    AggregateBody(slot, outcome.triangle, outcome.outputs, opening), *outcome.measurements
+                )
             case owed.AttestTo(slot):
                 rows = bitmap(set(), len(duty.aggregation.labels))
                 return Attest(slot, duty.aggregation.transaction, Fault.NONE, rows)

@@ -20,10 +20,10 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms, compresses, manifest_i
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
     ProbeOpening,
-    ScreenedAggregate,
     Slot,
     SumAggregate,
     SumOutcome,
+    screened_body,
 )
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.clustering import matrix_from_triangle
@@ -463,7 +463,7 @@ def with_measurements(body: AggregateBody, verdicts: Sequence[ScreenedUpdate]) -
     norms, agreements = tuple(one.norm for one in verdicts), tuple(one.agreement for one in verdicts)
     exponents = tuple(one.variance_exponent for one in verdicts)
     further = exponents if any(exponents) else (), tuple(one.sketch for one in verdicts if one.sketch)
-    return ScreenedAggregate(body.slot, body.triangle, body.outputs, body.opening, norms, agreements, *further)
+    return screened_body(body, norms, agreements, *further)
 
 
 def wrong_measurement(inputs: RoundInputs, claim: Aggregation) -> WrongOutput | None:

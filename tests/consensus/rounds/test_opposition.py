@@ -10,7 +10,7 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext
 from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.chain.terms import NO_BLOB, terms_in_force, unsupported_term
-from bflnode.consensus.chain.transaction import ScreenedAggregate
+from bflnode.consensus.chain.transaction import screened_body
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.rounds.screening import context_for, judge
 from bflnode.fl.aggregate.screen import measure_fully
@@ -43,7 +43,7 @@ def claim(harness, updates, **changes):
     current, found = harness.round, measured(updates)
     verdicts = judge(context_for(current, current.included), *found)
     plain = harness.aggregate(labels=harness.planted(sum(one.is_accepted for one in verdicts))).body
-    body = ScreenedAggregate(plain.slot, plain.triangle, plain.outputs, None, *found._replace(**changes))
+    body = screened_body(plain, *found._replace(**changes))
     return harness.sign(harness.actor(current.aggregator), body)
 
 

@@ -31,6 +31,8 @@ NEEDS = {
     Kind.PROBE: Event.PROBE,
     Kind.AGGREGATE: Event.MODEL,
     Kind.SCREENED_AGGREGATE: Event.MODEL,
+    Kind.SKETCHED_AGGREGATE: Event.MODEL,
+    Kind.CHECKED_REVEAL: Event.LABEL_CHECK,
 }
 
 WITHOUT_DATA = (

@@ -20,7 +20,7 @@ ill = { levels = ["no", "yes"] }
 
 SCHEMA = 'schema = "dictionary.toml"\n'
 TABLE = f'{SCHEMA}outcome = "ill"\n'
-IMAGES = 'architecture = "linear/1x2x2/2"\nrounds = 3\ntraining.learning_rate = 0.02\n'
+IMAGES = 'architecture = "linear/1x2x2/2"\nrounds = 3\ntraining.learning_rate = 0.02\nlabel_check = false\n'
 TEXTS = 'encoder = "tiny/bert"\ntext = "text"\ntarget = "topic"\nclasses = ["card", "loan"]\n'
 SELECT = 'select = "loss"\npatience = 1\n'
 EXACT = "--data shard --exact --allow-differencing"
@@ -44,7 +44,7 @@ def analysis(name: str, settings: str) -> Kind:
 
 
 KINDS = {
-    "prior-rows": Kind(f'{IMAGES}{SELECT}rule = "prior-rows"', METRICS),
+    "prior-rows": Kind(f'{IMAGES}{SELECT}rule = "prior-rows"\nclusters = 2', METRICS),
     "paa": Kind(f'{IMAGES}{SELECT}rule = "paa"\nsimilarity = "updates"\nclusters = 2', METRICS),
     "mean": Kind(f"{IMAGES}{SELECT}secure_aggregation = true", METRICS, is_masked=True),
     "optimiser": Kind(f'{IMAGES}server_optimiser = "adam"\ncompression = "int8"', "--data points"),

@@ -14,7 +14,7 @@ from safetensors.numpy import load_file
 
 from benchmarks.compression import same_noise
 from bflnode.consensus.chain.edition import LATEST_EDITION
-from bflnode.consensus.chain.task import SettledRound
+from bflnode.consensus.chain.task import Exclusion, SettledRound
 from bflnode.consensus.codec.keys import SecretKey, account_text
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
@@ -71,7 +71,7 @@ def column(folder: ExperimentFolder, table: str, name: str) -> list[int]:
 def test_the_reward_is_split_and_a_label_flipper_earns_nothing_by_contribution(make: Make) -> None:
     split = {"value": 40, "reputation": 30, "aggregator": 20, "centre": 10}
     task = {**SHAPLEY, "reward": 50, "split": split, "centres": [account_text(SecretKey(bytes(32)).account)]}
-    folder = make(task, attack={"name": "label-flip", "share": 0.25})
+    folder = make(task | {"screen": "off"}, attack={"name": "label-flip", "share": 0.25})
     play(folder)
     final, centre = (column(folder, "contributions", name) for name in ("payout", "centre_income"))
     net, aggregator = (column(folder, "payouts", name) for name in ("net", "aggregator_income"))
@@ -81,6 +81,14 @@ def test_the_reward_is_split_and_a_label_flipper_earns_nothing_by_contribution(m
     assert [amount == 0 for amount in final[:4]] == column(folder, "clients", "hostile")[:4]
     write_report([folder], folder.path, False)
     assert "| task-alpha0-seed1 | 7.500 | 17.500 |" in (folder.path / "report.md").read_text()
+
+
+def test_a_screened_label_flipper_is_neither_paid_nor_valued(make: Make) -> None:
+    settled = play(folder := make(SHAPLEY, attack={"name": "label-flip", "share": 0.25}))
+    flipper = column(folder, "clients", "hostile").index(1)
+    assert (settled.clients[flipper].exclusion, settled.clients[flipper].gross) == (Exclusion.DISAGREES, 0)
+    payouts = read_table(folder, "contributions.csv", dict)
+    assert {int(row["client"]) for row in payouts if row["contribution"]} == set(range(4)) - {flipper}
 
 
 def test_validation_and_valued_decide_the_contributions(make: Make) -> None:
@@ -149,11 +157,15 @@ def test_an_unchanged_model_earns_nothing_under_compression(make):
     assert (lazy.is_unchanged, lazy.gross) == (True, 0)
 
 
-def test_a_lost_model_is_reported(make: Make) -> None:
-    revealed = play(folder := make(SHAPLEY), until=1).clients[0].revealed
+@pytest.mark.parametrize(
+    ("task", "cause"),
+    [({"label_check": False}, "cannot evaluate contributions"), ({}, "a model of the last round cannot be read")],
+)
+def test_a_lost_model_is_reported(make: Make, task: dict[str, Any], cause: str) -> None:
+    revealed = play(folder := make(SHAPLEY | task), until=1).clients[0].revealed
     assert revealed is not None
     folder.run(folder.plans[0]).model_path(revealed.model.hex()).unlink()
-    with pytest.raises(ExperimentError, match=r"cannot evaluate contributions .* to restart this run"):
+    with pytest.raises(ExperimentError, match=rf"{cause} .* to restart this run"):
         play(folder)
 
 

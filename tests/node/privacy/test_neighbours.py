@@ -30,10 +30,13 @@ from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.data.datasets import summary
+from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.output_classes import OUTPUT_CLASSES, OutputClass
+from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import RELEASES, Event
 from bflnode.node.workers.learners import learner_for, run_score
 from bflnode.node.workers.worker_protocol import Noise, ScoreJob, TrainJob
+from tests.consensus.economy.contract_harness import ORDER, TERMS
 
 from .consortium import Site
 
@@ -259,6 +262,15 @@ def test_dp_sgd_gives_a_finite_model_with_any_settings(tables, tmp_path, name):
             assert all(np.isfinite(tensor).all() for tensor in trained.values()), seed
 
 
+def test_a_private_task_gets_no_label_report(tmp_path):
+    """The report has no noise, so the gate refuses it whatever the data is."""
+    gate = Site(None, 0, tmp_path, []).gate
+    gate.store.add("trial", equal_rows(20, 2))
+    task = TaskView(bytes([1]) * 32, ORDER, replace(TERMS, epsilon_milli=1000))
+    with pytest.raises(PolicyError, match="no report of the label check"):
+        gate.release(Context(tasks=(task,)), task, gate.store.describe(Event.LABEL_CHECK, "trial"))
+
+
 CASES = {
     "gradient": test_dp_sgd,
     "newton": test_newtons_method,
@@ -268,6 +280,7 @@ CASES = {
     Event.COUNT: test_the_registered_count,
     Event.REGISTRATION: test_the_registered_count,
     Event.METRIC: test_select,
+    Event.LABEL_CHECK: test_a_private_task_gets_no_label_report,
 }
 """The update of each kind of private task, and the outputs that the kinds share."""
 

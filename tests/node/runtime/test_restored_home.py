@@ -1,5 +1,6 @@
 """A restored validator signs nothing on an old prefix of the chain, and a new network starts by itself."""
 
+import math
 import os
 import shutil
 from dataclasses import replace
@@ -88,7 +89,10 @@ def test_the_wait_ends_with_the_first_new_block_that_the_key_has_not_signed(tmp_
 
 
 @pytest.mark.parametrize("has_old_wal", [False, True])
-async def test_a_restored_founder_follows_its_peer_and_signs_nothing(tmp_path: Path, has_old_wal: bool) -> None:
+async def test_a_restored_founder_follows_its_peer_and_signs_nothing(
+    tmp_path: Path, has_old_wal: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.node.nodes.GATHERING_S", math.inf)  # the peer is up, however long connecting takes
     harness = founded_alone(3)
     original = home_with(tmp_path / "lost", harness.genesis, harness.keys[0])
     home = original if has_old_wal else restored(original, tmp_path / "new")

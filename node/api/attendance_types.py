@@ -26,6 +26,19 @@ class Attendance(TypedDict):
     """Those that have consented on the chain to being left out, instead. An ordinary rejection stays at its site."""
     absent: list[str]
     """After it, the members that have contributed to no round."""
+    unaccepted: list[str]
+    """Those of the absent members that registered: their updates were all excluded, or never arrived."""
+
+
+def absence_groups(attendance: Attendance | None) -> dict[str, list[str]]:
+    """The absent members by a phrase for what they did. A node before version 0.6 reports no attendance."""
+    if attendance is None:
+        return {}
+    groups = {
+        "took no part": [account for account in attendance["absent"] if account not in attendance["unaccepted"]],
+        "had no update accepted": attendance["unaccepted"],
+    }
+    return {phrase: accounts for phrase, accounts in groups.items() if accounts}
 
 
 def start_text(expected: int, fewest: int, members: int, registration_ms: int) -> str:

@@ -281,13 +281,15 @@ class Roster:
 
     def attendance(self, task: Task) -> Attendance:
         """A task's missing members: before its start the awaited sites, and after a round the absent ones."""
-        found: Attendance = {"start": "", "awaited": [], "declined": [], "absent": []}
+        found: Attendance = {"start": "", "awaited": [], "declined": [], "absent": [], "unaccepted": []}
         entries = [(current_key(self.state, one.account), one) for one in registrations(self.state, task.id)]
         if _has_ended_a_round(task):
             contributors = {account for account, entry in entries if entry.included}
-            contributors = contributors or {account for account, _ in entries}  # an evaluation counts no rounds
+            registered = {account for account, _ in entries}
+            contributors = contributors or registered  # an evaluation counts no rounds
             expected = self.sites() - self._added_after(task)
             found["absent"] = sorted(map(account_text, expected - contributors))
+            found["unaccepted"] = sorted(map(account_text, (expected & registered) - contributors))
         elif task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION):
             missing = self.sites() - {account for account, entry in entries if not entry.is_leaving}
             abstained = {current_key(self.state, one.account) for _, one in ABSTENTIONS.scan(self.state, task.id)}

@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import TypeVar
 
+from bflnode.node.api.attendance_types import absence_groups
 from bflnode.node.api.errors import ElsewhereError, UnreachableError
 from bflnode.node.api.learning_types import ENDED, Task, TaskLine
 from bflnode.node.config.account_names import known_names, named_account
@@ -128,8 +129,8 @@ class PublishedTask(ABC):
             elif isinstance(found := outcome(reader, task), str):
                 line = found
             else:
-                if "attendance" in task and (absent := task["attendance"]["absent"]):
-                    self._report(f"Warning: the result lacks the data{self._named(absent)}, which took no part.")
+                for phrase, absent in absence_groups(task.get("attendance")).items():
+                    self._report(f"Warning: the result lacks the data{self._named(absent)}, which {phrase}.")
                 return found
             if not reader.is_running:
                 raise UnreachableError(

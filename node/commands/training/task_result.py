@@ -132,16 +132,16 @@ def task_result(
         if wait:
             _wait_for_end(reader, reference)
             selection = reader.task(reference=reference).get("selection")
-        label, absent = labels_of(reader, home), _absent(reader.task(reference=reference))
+        label, task = labels_of(reader, home), reader.task(reference=reference)
         if selection and not selection["trains"]:
             _evaluation_result(reader.task(reference=reference), as_json)
-            _show_absent(absent, label)
+            _show_absent(task, label)
             return
         if not has_model:
             _show_own_objections(home, reference)
             request = FileRequest(tables, figures, terms, force)
             _analysis_result(reader, reference, output, request, start=start, as_json=as_json)
-            _show_absent(absent, label)
+            _show_absent(task, label)
             return
         number = _chosen_round(selection, best)
         found = wait_for_result(reader, reference, number)
@@ -164,19 +164,21 @@ def task_result(
             click.echo(printable(f"? {with_names(caution, label.names)}"), err=True)
     answer = {**found, "status": status, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
     answer |= announce_rates(found, command=export_command(found))
-    answer["absent"] = absent
-    _show_absent(absent, label)
+    answer["absent"] = _absent(task)
+    _show_absent(task, label)
     emit(answer | {key: proven[key] for key in ANCHOR_KEYS}, as_json, lambda shown: _render_result(shown, label))
 
 
 def _absent(task: "learning_types.Task") -> list[str]:
-    """The members that took no part; a node before version 0.6 does not say."""
+    """The members that contributed to no round; a node before version 0.6 does not say."""
     return task["attendance"]["absent"] if "attendance" in task else []
 
 
-def _show_absent(absent: list[str], label: Labels) -> None:
-    if absent:
-        click.echo(printable(f"Members that took no part: {label.listed(absent)}."), err=True)
+def _show_absent(task: "learning_types.Task", label: Labels) -> None:
+    from bflnode.node.api.attendance_types import absence_groups
+
+    for phrase, absent in absence_groups(task.get("attendance")).items():
+        click.echo(printable(f"Members that {phrase}: {label.listed(absent)}."), err=True)
 
 
 def _chosen_round(selection: "Selection | None", wants_best: bool) -> str:

@@ -5,8 +5,9 @@ from dataclasses import replace
 import pytest
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.store.tables import ABSTENTIONS, Abstention, participant_key
+from bflnode.consensus.store.tables import ABSTENTIONS, PARTICIPANTS, Abstention, participant_key
 from bflnode.consensus.store.tree import StateView
+from bflnode.node.api.attendance_types import absence_groups
 from bflnode.node.config.account_names import add_names
 from bflnode.node.queries.analyses import with_site_names
 from bflnode.node.queries.tasks import Roster
@@ -87,6 +88,17 @@ def test_a_member_that_skipped_a_task_is_named_and_expected_again(tmp_path):
     assert "took no part west" in printed("task", "show", "1", "--home", home)
     assert read(*dry_run)["participants"] == [3, 4, 20]
     assert "waits for 4 of 4 members; after 10.0 min it starts with 3." in printed(*dry_run)
+
+
+def test_a_member_whose_updates_were_all_excluded_took_part():
+    harness = ordered(clients=(0, 1, 2), rounds=2)
+    harness.play_round()
+    state, key = StateView(harness.tree), participant_key(harness.task_id, harness.account(1))
+    PARTICIPANTS.put(state, key, replace(PARTICIPANTS.get(state, key), included=0))
+    assert absence_groups(Roster(state, harness.genesis, {}).attendance(harness.task)) == {
+        "took no part": [account_text(harness.account(3))],
+        "had no update accepted": [account_text(harness.account(1))],
+    }
 
 
 def test_founders_without_data_and_later_members_are_not_missed():

@@ -96,11 +96,12 @@ class LabelChecking(Work):
         model = await fetch_task_model(self._tools, specification, duty.terms)
         context, task = self._task(duty.slot.task, specification, duty.terms)
         plan = await look_at_data(specification, partial(self._gate.plan_model, context, task, duty.slot.number))
+        version = await look_at_data(specification, partial(self._gate.store.recipe_version, plan.entry.dataset))
         found = await self._tools.trainer.run(await self._job(duty, model, joint, plan))
         if found.auc is None:
             _log.info("learning round %d: too few samples of shared classes for the label check", duty.slot.number)
             return
-        await look_at_data(specification, partial(self._tell_operator, duty, model, plan, found))
+        await look_at_data(specification, partial(self._tell_operator, duty, model, plan, version, found))
         if self._is_report_wanted(duty.slot):
             report = encode_report(found.auc, is_confused=bool(found.confused))
             entry = replace(plan.entry, event=Event.LABEL_CHECK, cost=None, note=str(report))
@@ -125,14 +126,14 @@ class LabelChecking(Work):
         recipe = replace(recipe, round=duty.slot.number, timeout_s=timeout_s, rounds=specification.rounds)
         return replace(job, data_path=str(data), recipe=recipe)
 
-    def _tell_operator(self, duty: Train, model: TaskModel, plan: Plan, found: LabelCheck) -> None:
+    def _tell_operator(self, duty: Train, model: TaskModel, plan: Plan, version: str, found: LabelCheck) -> None:
         plan.require_unchanged()
         module, text = model.manifest.module, ""
         if found.confused:
             names = module.class_names if module and module.loads_data else summary(plan.path).class_names
             text = f"in dataset {plan.entry.dataset}, {confusion_text(found.confused, names)}"
         is_last = duty.slot.number == duty.specification.rounds
-        if record_check(self._gate.store.home, duty.slot, plan.entry.version, text, is_last=is_last):
+        if record_check(self._gate.store.home, duty.slot, version, text, dataset=plan.entry.dataset, is_last=is_last):
             _log.warning(
                 "learning round %d of task %r: %s: %s", duty.slot.number, duty.specification.name, text, REMEDY
             )

@@ -176,7 +176,8 @@ class Watch:
             remedy = "correct the cause in the error; only this node's own metrics are affected"
             yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
         for task in recent_tasks(state) if is_owner else ():
-            yield from label_findings(label_warning(node.home, task.id), task, now_ms())
+            if (labels := label_warning(node.home, task.id)) and labels.is_current(node.participant.gate.store):
+                yield from label_findings(labels, task, now_ms())
             for warning in node.participant.recipe_warnings(task.id):
                 remedy = "correct the recipe, or tell its author; other members cannot see this warning"
                 yield Rated(Finding(Cause.RECIPE, "the recipe's author", f"{task_label(task)}: {warning}", remedy))

@@ -7,10 +7,13 @@ from pydantic import TypeAdapter, ValidationError
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.samples import DatasetError
 from bflnode.node.clock import now_ms
-from bflnode.node.config.home import Home
+from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.held import HeldFiles, ensure_folder
-from bflnode.storage.errors import disk_errors
+from bflnode.storage.errors import StorageError, disk_errors
 
 CLEAN_ROUNDS = 3
 """Rounds without confused classes that end a confirmed episode, so that a borderline site is warned only once."""
@@ -18,13 +21,14 @@ CLEAN_ROUNDS = 3
 REMEDY = (
     "check whether the folders, names or numbers of these classes are swapped, and replace the dataset "
     "(`bflnode data add --force`); if they are right here, another site may have swapped them; "
-    "if the sites label differently on purpose, ask for a task with label_check = false"
+    "if the sites label differently on purpose, tell the task's requester"
 )
+"""It names no setting: the finding on an excluded update names the one that lifts all of its verdicts."""
 
 
 @dataclass(frozen=True, slots=True)
 class LabelWarning:
-    """The latest finding of an episode, and the version of the dataset that it concerns."""
+    """The latest finding of an episode, and the `recipe_version` of the dataset that it concerns."""
 
     round: int
     time_ms: int
@@ -32,6 +36,14 @@ class LabelWarning:
     text: str
     is_confirmed: bool
     """A second round has had a finding too. A single one often stems from another site's mistake in the model."""
+    dataset: str = FIRST
+
+    def is_current(self, store: DatasetStore) -> bool:
+        """Whether the dataset has been neither replaced nor removed since the check."""
+        try:
+            return store.recipe_version(self.dataset) == self.version
+        except (DatasetError, HomeError, StorageError):
+            return store.path(self.dataset).exists()
 
 
 _WARNING = TypeAdapter(LabelWarning)
@@ -46,7 +58,9 @@ def label_warning(home: Home, task: Hash) -> LabelWarning | None:
         return None
 
 
-def record_check(home: Home, slot: Slot, version: str, text: str, *, is_last: bool = False) -> bool:
+def record_check(
+    home: Home, slot: Slot, version: str, text: str, *, dataset: str = FIRST, is_last: bool = False
+) -> bool:
     """Store a round's finding, or with an empty text its absence.
 
     Returns whether this confirms an episode, as the second finding does, and any in a task's last round.
@@ -57,7 +71,7 @@ def record_check(home: Home, slot: Slot, version: str, text: str, *, is_last: bo
     if text:
         was_confirmed = last is not None and last.is_confirmed
         is_confirmed = was_confirmed or is_last or (last is not None and last.round < slot.number)
-        warning = LabelWarning(slot.number, now_ms(), version, text, is_confirmed)
+        warning = LabelWarning(slot.number, now_ms(), version, text, is_confirmed, dataset)
         ensure_folder(path.parent)
         HeldFiles(home).write(path, _WARNING.dump_json(warning))
         return is_confirmed and not was_confirmed

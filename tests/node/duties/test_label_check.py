@@ -89,8 +89,10 @@ async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_co
         assert CONFUSION in await health(nodes[0])
         await eventually(lambda: is_held(nodes, 3))
         assert "confuses" not in str([nodes[0].watch.warnings(is_owner=False), nodes[1].watch.warnings()])
+        assert (await health(nodes[0])).count("a task with") == 1
         corrected = write_folders(tmp_path / "corrected", 0, is_swapped=False)
         await succeed(nodes[0], "data", "add", "images", corrected, "--task", "colours", "--force")
+        assert "data add --force" not in await health(nodes[0])
     hold_round(0)
     async with running(homes) as nodes:
         await until_done(nodes)

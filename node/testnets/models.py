@@ -21,6 +21,7 @@ from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_models import model_of
+from bflnode.node.operations.waiting import Notify
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.declared import Declared, declared_settings
 from bflnode.node.tasks.notes import task_notes
@@ -102,7 +103,9 @@ def founding_model(home: Home) -> TaskModel:
     return model_of(task.specification, task.terms, BlobStore(home.blobs, is_shared=True).get)
 
 
-def approve_recipe(home: Home, options: TestnetOptions, partition: int, partitions: int) -> None:
+def approve_recipe(
+    home: Home, options: TestnetOptions, partition: int, partitions: int, notify: Notify = _log.debug
+) -> None:
     """Approve the testnet's recipe, if it has one, for a home's dataset and for contribution evaluation.
 
     Raises:
@@ -112,6 +115,7 @@ def approve_recipe(home: Home, options: TestnetOptions, partition: int, partitio
         return
     recipe = founding_model(home).manifest.recipe
     assert recipe is not None, "the option sets the task's recipe"
+    notify(f"checking the recipe at {home.root.name} ({partition + 1} of {partitions})")
     with recipe_errors(f"{home.root.name}: "):
         RecipeStore(home).add(
             Path(options.agreed["recipe"]),

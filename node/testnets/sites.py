@@ -39,6 +39,7 @@ from bflnode.node.founding.sites import (
     stated_settings,
 )
 from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.operations.waiting import Notify
 from bflnode.node.privacy.owner.setup import give_named_consents
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import OrderError, with_default_participants
@@ -70,7 +71,7 @@ SITE_FILES, INITIAL_FILE = "_data", "_initial.safetensors"
 """A recipe's inputs in the testnet's folder. No site's name starts with an underscore."""
 
 
-def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) -> Testnet:
+def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress, notify: Notify = _log.debug) -> Testnet:
     """Make a testnet with a node for each site's data.
 
     Raises:
@@ -107,6 +108,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
             if settings.needs_code_approval:
                 if not (takes_imported_data(Path(settings.recipe)) and all(site.kind == IMAGES for site in sites)):
                     sites = recipe_sites(folder, directory / SITE_FILES)
+                notify("building the recipe's initial model")
                 agreed = _with_recipe(agreed, directory, settings, options, sites)
             _check_founding(agreed, sites)
             if "schema" in agreed and "schema" not in stated and schema_beside(folder / NETWORK_FILE) is None:
@@ -120,7 +122,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
                 join(joining)
                 give_named_consents(home, joining.founded.genesis)
                 change_settings(home, settings_to_look_at(options) | {"p2p": connection_limits(len(homes))})
-                approve_recipe(home, options, index, len(homes))
+                approve_recipe(home, options, index, len(homes), notify)
             make_faulty(homes, options.faulty)
             log_notes(homes[0])
             made = homes[0].load_genesis()

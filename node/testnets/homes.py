@@ -61,6 +61,7 @@ from bflnode.node.founding.admission import sign_credential, write_credential
 from bflnode.node.founding.home_setup import HomeSetup, set_up_home
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.sealing import seal
+from bflnode.node.operations.waiting import Notify
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.privacy.owner.setup import consent_to_sums, give_named_consents
 from bflnode.node.task_profile import profile_of
@@ -134,13 +135,16 @@ MIN_SHARD_TRAIN = 10
 """Fewest training samples of a node, as in the papers' protocol."""
 
 
-def make_testnet(directory: Path, options: TestnetOptions, progress: Progress = silent) -> Testnet:
+def make_testnet(
+    directory: Path, options: TestnetOptions, progress: Progress = silent, notify: Notify = _log.debug
+) -> Testnet:
     """Make homes, genesis and data.
 
     Args:
         directory: is made, or has nothing but a launcher's.
         options: what the network is to be.
         progress: of reading the data.
+        notify: gets a line before each check of a recipe.
 
     Raises:
         HomeError: the folder is in use or can't be written.
@@ -151,7 +155,7 @@ def make_testnet(directory: Path, options: TestnetOptions, progress: Progress = 
     require_unused(directory)
     options = with_model_settings(options)
     if options.sites:
-        return make_of_sites(directory, options, progress)
+        return make_of_sites(directory, options, progress, notify)
     require_approval(options, options.agreed)
     settings = task_settings(options)
     fetch_if_missing(options)
@@ -159,12 +163,12 @@ def make_testnet(directory: Path, options: TestnetOptions, progress: Progress = 
     options = effective_options(options, data.settings if settings.needs_code_approval else settings)
     try:
         with nothing_half_made(directory):
-            return _write(directory, options, data)
+            return _write(directory, options, data, notify)
     except OSError as error:
         raise HomeError(f"cannot make a testnet in {directory}: {error.strerror}: {error.filename}") from error
 
 
-def _write(directory: Path, options: TestnetOptions, data: "_Data") -> Testnet:
+def _write(directory: Path, options: TestnetOptions, data: "_Data", notify: Notify) -> Testnet:
     """Fill a testnet's folder."""
     warn_of_memory(options.nodes)
     for name in PRIVATE_FOLDERS:
@@ -180,7 +184,7 @@ def _write(directory: Path, options: TestnetOptions, data: "_Data") -> Testnet:
         earlier = addresses[: min(index, options.validators)]
         _fill_home(directory, home, earlier, (ports[2 * index], ports[2 * index + 1]), options)
         datasets.save_shard(home.shard, data.shards[index])
-        approve_recipe(home, options, index, len(homes))
+        approve_recipe(home, options, index, len(homes), notify)
         if profile_of(genesis.tasks[0]).needs_exact_consent:
             consent_to_sums(home, exact=True)
         give_named_consents(home, genesis)

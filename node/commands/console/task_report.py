@@ -6,6 +6,7 @@ from typing import Any
 import click
 
 from bflnode.node.api import learning_types
+from bflnode.node.api.attendance_types import absence_groups
 from bflnode.node.api.record_text import setting_facts
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_names import named_account
@@ -112,7 +113,7 @@ def _attendance_facts(answer: learning_types.Task, label: Labels) -> list[tuple[
         "start": found["start"],
         "not registered yet": ", ".join(sorted(map(label, found["awaited"]))),
         "declined": ", ".join(sorted(map(label, found["declined"]))),
-        "took no part": ", ".join(sorted(map(label, found["absent"]))),
+        **{phrase: ", ".join(sorted(map(label, accounts))) for phrase, accounts in absence_groups(found).items()},
     }
     return [(name, text) for name, text in lines.items() if text]
 

@@ -116,7 +116,7 @@ def init(output: Path, compose: bool, **values: Any) -> None:
     if compose and not runs_in_containers(options):
         raise click.UsageError("containers cannot reach a recipe's --sites or --python: leave out --compose.")
     with _complaining(values["task"]), reading_bar() as progress:
-        made = make_testnet(output, options, progress)
+        made = make_testnet(output, options, progress, click.echo)
     genesis = made.homes[0].load_genesis()
     task, model = genesis.tasks[0].specification, founding_model(made.homes[0])
     click.echo(f"made {output}: {len(made.nodes)} nodes ({made.nodes[0]} to {made.nodes[-1]}), chain {genesis.name}")

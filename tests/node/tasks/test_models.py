@@ -276,7 +276,10 @@ def test_a_recipe_gets_each_sites_folder_or_file_unchanged():
     Path("sites/north").mkdir(parents=True)
     for file, rows in (("sites/north/data.npz", 5), ("sites/south.npz", 7)):
         np.savez(file, x_train=np.ones((rows, 64)), y_train=np.ones(rows), x_test=np.ones((2, 64)), y_test=np.ones(2))
-    north, south = initialised("--sites", "sites", "--recipe", tiny_recipe(Path("code"))).homes
+    result = run("testnet", "init", "-o", "net", "--sites", "sites", "--recipe", tiny_recipe(Path("code")))
+    assert result.exit_code == 0, result.output
+    assert "checking the recipe at north (1 of 2)\nchecking the recipe at south (2 of 2)" in result.stdout
+    north, south = load_testnet(Path("net")).homes
 
     assert recipe_input(north.shard) == Path("sites/north").resolve()
     assert (recipe_input(south.shard) / "data.npz").read_bytes() == Path("sites/south.npz").read_bytes()

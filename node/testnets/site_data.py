@@ -95,7 +95,7 @@ def _naming_site(name: str) -> Iterator[None]:
 
 def is_site_mapping(data: Data) -> bool:
     """Whether this is a dict of whole datasets, and not a dict of arrays."""
-    whole = str | os.PathLike | Shard | tuple
+    whole = (str, os.PathLike, Shard, tuple)
     return isinstance(data, Mapping) and all(isinstance(one, whole) for one in data.values())
 
 

@@ -405,6 +405,8 @@ class _Writer:
             if not (is_own_module and isinstance(parent, ast.Attribute) and parent.attr in vars(value)):
                 break
             node, variable, home, value = parent, parent.attr, dict(vars(value)), getattr(value, parent.attr)
+        if added := _added_to_library(use, scope):
+            node, variable, home, value = added[0], added[0].attr, {}, added[1]
         has_items = is_data(value) or (isinstance(value, list | dict | set) and len(value) > MAX_TABLE_SIZE)
         name, summary = "", find_summary(use, uses, scope, sizes_only=not is_data(value)) if has_items else None
         if summary is None:
@@ -445,6 +447,20 @@ def _is_own_definition(value: Any) -> bool:
     if not is_definition or library_path(value):
         return False
     return value.__module__ in (None, "builtins") or not is_installed(value.__module__)
+
+
+def _added_to_library(use: Use, scope: Scope) -> tuple[ast.Attribute, Any] | None:
+    """The expression `nn.Block` and its value, after the user's `nn.Block = Block`."""
+    value = scope[use.node.id]
+    for parent in use.parents:
+        if not (isinstance(value, ModuleType) and isinstance(parent, ast.Attribute)):
+            break
+        is_library, value = is_installed(value.__name__), vars(value).get(parent.attr)
+        may_be_original = not use.is_deferred and not inspect.isclass(value)  # as in `original = torch.load`
+        if is_library and not may_be_original and isinstance(parent.ctx, ast.Load) and _is_own_definition(value):
+            scopes = (scope, getattr(sys.modules.get(value.__module__), "__dict__", scope))
+            return (parent, value) if any(lookup.assigns_attribute(parent.attr, one) for one in scopes) else None
+    return None
 
 
 def _inline_own_imports(root: ast.AST, scope: Scope) -> None:

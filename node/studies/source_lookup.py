@@ -100,6 +100,13 @@ def assigned_expression(name: str, scope: Scope) -> ast.expr | None:
     return None
 
 
+def assigns_attribute(name: str, scope: Scope) -> bool:
+    """Whether a top-level statement assigns to an attribute of this name."""
+    statements = (one for source in _sources(scope) for one in _unconditional(_parsed(source).body))
+    targets = (target for one in statements if isinstance(one, ast.Assign) for target in one.targets)
+    return any(isinstance(target, ast.Attribute) and target.attr == name for target in targets)
+
+
 def assignment_of(name: str, statement: ast.stmt) -> ast.expr | None:
     """The right side, if the statement assigns to this name alone."""
     match statement:

@@ -195,3 +195,14 @@ def test_neighbouring_files_give_only_the_definitions_in_use(tmp_path, monkeypat
 
     assert notebook(text)["build_model"]() == (8, 3, 8, 9)
     assert "8125" not in text
+
+
+def test_a_class_that_the_user_has_added_to_a_library_is_copied(monkeypatch):
+    cell = "class Masked:\n    def size(self): return 2\nnn.Masked = Masked\nclass Sub(nn.Masked): pass\n"
+    cell += "build = lambda: (nn.Masked().size(), torch.nn.Masked().size(), Sub().size())"
+    with monkeypatch.context() as patch:
+        patch.setattr(torch.nn, "Masked", None, raising=False)
+        text = recipe_text({"build_model": notebook(IMPORTS, cell)["build"]})
+
+    assert notebook(text)["build_model"]() == (2, 2, 2)
+    assert not hasattr(torch.nn, "Masked")

@@ -184,7 +184,8 @@ class ValueWriter:
             raise RecordsError("a dataset is never copied to the sites")
         if isinstance(value, ModuleType):
             return self._names.reference(value) if is_installed(value.__name__) else self._own_module(value)
-        if inspect.ismethod(value):
+        is_builtin_method = inspect.isbuiltin(value) and inspect.isclass(value.__self__) and not library_path(value)
+        if inspect.ismethod(value) or is_builtin_method:
             return f"{self.text(value.__self__)}.{value.__name__}"
         if isinstance(value, partial):
             return self.call(partial, [value.func, *value.args], value.keywords)

@@ -206,3 +206,11 @@ def test_a_class_that_the_user_has_added_to_a_library_is_copied(monkeypatch):
 
     assert notebook(text)["build_model"]() == (2, 2, 2)
     assert not hasattr(torch.nn, "Masked")
+
+
+def test_an_alias_of_an_autograd_function_gives_no_warning():
+    cell = "class Twice(torch.autograd.Function):\n    @staticmethod\n    def forward(context, x): return 2 * x\n"
+    cell += "twice = Twice.apply\nbuild = lambda: twice(torch.ones(1)).item()"
+    recipe = write_recipe({"build_model": notebook(IMPORTS, cell)["build"]}, {})
+
+    assert (notebook(recipe.text)["build_model"](), recipe.notes) == (2, ())

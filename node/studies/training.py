@@ -38,6 +38,11 @@ if TYPE_CHECKING:
 FAILURE_POLL_S = 3.0
 """Between two searches for sites that cannot train, each of which queries every node."""
 
+_BASELINE_LOST = (
+    "its local-only baseline was interrupted, for example by a restart, so that figure is missing or from an earlier "
+    "round; train a new task to get it"
+)
+
 
 class TrainingTask(PublishedTask):
     """A published task that trains a model. `code` is the folder of its recipe, if this program has named one."""
@@ -91,10 +96,11 @@ class TrainingTask(PublishedTask):
         trains_baseline, problem = load_configuration(home).training.control, ""
         with open_reader(home) as reader:
             while reader.is_running and not problem and not _has_measured(reader, self.id, trains_baseline):
-                warnings = reader.health().get("warnings", ())
                 overdue = "it is still evaluating, so call wait() again" if time.monotonic() > deadline else ""
-                problem = next((one["text"] for one in warnings if one["cause"] == Cause.EVALUATION.value), overdue)
+                problem = _evaluation_failure(reader) or overdue
                 time.sleep(0 if problem else POLL_S)
+            if reader.is_running and not problem and trains_baseline and _lacks_baseline(reader, self.id):
+                problem = _evaluation_failure(reader) or _BASELINE_LOST
             if reader.is_running and reader.journal(1, self.id):
                 current_model(reader, task=self.id)
         return problem
@@ -135,20 +141,40 @@ class TrainingTask(PublishedTask):
         return ""
 
 
+def _evaluation_failure(reader: Reader) -> str:
+    warnings = reader.health().get("warnings", ())
+    return next((one["text"] for one in warnings if one["cause"] == Cause.EVALUATION.value), "")
+
+
 def _has_measured(reader: Reader, identifier: str, trains_baseline: bool) -> bool:
+    """Whether no more metrics will come. Final scores follow all queued baselines, and a restart empties that queue."""
     task = reader.task(reference=identifier)
-    if task["status"] not in ENDED or is_scoring(reader.model(task=identifier).get("site")):
+    if task["status"] not in ENDED or is_scoring(site := reader.model(task=identifier).get("site")):
         return False
+    if _is_compared(task):
+        entry = _last_entry(reader, task)
+        return entry is None or entry["comparison"] is not None
+    return site is not None or not (trains_baseline and _lacks_baseline(reader, identifier))
+
+
+def _lacks_baseline(reader: Reader, identifier: str) -> bool:
+    task = reader.task(reference=identifier)
+    if _is_compared(task) or not task_profile(*task_records(task)).trains_baseline:
+        return False
+    entry = _last_entry(reader, task)
+    return entry is not None and bool(entry["metrics"].get("post")) and not entry["metrics"].get("control")
+
+
+def _is_compared(task: Task) -> bool:
     specification, terms = task_records(task)
-    profile, last = task_profile(specification, terms), reader.rounds(identifier, 1)[-1]
-    entries = [one for one in reader.journal(task=identifier) if one["number"] == last["number"]]
-    if not entries or last["status"] != "settled" or task["is_cancelled"]:
-        return True
-    entry = entries[-1]
-    if profile.scores_after_round or (terms is not None and any(terms.schema)):
-        return entry["comparison"] is not None
-    is_expected = trains_baseline and profile.trains_baseline and entry["metrics"].get("post")
-    return not is_expected or bool(entry["metrics"].get("control"))
+    return task_profile(specification, terms).scores_after_round or (terms is not None and any(terms.schema))
+
+
+def _last_entry(reader: Reader, task: Task) -> JournalEntry | None:
+    """The site's entry for the last round, if the task has completed that round."""
+    last = reader.rounds(task["id"], 1)[-1]
+    entries = [one for one in reader.journal(task=task["id"]) if one["number"] == last["number"]]
+    return entries[-1] if entries and last["status"] == "settled" and not task["is_cancelled"] else None
 
 
 class TrainingResults:

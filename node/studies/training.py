@@ -77,7 +77,7 @@ class TrainingTask(PublishedTask):
         sites = self._reconnecting(partial(final_scores, self._sites, self.id), deadline)
         for warning in site_warnings(sites):
             self._report(printable(warning))
-        scores = final_text(sites) or self._score_text(task["round"])
+        scores = final_text(sites, len(self._sites.homes)) or self._score_text(task["round"])
         self._report(printable(f"{self.name}: {task['status']}{scores}"))
         return TrainingResults(self._sites, task, self._report, self.code)
 
@@ -95,13 +95,18 @@ class TrainingTask(PublishedTask):
         """Wait for a site's last metrics and model, which follow the last block; returns the reason if it lacks any."""
         trains_baseline, problem = load_configuration(home).training.control, ""
         with open_reader(home) as reader:
-            while reader.is_running and not problem and not _has_measured(reader, self.id, trains_baseline):
+            if not reader.is_running:
+                with suppress(QuestionError):  # it may have stopped before the task was published
+                    if _has_measured(reader, self.id, trains_baseline):
+                        return _BASELINE_LOST if trains_baseline and _lacks_baseline(reader, self.id) else ""
+                return "its node is stopped, so start it and call wait() again"
+            while not problem and not _has_measured(reader, self.id, trains_baseline):
                 overdue = "it is still evaluating, so call wait() again" if time.monotonic() > deadline else ""
                 problem = _evaluation_failure(reader) or overdue
                 time.sleep(0 if problem else POLL_S)
-            if reader.is_running and not problem and trains_baseline and _lacks_baseline(reader, self.id):
+            if not problem and trains_baseline and _lacks_baseline(reader, self.id):
                 problem = _evaluation_failure(reader) or _BASELINE_LOST
-            if reader.is_running and reader.journal(1, self.id):
+            if reader.journal(1, self.id):
                 current_model(reader, task=self.id)
         return problem
 

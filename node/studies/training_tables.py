@@ -10,7 +10,7 @@ from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE
 from bflnode.node.api.learning_types import JournalEntry, Timeline
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
-from bflnode.node.api.site_scores import mean_metric, scored_metrics, scores_by_model, site_warnings
+from bflnode.node.api.site_scores import mean_metric, model_label, scored_metrics, scores_by_model, site_warnings
 from bflnode.node.config.account_names import account_label
 from bflnode.node.queries.reader import Reader
 from bflnode.node.reports.result_table import ResultTable, plain_table
@@ -82,11 +82,23 @@ def final_table(
     return ResultTable(f"Test {metric} on each site's own data", headings, rows, "metrics", records, notes)
 
 
-def final_text(sites: Mapping[str, SiteModels]) -> str:
-    """The end of a task's last progress line, with the mean of each model; empty without scores."""
+def final_text(sites: Mapping[str, SiteModels], site_count: int = 0) -> str:
+    """The end of a task's last progress line, with the mean of each model; empty without scores.
+
+    Only sites that have scored the same models are averaged. They are named unless they are all `site_count` sites.
+    """
     if not (known := scored_metrics(sites)):
         return ""
     metric = _chosen_metric("", known)
+    groups: dict[frozenset[str], dict[str, SiteModels]] = defaultdict(dict)
+    for name, site in sites.items():
+        groups[frozenset(model_label(one) for one in site["scores"] if metric in one["metrics"])][name] = site
+    if len(groups) == 1 and len(sites) >= site_count:
+        return _means_text(sites, metric)
+    return "".join(f"{_means_text(group, metric)} (at {', '.join(group)})" for group in groups.values())
+
+
+def _means_text(sites: Mapping[str, SiteModels], metric: str) -> str:
     means = {label: mean_metric(scores.values(), metric) for label, scores in scores_by_model(sites).items()}
     return f"; test {metric}: " + ", ".join(f"{label} {format_metric(metric, mean)}" for label, mean in means.items())
 

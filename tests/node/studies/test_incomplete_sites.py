@@ -23,7 +23,13 @@ def test_an_interrupted_site_is_named_and_not_awaited():
         for path in home.root.glob("data/rounds/*-0.json"):
             entry = json.loads(path.read_text())
             path.write_text(json.dumps({**entry, "control": None, "control_accuracy": None}))
+        task.wait(30)
+        assert "of b are incomplete: its node is stopped" in "".join(said)
+        assert said[-1].endswith("(at a)")
 
         run("testnet", "up", net.directory, "b")
         task.wait(30)
         assert "of b are incomplete: its local-only baseline was interrupted" in "".join(said)
+        _, first, second = said[-1].split("; ")
+        assert ("local-only" in first, "local-only" in second) == (True, False)
+        assert (first[-6:], second[-6:]) == ("(at a)", "(at b)")

@@ -15,7 +15,7 @@ from typing import Any
 import torch
 from torch import nn
 
-from .batches import Tree, full_precision
+from .batches import Tree, full_precision, map_tensors
 from .own_batches import TARGET_NAMES, Arguments, BatchForm, Parameters, call_model, tree_text
 from .own_head import OwnModelError, logits_of
 from .own_lightning import lightning_hooks, own_methods
@@ -30,6 +30,8 @@ FLOAT_TARGETS = "float_targets"
 """The user's targets were whole floats, which a dataset stores as class numbers."""
 
 USER_ERRORS = (UserWarning, RuntimeError, ValueError, LookupError, AssertionError, TypeError, AttributeError)
+
+_NO_GRAPH, _GRAPH, _INPUT_GRADIENTS = range(3)
 
 _ARGUMENT_COUNTS = {"collate": (1,), "step": (2,), "optimiser": (1, 2)}
 
@@ -60,9 +62,9 @@ class Hooks:
             targets = targets.float()
         with warnings.catch_warnings():
             warnings.filterwarnings("error", "Using a target size")  # torch would broadcast, and fit a constant
-            if self.form.is_whole or MODEL_LOSS in self.names:
-                return self._step_loss(module, inputs, targets)
-            return self._output_loss(module, inputs, targets)
+            loss = self._step_loss if self.form.is_whole or MODEL_LOSS in self.names else self._output_loss
+            value: torch.Tensor = with_needed_gradients(module, lambda given: loss(module, given, targets), inputs)
+        return value
 
     def _step_loss(self, module: Any, inputs: Tree, targets: Tree) -> torch.Tensor:
         name = "step" if self.step else "training_step" if self.form.is_whole else "the model"
@@ -107,6 +109,30 @@ class Hooks:
                 f"loss fails on outputs {given} ({error}): adapt loss(outputs, targets), or define step(model, batch)"
             ) from error
         return _scalar(result, "loss does not return a tensor with one number: return the mean over the batch")
+
+
+def with_needed_gradients(owner: object, run: Callable[[Tree], Tree], inputs: Tree) -> Tree:
+    """Run a user's code, which may call `autograd.grad` also in evaluation.
+
+    If autograd finds no graph, the call is repeated with one, and then with float inputs that require gradients, which
+    batching may have lost. `owner` remembers the need for later batches. Other code never gets a graph.
+    """
+    need, keeps_graph = vars(owner).get("_gradient_need", _NO_GRAPH), torch.is_grad_enabled()
+    try:
+        if need == _NO_GRAPH:
+            return run(inputs)
+        with torch.enable_grad():
+            result = run(map_tensors(_differentiable, inputs) if need == _INPUT_GRADIENTS else inputs)
+        return result if keeps_graph else map_tensors(torch.detach, result)
+    except (RuntimeError, OwnModelError) as error:
+        if need == _INPUT_GRADIENTS or "does not require grad" not in str(error):
+            raise
+    vars(owner)["_gradient_need"] = _INPUT_GRADIENTS if keeps_graph or need == _GRAPH else _GRAPH
+    return with_needed_gradients(owner, run, inputs)
+
+
+def _differentiable(tensor: torch.Tensor) -> torch.Tensor:
+    return tensor.detach().requires_grad_() if tensor.is_floating_point() and not tensor.requires_grad else tensor
 
 
 def named_hooks(code: Any, model: nn.Module, names: tuple[str, ...]) -> Hooks:

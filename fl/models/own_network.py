@@ -36,6 +36,7 @@ from .own_hooks import (
     is_transformers_classifier,
     named_hooks,
     transformers_model,
+    with_needed_gradients,
 )
 from .own_lightning import TrainerStandIn, is_lightning
 from .own_optimiser import OptimiserConfig, OwnOptimiser, TaskProgress, call_optimiser
@@ -88,7 +89,7 @@ class OwnClassifier(Classifier):
 
     def forward(self, inputs: Tree) -> torch.Tensor:
         """Logits (batch, classes)."""
-        output: torch.Tensor = call_model(self.model, self.shaped(inputs))
+        output: torch.Tensor = with_needed_gradients(self, partial(call_model, self.model), self.shaped(inputs))
         return output if self._head is None else _in_sample_order(logits_of(output), inputs)
 
     def shaped(self, inputs: Tree) -> Tree:

@@ -11,6 +11,7 @@ from bflnode.fl.models.frozen import require_same_frozen
 from bflnode.fl.models.inference import finite
 from bflnode.fl.models.own_batches import Arguments, call_model
 from bflnode.fl.models.own_head import logits_of
+from bflnode.fl.models.own_hooks import with_needed_gradients
 from bflnode.fl.models.own_network import OwnNetwork, own_network, seeded, without_added_axes
 from bflnode.fl.models.own_scores import as_logits, scores_in
 from bflnode.fl.recipes.in_process import imported_recipe, running
@@ -63,7 +64,7 @@ class LoadedOwnModel(LoadedModel):
             given = self._form.split(inputs if isinstance(inputs, Mapping) else [inputs])[0]
         else:
             raise ValueError("this model takes a tensor: prepare the inputs as for training")
-        outputs: torch.Tensor = call_model(self.classifier, given)
+        outputs: torch.Tensor = with_needed_gradients(self, lambda tree: call_model(self.classifier, tree), given)
         return self._adjusted(logits_of(outputs)) if self._spec.classes else outputs
 
     def predict(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> torch.Tensor:

@@ -78,7 +78,7 @@ class LazyInputs:
         except USER_ERRORS as error:
             advice = "correct collate" if collate else "return tensors of one shape, or define collate(samples)"
             raise OwnModelError(f"the samples cannot be batched ({error}): {advice}") from error
-        return map_tensors(lambda one: one.float() if one.dtype == torch.float64 else one, batch)
+        return map_tensors(_batch_tensor, batch)
 
     def present_classes(self, classes: int) -> set[int]:
         """The labels that occur. They are read once, and only until all classes are seen."""
@@ -192,6 +192,12 @@ def evaluation_batches(data: LabelledData, size: int, device: torch.device) -> I
     for _, alike in groupby(singles, tree_text):
         while chosen := list(islice(alike, size)):
             yield len(chosen), to_device(_concatenated(chosen), device)
+
+
+def _batch_tensor(tensor: torch.Tensor) -> torch.Tensor:
+    """Without float64, and without a graph into the dataset, which a loader worker could not send."""
+    tensor = tensor.float() if tensor.dtype == torch.float64 else tensor
+    return tensor.detach().requires_grad_() if tensor.requires_grad else tensor
 
 
 def _concatenated(batches: Sequence[Tree]) -> Tree:

@@ -387,3 +387,39 @@ def test_arrays_have_the_users_shape_unless_the_model_needs_four_axes(
     said = capsys.readouterr().err
     assert (task.module["sample_shape"], bool(said), warning in said) == (shape, bool(warning), True)
     assert task.train().get("accuracy") == (None if "INPUT_SHAPE" in names else 1)
+
+
+class Slope(nn.Sequential):
+    def forward(self, rows):
+        return torch.autograd.grad(super().forward(rows).sum(), rows, create_graph=True)[0]
+
+
+def slope_step(model, batch):
+    return functional.mse_loss(model(batch[0]), batch[1])
+
+
+@pytest.mark.parametrize(
+    ("is_marked", "hooks"),
+    [
+        (True, {"step": slope_step}),
+        (True, {"loss": functional.mse_loss}),
+        (False, {"step": lambda model, batch: slope_step(model, [batch[0].requires_grad_(), batch[1]])}),
+    ],
+)
+def test_a_loss_may_differentiate_with_respect_to_the_inputs(tmp_path, is_marked, hooks):
+    data = TensorDataset(X.clone().requires_grad_(is_marked), X / 4)
+    task = Task(tmp_path, lambda: Slope(*mlp(1)), data, **hooks)
+    loss = task.train()["loss"]
+    assert loss < task.report["received"]["metrics"]["loss"]
+    assert loss == pytest.approx(functional.mse_loss(task.delivered().predict(X), X / 4).item(), rel=1e-5)
+
+
+def test_an_ordinary_step_is_evaluated_without_a_graph(tmp_path):
+    graphs = set()
+
+    def step(model, batch):
+        graphs.add((model.training, torch.is_grad_enabled()))
+        return slope_step(model, batch)
+
+    Task(tmp_path, partial(mlp, 4), (X, X), step=step).train()
+    assert {has_graph for is_training, has_graph in graphs if not is_training} == {False}

@@ -66,10 +66,12 @@ class OwnOptimiser:
         steps: taken since the task began.
         notes: the parts that do not run.
         is_manual: whether the user's step calls the optimisers itself.
+        needs_closure: whether the optimiser evaluates the loss itself, as L-BFGS does.
     """
 
     def __init__(self, model: nn.Module, trained: Sequence[torch.Tensor], config: OptimiserConfig) -> None:
         self.config, self.is_manual = config, False
+        self.needs_closure = False
         self.steps = (config.round - 1) * config.round_steps
         self.optimisers: list[Any] = []
         self.schedules: list[_Schedule] = []
@@ -91,7 +93,14 @@ class OwnOptimiser:
         known = set(map(id, self._parameters))
         for optimiser in self.optimisers:
             if not Parameters.of(type(optimiser).step).accept(1):
-                raise OwnModelError(f"{type(optimiser).__name__} needs a closure: choose another, or define train")
+                if self.is_manual or len(self.optimisers) > 1:
+                    raise OwnModelError(
+                        f"{type(optimiser).__name__} needs a closure: make it the only optimiser, without manual "
+                        "optimisation, or define train"
+                    )
+                self.needs_closure = True
+                for parameter in self._parameters:  # L-BFGS flattens with `view`, which fails for channels-last
+                    parameter.data = parameter.data.contiguous()
             if any(id(one) not in known for group in optimiser.param_groups for one in group["params"]):
                 raise OwnModelError(
                     "the optimiser has parameters outside the model: build it from its first argument, and make any "
@@ -116,10 +125,29 @@ class OwnOptimiser:
 
     def step(self) -> None:
         """Move the trained parameters, and advance the schedules."""
-        for parameter in self._fixed:
-            parameter.grad = None
+        self._drop_fixed_gradients()
         for optimiser in () if self.is_manual else self.optimisers or [self.fallback]:
             optimiser.step()
+        self._count_step()
+
+    def step_with(self, backward: Callable[[], torch.Tensor]) -> torch.Tensor:
+        """`step` with a closure that computes the loss and its gradients. Returns the loss before the step."""
+        losses = []
+
+        def closure() -> torch.Tensor:
+            losses.append(backward())
+            self._drop_fixed_gradients()
+            return losses[-1]
+
+        self.optimisers[0].step(closure)
+        self._count_step()
+        return losses[0]
+
+    def _drop_fixed_gradients(self) -> None:
+        for parameter in self._fixed:
+            parameter.grad = None
+
+    def _count_step(self) -> None:
         self.steps += 1
         if self.steps < self.config.round * self.config.round_steps:
             self._advance()

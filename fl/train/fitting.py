@@ -381,17 +381,31 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
                 size = sizes[len(losses)]
                 if not losses or size == 1 or not all(layer.training for layer in layers):
                     set_training_mode(module, size)  # slow beside a small model's step
-                optimiser.zero_grad()
-                with mixed_precision(device):
-                    loss = objective(batch)
-                loss.backward()  # type: ignore[no-untyped-call]  # torch leaves Tensor.backward unannotated
-                optimiser.step()
-                losses.append(loss.detach())
+                losses.append(_step(optimiser, objective, batch, device))
                 if len(losses) == len(sizes):
                     course.add(torch.stack(losses).double().cpu().numpy())
                     losses.clear()
         recalibrate_on(module, objective, one.data, one.config.batch_size, one.config.seed)
     return tuple(course.losses), not all(map(torch.equal, before, one.trained))
+
+
+def _step(
+    optimiser: Optimiser | OwnOptimiser, objective: Callable[[Tree], torch.Tensor], batch: Tree, device: torch.device
+) -> torch.Tensor:
+    """Train on one batch, and return its loss before the step."""
+
+    def backward() -> torch.Tensor:
+        optimiser.zero_grad()
+        with mixed_precision(device):
+            loss = objective(batch)
+        loss.backward()  # type: ignore[no-untyped-call]  # torch leaves Tensor.backward unannotated
+        return loss.detach()
+
+    if isinstance(optimiser, OwnOptimiser) and optimiser.needs_closure:
+        return optimiser.step_with(backward)
+    loss = backward()
+    optimiser.step()
+    return loss
 
 
 @contextmanager

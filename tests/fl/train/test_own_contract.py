@@ -423,3 +423,25 @@ def test_an_ordinary_step_is_evaluated_without_a_graph(tmp_path):
 
     Task(tmp_path, partial(mlp, 4), (X, X), step=step).train()
     assert {has_graph for is_training, has_graph in graphs if not is_training} == {False}
+
+
+def test_lbfgs_trains_as_in_plain_pytorch(tmp_path):
+    def build():
+        return nn.Sequential(nn.Conv2d(2, 4, (2, 1)), nn.Flatten())
+
+    data, lbfgs = (X.view(-1, 2, 2, 1), X.sin()), partial(torch.optim.LBFGS, max_iter=3)
+    task = Task(tmp_path, build, data, step=slope_step, optimiser=lbfgs)
+    plain = build()
+    plain.load_state_dict({name: torch.tensor(one) for name, one in task.weights.items()})
+    optimiser = lbfgs(plain.parameters(), lr=RATE)
+
+    def closure():
+        optimiser.zero_grad()
+        (loss := slope_step(plain, data)).backward()
+        return loss.detach()
+
+    losses = [optimiser.step(closure).item() for _ in range(EPOCHS)]
+    task.train(size=len(X))
+    assert task.report["training"]["metrics"]["loss"] == pytest.approx(losses[-1], rel=1e-3)
+    for name, expected in plain.state_dict().items():
+        np.testing.assert_allclose(task.weights[name], expected, atol=1e-4)

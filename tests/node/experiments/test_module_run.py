@@ -177,3 +177,24 @@ def test_a_model_with_two_inputs_and_its_own_optimiser_learns(tmp_path):
     folder = run(make(tmp_path, "own", **settings, recipe="recipe"))
     accuracies = [float(row["post"]) for row in read_table(folder, "clients.csv", dict)]
     assert sum(accuracies) / len(accuracies) > 0.6
+
+
+BOUNDED = """
+from torch import nn
+
+class Bounded(nn.Linear):
+    def forward(self, images):
+        assert len(images) <= 8, "out of memory"
+        return super().forward(images.flatten(1))
+
+def build_model():
+    return Bounded(64, 10)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("loss", ["", "loss = nn.CrossEntropyLoss()"])
+def test_the_batch_size_also_bounds_evaluation(tmp_path, loss):
+    module_recipe(tmp_path / "recipe", BOUNDED + loss)
+    settings = SMALL | {"training": {"epochs": 1, "batch_size": 8}, "methods": entries(["fedavg"])}
+    assert "fedavg" in last_rounds(run(make(tmp_path, **settings)))

@@ -24,6 +24,7 @@ from bflnode.node.data.joint_model import JointSource
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.outputs.label_warnings import REMEDY, record_check
 from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.trainer import TrainerError
 from bflnode.node.workers.worker_protocol import JointModel, LabelJob
 from bflnode.storage.errors import MissingError, QuotaError
@@ -118,9 +119,10 @@ class LabelChecking(Work):
     async def _job(self, duty: Train, model: TaskModel, joint: JointModel, plan: Plan) -> LabelJob:
         specification = duty.specification
         job = LabelJob(specification.architecture, joint, str(plan.path), self._tools.device, manifest_bytes(model))
-        recipe = await approved_recipe(self._tools, duty.slot.task, model, plan.entry.dataset)
-        if recipe is None:
+        if not task_profile(specification, duty.terms).needs_code_approval:
             return job
+        recipe = await approved_recipe(self._tools, duty.slot.task, model, plan.entry.dataset)
+        assert recipe is not None, "code to approve is a recipe"
         data = await look_at_data(specification, partial(recipe_input, plan.path))
         timeout_s = specification.deadlines.commit_ms / 1000
         recipe = replace(recipe, round=duty.slot.number, timeout_s=timeout_s, rounds=specification.rounds)

@@ -88,7 +88,7 @@ def _supported_terms(release: Release) -> None:
 
 def _label_report(release: Release) -> None:
     """A label report has neither noise nor masks, so it may accompany only an update that has none."""
-    if release.entry.event is Event.LABEL_CHECK and (release.task.is_private or release.task.is_masked):
+    if release.entry.event is Event.LABEL_CHECK and not release.task.has_plain_updates:
         raise PolicyError("a task with an epsilon or with secure aggregation gets no report of the label check")
 
 

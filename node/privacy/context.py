@@ -109,6 +109,11 @@ class TaskView(Record):
         return is_masked(self.terms)
 
     @property
+    def has_plain_updates(self) -> bool:
+        """Whether members see a site's updates without noise or masks."""
+        return not self.is_private and not self.is_masked
+
+    @property
     def is_analysis(self) -> bool:
         """Whether the task computes exact statistics. An analysis with an epsilon is a private task like any other."""
         return is_analysis(self.terms) and not self.is_private

@@ -30,7 +30,7 @@ class Sites:
 
     def prepare(self, order: Draft, readable: tuple[Path, ...] = ()) -> None:
         """Called before a task is published, with the paths that its recipe may read in the sandbox."""
-        if readable and order.model.manifest.recipe is not None:
+        if readable:
             paths = ", ".join(map(str, readable))
             self._report(f"Each site needs its own copy of {paths}, and names it with `recipe add --sandbox-read`.")
 

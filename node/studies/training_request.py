@@ -77,7 +77,7 @@ def training_settings(
         table = merge_settings(table, {"training": training})
     pairs = {key: table[key] for key in SAMPLE_KEYS if isinstance(table.get(key), tuple | list)}
     table |= {key: str(_write_samples(home, key, pair)) for key, pair in pairs.items()}
-    readable = readable_paths(table.pop("sandbox_read", []), has_code=callable(model) or "recipe" in table)
+    given_paths = table.pop("sandbox_read", [])
     functions = {key: table.pop(key) for key in CODE_KEYS if key in table}
     live = None
     if model is not None and table.keys() & {"architecture", "recipe"}:
@@ -102,6 +102,7 @@ def training_settings(
         table = _with_inputs(table, DatasetStore.of(home).path(name) if name else None)
     label = table.get("recipe", str(table.get("architecture", "")).partition("/")[0])
     site, code = RecipeSite(), str(table.get("recipe", ""))
+    readable = readable_paths(given_paths, has_code=bool(code))
     if name and code:
         is_chosen = bool(data) or callable(model)
         site = RecipeSite(data=draft_data(home, name, code, home.root / DRAFTS, is_chosen=is_chosen))

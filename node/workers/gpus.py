@@ -89,7 +89,7 @@ class Gpus:
         """Whether the last training ran, or may have run, on the only GPU."""
         if len(self._gpus) != 1:
             return False
-        return self.device == "cuda" or (self.device == "recipe" and bool(self._gpus[0].selector))
+        return self.device == "cuda" or (self.device not in ("", "cpu", "none") and bool(self._gpus[0].selector))
 
     async def discover(self) -> None:
         """List the GPUs, once."""

@@ -306,5 +306,5 @@ def _task_of(job: Job) -> bytes:
 
 
 def _has_frozen_weights(job: Job) -> bool:
-    recipe = getattr(job, "recipe", None) if _LANES.get(type(job)) is Lane.TRAINING else None
-    return recipe is not None and bool(recipe.installation.frozen)
+    installation = getattr(getattr(job, "recipe", None), "installation", None)
+    return _LANES.get(type(job)) is Lane.TRAINING and installation is not None and bool(installation.frozen)

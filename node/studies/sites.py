@@ -28,7 +28,7 @@ class Sites:
         """The task settings that follow from these sites."""
         return {}
 
-    def prepare(self, order: Draft, readable: tuple[Path, ...] = ()) -> None:
+    def prepare(self, order: Draft, readable: tuple[Path, ...] = ()) -> None:  # noqa: ARG002 - for subclasses
         """Called before a task is published, with the paths that its recipe may read in the sandbox."""
         if readable:
             paths = ", ".join(map(str, readable))

@@ -113,7 +113,7 @@ class Request:
         plan = review_draft(reader, self.home, order)
         require_publishable(reader, self.home, order, plan)
         for note in plan["notes"]:
-            if note.startswith("Warning"):
+            if note.startswith("Warning") or note in order.warnings:
                 self.report(note)
         if self.sites is not None:
             self.sites.prepare(order, self.recipe_site.readable if self.recipe_site else ())

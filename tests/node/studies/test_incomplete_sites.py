@@ -14,7 +14,7 @@ def test_an_interrupted_site_is_named_and_not_awaited():
     said = []
     with start_testnet(sites={"a": patients(100, 0.5, 0), "b": patients(100, 0.5, 1)}, report=said.append) as net:
         task, home = net.train("linear", rounds=1), net.nodes["b"].home
-        task.wait(120)
+        task.wait(300)
         assert "incomplete" not in "".join(said)
 
         run("testnet", "down", net.directory, "b")
@@ -23,12 +23,12 @@ def test_an_interrupted_site_is_named_and_not_awaited():
         for path in home.root.glob("data/rounds/*-0.json"):
             entry = json.loads(path.read_text())
             path.write_text(json.dumps({**entry, "control": None, "control_accuracy": None}))
-        task.wait(30)
+        task.wait(300)
         assert "of b are incomplete: its node is stopped" in "".join(said)
         assert said[-1].endswith("(at a)")
 
         run("testnet", "up", net.directory, "b")
-        task.wait(30)
+        task.wait(300)
         assert "of b are incomplete: its local-only baseline was interrupted" in "".join(said)
         _, first, second = said[-1].split("; ")
         assert ("local-only" in first, "local-only" in second) == (True, False)

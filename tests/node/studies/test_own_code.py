@@ -5,13 +5,18 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
+import trio
 from torch import nn
 
 from bflnode.node.config.settings import change_settings
+from bflnode.node.daemon import _started, _write_address_file
+from bflnode.node.rpc import server as rpc
 from bflnode.node.studies.own_code import own_code
 from bflnode.node.studies.training_request import training_settings
+from bflnode.node.testnets.folder import free_ports
 from bflnode.studies import SettingsError, connect
 from tests.node.command_line import read
+from tests.node.nodes import running
 from tests.node.studies.test_recipe_source import notebook
 
 MARK = 0.8125
@@ -32,13 +37,24 @@ class Net(nn.Sequential):
         return super().forward(x.flatten(1) * math.tau)
 """
 
+STEPPING = """
+from torch import nn
+class Stepping(nn.Sequential):
+    def __init__(self):
+        super().__init__(nn.Flatten(), nn.Linear(4, 2))
+    def training_step(self, batch, index):
+        return nn.functional.cross_entropy(self(batch[0]), batch[1])
+    def validation_step(self, batch, index):
+        pass
+"""
+
 
 @pytest.fixture
 def node(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("BFLNODE_HOME", "north")
     np.savez("rows.npz", x=np.full((60, 1, 2, 2), MARK, "f"), y=np.arange(60) % 2)
-    read("found", "--name", "north", "--yes", "--home", "north")
+    read("found", "--name", "north", "--port", free_ports(0, 1)[0], "--rpc-port", 0, "--yes", "--home", "north")
     change_settings(connect("north").home, {"training": {"sandbox": False}})
     return connect("north")
 
@@ -96,3 +112,15 @@ def test_unusable_arguments_are_refused_with_their_remedy(node):
     for message, arguments in refusals.items():
         with pytest.raises(SettingsError, match=message):
             node.train(**{"model": nn.Identity, **arguments})
+
+
+@pytest.mark.slow
+async def test_the_notebook_shows_what_the_trial_has_found(node):
+    read("data", "add", "rows", "rows.npz")
+    model, said = notebook(STEPPING)["Stepping"], []
+    async with running([node.home], training={"enabled": False}) as (daemon,), trio.open_nursery() as nursery:
+        _write_address_file(node.home, _started(daemon, await nursery.start(rpc.serve, daemon)))
+        await trio.to_thread.run_sync(connect("north", report=said.append).train, model)
+        nursery.cancel_scope.cancel()
+
+    assert "does not call these methods of the model: validation_step" in "".join(said)

@@ -56,7 +56,9 @@ class RuleBreaker(DutyWork):
 async def test_one_model_for_all_is_made_by_rows_and_an_aggregator_that_breaks_the_rule_is_caught(
     tmp_path: Path,
 ) -> None:
-    net = small_network(tmp_path, rule="prior-rows", step_permille=1500, shared_permille=1000, rounds=2, alpha=0.1)
+    net = small_network(
+        tmp_path, rule="prior-rows", step_permille=1500, shared_permille=1000, rounds=2, alpha=0.1, clusters=2
+    )
     async with opened(net.homes) as nodes:
         watcher = nodes[0]
         for node in nodes:
@@ -132,6 +134,7 @@ async def test_clients_train_from_ahead_of_what_they_received(tmp_path: Path) ->
         tmp_path,
         rounds=3,
         similarity="updates",
+        clusters=2,
         shared_permille=400,
         momentum_permille=700,
         alpha=0.1,

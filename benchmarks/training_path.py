@@ -188,7 +188,7 @@ def time_rows(name: str, folder: Path, pairs: int) -> list[list[str]]:
 
 
 def resident_mib(process: int) -> float:
-    """Of a process and its descendants."""
+    """The total for a process and its descendants."""
     with suppress(OSError):
         pages = int(Path(f"/proc/{process}/statm").read_text().split()[1])
         lists = Path(f"/proc/{process}/task").glob("*/children")

@@ -56,7 +56,7 @@ MAX_ABSENCE = 10
 """Rounds for which an absent site is remembered, so that missing a round changes nobody's cluster."""
 
 MIN_PEERS = 3
-"""Of two sites that differ, either could be the outlier."""
+"""The fewest sites with a majority against an outlier."""
 
 
 def cluster_history(reader: StateReader, task: Task) -> ClusterHistory | None:

@@ -20,7 +20,7 @@ CONFUSED = 0x10
 """The bit of a report that says that two classes are ranked backwards. The lower bits are the grade plus 1."""
 
 MIN_REPORTS = 3
-"""Of two sites that contradict each other, either could be the mistaken one."""
+"""The fewest reports with a majority against a mistaken site."""
 
 LEARNED_GRADE = 3
 """Below this median grade, the model has learned too little to judge anybody's labels."""

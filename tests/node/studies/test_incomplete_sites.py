@@ -1,4 +1,4 @@
-"""What `wait()` says about a site that was stopped at the end of a task."""
+"""The messages of `wait()` about a site that was stopped at the end of a task."""
 
 import json
 

@@ -71,6 +71,7 @@ from bflnode.node.state.recovery import WATCHED_PART, LostHistory, why_silent
 from bflnode.storage.failpoints import Operation, after, before
 from bflnode.storage.signer_wal import SignerWal
 
+from .batching import COMPANY_S, LONGEST_COMPANY, collect_batch  # noqa: F401 - COMPANY_S was released here
 from .callbacks import Outlets
 from .late_precommits import PATIENCE_MS, DecidedVotes
 from .mempool import Mempool
@@ -103,13 +104,6 @@ COMPACT_EVERY = 16
 
 OUTDATED_S = 5.0
 """What a node believes this soon after it adopted a block from a peer may be wrong by now."""
-
-COMPANY_S = 0.005
-"""How long a leader waits for more transactions, for each validator, and again while clients go on acting: whatever
-comes a moment later takes another block, which all of them have to check."""
-
-LONGEST_COMPANY = 0.25
-"""Share of the others' patience for a proposal that this takes at most."""
 
 LOOK_AGAIN_S = 5.0
 """How often due times are compared with the wall clock again: it may be set, or the machine may have slept."""
@@ -528,10 +522,8 @@ class AgreementDriver:
     async def _build(self, round_: int) -> None:
         """Build a block once the interval since the last one has passed, and who should be waited for had its time."""
         parameters = self._chain.genesis.parameters
-        acts = -1
         with trio.move_on_after(LONGEST_COMPANY * parameters.propose_timeout_ms / 1000):
-            while acts < (acts := self._mempool.count_acts()):  # noqa: ASYNC110 - that nobody acts is no event
-                await trio.sleep(len(current_validators(self._chain.tree)) * COMPANY_S)
+            await collect_batch(self._chain.tree, self._mempool, is_urgent=round_ > 0 or self._is_deadline_near())
         await self._wait_for_interval()
         attendance, time_ms = current_attendance(self._chain.tree), self.moment.proposed_ms(round_)
         with trio.move_on_after(min(PATIENCE_MS, parameters.vote_timeout_ms) / 1000):
@@ -543,6 +535,10 @@ class AgreementDriver:
             self._account, round_=round_, time_ms=self.moment.proposed_ms(round_), candidates=self._mempool.candidates()
         )
         await self._send.send(BlockBuilt(block))
+
+    def _is_deadline_near(self) -> bool:
+        due_in_ms = self.moment.work_in_ms(self._chain.next_deadline_ms())
+        return due_in_ms < LONGEST_COMPANY * self._chain.genesis.parameters.propose_timeout_ms
 
     async def _wait_for_interval(self) -> None:
         """Wait for the block interval. It counts from the last block's decision while a precommit is missing.

@@ -163,6 +163,10 @@ class Mempool:
         """Everything that waits, in order of arrival."""
         return tuple(entry.transaction for entry in self._waiting.values())
 
+    def ready(self) -> tuple[Transaction, ...]:
+        """The transactions that were valid when they were last checked."""
+        return tuple(entry.transaction for entry in self._waiting.values() if entry.is_ready)
+
     def offered(self) -> tuple[Transaction, ...]:
         """What waits of `OFFERED_KINDS`."""
         return tuple(transaction for transaction in self.candidates() if transaction.kind in OFFERED_KINDS)

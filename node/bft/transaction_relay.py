@@ -15,7 +15,7 @@ import trio
 
 from bflnode.consensus.chain.transaction import MAX_TRANSACTION_BYTES, OFFERED_KINDS, Transaction
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.codec.types import AccountId, ChainId
+from bflnode.consensus.codec.types import AccountId, ChainId, TransactionId
 from bflnode.node.p2p.messages import (
     MAX_BATCH,
     MAX_GOSSIP_BYTES,
@@ -105,6 +105,7 @@ class TransactionRelay:
         self._agreement = agreement
         self._stale_s = max(STALE_S, STALE_TURNS * turn_s)
         self._refusals = RateLimits({REFUSED: REFUSED_RATE}, trio.current_time)
+        self._sent_to: dict[TransactionId, set[AccountId]] = {}
 
     def submit(self, transaction: Transaction) -> None:
         """Take a transaction of this node's own, or of its RPC, and send it to the next leaders.
@@ -116,10 +117,24 @@ class TransactionRelay:
         if transaction.kind in OFFERED_KINDS:
             return
         data = Batch((transaction,)).to_bytes()
+        leaders = self._agreement.leader_accounts(LEADERS)
+        self._sent_to = {sent: known for sent, known in self._sent_to.items() if sent in self._mempool}
+        self._sent_to[transaction.id] = set(leaders)
         before(Operation.TRANSACTION_SEND)
-        for peer in self._relays.next_hops(self._agreement.leader_accounts(LEADERS)):
-            self._network.push(peer, TRANSACTIONS, data)
+        self._push(self._relays.next_hops(leaders), data)
         after(Operation.TRANSACTION_SEND)
+
+    def follow_leader(self, leader: AccountId) -> None:
+        """After a block, send the next proposer those of this node's waiting transactions that it has not been sent.
+
+        Under a packing queue it may be none of the previous height's leaders, and would sleep until a time-out.
+        """
+        unsent = {sent for sent, leaders in self._sent_to.items() if leader not in leaders}
+        batch = _fitting(transaction for transaction in self._mempool.ready() if transaction.id in unsent)
+        for transaction in batch:
+            self._sent_to[transaction.id].add(leader)
+        if batch:
+            self._push(self._relays.next_hops((leader,)), Batch(batch).to_bytes())
 
     def introduce(self, peer: PeerId) -> None:
         """Send what waits here to a new peer that leads soon."""

@@ -22,6 +22,7 @@ from bflnode.consensus.codec.rejection import Premature
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.store.tables import ACCOUNTS, current_edition, current_validators
+from bflnode.consensus.validators.leaders import current_leader
 from bflnode.consensus.validators.staking import Standing, standing
 from bflnode.node.bft.callbacks import Outlets
 from bflnode.node.bft.driver import AgreementDriver
@@ -475,6 +476,8 @@ class Node:
         self.snapshots.note(block.height)
         self.feed.publish(block, commit)
         self.final_blocks.announce(block, commit)
+        if self.mempool.has_work():
+            self.relay.follow_leader(current_leader(self.chain.tree, block.height + 1, 0))
         self._review()
 
     def _accuse(self, evidence: Evidence) -> None:

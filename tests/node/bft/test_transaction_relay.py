@@ -263,3 +263,17 @@ async def test_what_waits_is_told_to_a_peer_even_behind_a_large_one(node: Node, 
     node.relay.submit(second)
     batch = Batch.from_bytes(await stranger.ask(PENDING, b"anything"), max_bytes=MAX_GOSSIP_BYTES)
     assert batch.transactions == (first, second)
+
+
+async def test_a_waiting_transaction_is_sent_once_to_each_later_proposer(node, monkeypatch):
+    pushed = []
+    monkeypatch.setattr(node.agreement, "leader_accounts", lambda _: ("first",))
+    monkeypatch.setattr(node.relays, "next_hops", tuple)
+    monkeypatch.setattr(node.network, "push", lambda peer, _, data: pushed.append((peer, data)))
+    transaction = transfer(node)
+    node.relay.submit(transaction)
+    for leader in ("first", "second", "second"):
+        node.relay.follow_leader(leader)
+    node.mempool.settle([transaction])
+    node.relay.follow_leader("third")
+    assert pushed == [(peer, Batch((transaction,)).to_bytes()) for peer in ("first", "second")]

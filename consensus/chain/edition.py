@@ -226,6 +226,15 @@ class Rules:
     screens_mistakes: bool = False
     """Screening of new tasks omits opposed updates, checks labels, and takes the median of BatchNorm statistics."""
 
+    votes_on_arrival: bool = False
+    """An invited member's vote begins when its node has caught up. Else an absent newcomer can block all decisions."""
+
+    keeps_admissions_valid: bool = False
+    """Admissions and key replacements keep their signatures when others of these apply first. Else all sign again."""
+
+    has_repeating_tasks: bool = False
+    """A testnet's genesis task can start again whenever it ends. An upgrade does not add such a task."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -307,6 +316,9 @@ _SEVENTH = replace(
     adapts_clusters=True,
     describes_own_training=True,
     screens_mistakes=True,
+    votes_on_arrival=True,
+    keeps_admissions_valid=True,
+    has_repeating_tasks=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

@@ -153,6 +153,8 @@ class Task(Record):
     """The metrics from which `best` is chosen, in a task that compares only metrics of the same sites."""
     rival_series: MetricSeries | None = None
     """The latest consecutive metrics of another set of sites, which may replace `series`."""
+    repeats: bool = False
+    """Whether it is a genesis task that repeats, or one of its successors."""
 
     @classmethod
     def begin(

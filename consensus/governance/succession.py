@@ -68,7 +68,7 @@ def stop_task(work: Workspace, identifier: Hash) -> None:
         if current.phase is Phase.COMMIT:
             void(work, current, "stopped by a decision")
     elif task.status in STOPPABLE:
-        end_task(work, task, TaskStatus.CANCELLED)
+        end_task(work, replace(task, is_cancelled=True), TaskStatus.CANCELLED)
 
 
 def _move_tokens(work: Workspace, account: AccountId, heir: AccountId | None) -> None:

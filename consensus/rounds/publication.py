@@ -170,7 +170,7 @@ def cancel(work: Workspace, sender: AccountId, body: TaskCancel) -> None:
     if task.status is TaskStatus.RUNNING:
         work.put_task(replace(task, is_cancelled=True))
     else:
-        end_task(work, task, TaskStatus.CANCELLED)
+        end_task(work, replace(task, is_cancelled=True), TaskStatus.CANCELLED)
 
 
 def _find_task(work: Workspace, task: Hash) -> Task:

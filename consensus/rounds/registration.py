@@ -26,6 +26,7 @@ from bflnode.consensus.chain.transaction import TaskLeave, TaskRegister
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.economy import valuation
+from bflnode.consensus.economy.repetition import repeat_task
 from bflnode.consensus.economy.reputation import is_barred, note_task
 from bflnode.consensus.economy.scheduling import begin_turn, by_turn, has_place, leave_task, open_tasks
 from bflnode.consensus.store.archive import ARCHIVING, is_archived
@@ -321,6 +322,8 @@ def end_task(work: Workspace, task: Task, status: TaskStatus) -> None:
     leave_task(work, task)
     if task.terms is not None:
         note_task(work, work.task(task.id))
+    if task.repeats and not task.is_cancelled:  # a time-out does not end the series
+        repeat_task(work, task)
 
 
 def wait_for_turn(work: Workspace, task: Task) -> None:

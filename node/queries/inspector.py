@@ -450,6 +450,13 @@ class Inspector:
             return min(tasks, key=lambda task: (MOST_WANTED.index(task.status), -task.number))
         return find_task(reference, tasks, self.account_id)
 
+    def task_with_rounds(self, reference: str = "") -> Task:
+        """As `resolve_task`. Until a repeating task has settled a round, its name means its predecessor."""
+        task = self.resolve_task(reference)
+        if not task.repeats or reference not in ("", task.specification.name) or self._last_settled(task):
+            return task
+        return next((one for one in reversed(all_tasks(self._state)) if one.repeats and one.round > 1), task)
+
     def model_task(self, reference: str = "") -> Task:
         """A task as in `resolve_task`, but by default the one whose model this node serves.
 
@@ -457,7 +464,7 @@ class Inspector:
             InspectionError: unknown or ambiguous, or no task is served.
         """
         if reference or not all_tasks(self._state):
-            return self.resolve_task(reference)
+            return self.task_with_rounds(reference)
         try:
             served = served_task(self._store.genesis, self._state, self.account_id, self._sources.home)
         except HomeError as error:
@@ -537,7 +544,7 @@ class Inspector:
             count: only so many, the last ones.
             before: only rounds with a lower number.
         """
-        owner = self.resolve_task(task)
+        owner = self.task_with_rounds(task)
         if count is None and before is None:
             return [inspection_rounds.round_line(settled) for _, settled in SETTLED.scan(self._state, owner.id)]
         last = self._last_settled(owner) + 1
@@ -548,7 +555,7 @@ class Inspector:
 
     def timeline(self, task: str = "", before: int | None = None) -> learning_types.Timeline:
         """Each member's part in a task's last settled rounds, or in those below a number."""
-        owner = self.resolve_task(task)
+        owner = self.task_with_rounds(task)
         last = self._last_settled(owner)
         return inspection_rounds.timeline_json(self._state, owner, last if before is None else min(last, before - 1))
 
@@ -594,7 +601,7 @@ class Inspector:
         Raises:
             InspectionError: there is none with this number.
         """
-        owner = self.resolve_task(task)
+        owner = self.resolve_task(task) if reference == "current" else self.task_with_rounds(task)
         current = round_of(self._state, owner.id)
         last = self._last_settled(owner)
         if reference == "current" and current is not None:

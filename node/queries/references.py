@@ -72,7 +72,8 @@ def find_task(reference: str, tasks: Sequence[Task], account: AccountId) -> Task
     """The task with this number, name or id prefix, among tasks in ascending order.
 
     Any member can give a task any name, including another task's name, number or id. A whole id always means its task,
-    and a shared name means the newest task if `account` published it. Every other collision is an error.
+    and a shared name means the newest task if `account` published it, or if all are repetitions of a genesis task.
+    Every other collision is an error.
 
     Raises:
         InspectionError: unknown or ambiguous.
@@ -89,6 +90,8 @@ def find_task(reference: str, tasks: Sequence[Task], account: AccountId) -> Task
     ]
     if not found:
         return by_id[by_prefix(digits, [task.id for task in tasks], "task", ", its name or its number").hex()]
+    if all(task.repeats for task in found) and found[-1].specification.name == reference:
+        return found[-1]
     is_name = all(task.specification.name == reference for task in found)
     if len(found) == 1 or (is_name and found[-1].requester == account):
         return found[-1]

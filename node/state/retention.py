@@ -37,6 +37,9 @@ DOUBT_MS = 24 * 3600 * 1000
 MAX_SEARCHED_IDS = 256
 """Searching an encoded round for more ids than this would take longer than decoding it."""
 
+KEPT_REPETITIONS = 3
+"""A repeating task is forgotten once so many tasks have ended after it: a testnet ends one every minute."""
+
 Use: TypeAlias = tuple[Task, int]
 """A task, and the number of its learning round."""
 
@@ -246,7 +249,13 @@ def _is_forgotten(reader: StateReader, task: Task, ended: Ended) -> bool:
         return False
     if not profile_of(task).has_model and last_settled(reader, task):  # a table is small, and may be cited for years
         return False
-    return ended is Ended.NOTHING or last_settled(reader, task) == 0 or task.id not in task_index(reader).ended
+    return ended is Ended.NOTHING or last_settled(reader, task) == 0 or not _has_ended_recently(reader, task)
+
+
+def _has_ended_recently(reader: StateReader, task: Task) -> bool:
+    """Whether an ended task with terms is recent enough for its rounds to be kept."""
+    ended = task_index(reader).ended
+    return task.id in (ended[-KEPT_REPETITIONS:] if task.repeats else ended)
 
 
 def _valued_later(task: Task) -> range:

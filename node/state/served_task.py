@@ -51,12 +51,12 @@ def write_choice(home: Home, task: str) -> None:
 
 
 def trusted_tasks(genesis: Genesis, tasks: Sequence[Task], account: AccountId, home: Home | None) -> list[Task]:
-    """The tasks that are in the genesis, or that the owner published or explicitly approved."""
+    """The tasks that are in the genesis or repeat one of those, or that the owner published or explicitly approved."""
     approved = frozenset() if home is None else approved_tasks(home)
     return [
         task
         for task in tasks
-        if task.number < len(genesis.tasks) or task.requester == account or task.id.hex() in approved
+        if task.number < len(genesis.tasks) or task.repeats or task.requester == account or task.id.hex() in approved
     ]
 
 

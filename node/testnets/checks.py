@@ -33,6 +33,7 @@ from bflnode.node.audit.verify import verify_chain
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Storage
 from bflnode.node.state.journal import Journal
+from bflnode.node.state.retention import Retention
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
@@ -184,9 +185,9 @@ class CommonChain:
         if not self._is_live:
             return self.settled
         store = max((node.store for node in self.nodes), key=lambda store: store.tip().height)
-        current = {task.id: task.round for task in all_tasks(store.history(store.load_state()))}
-        kept = Storage().keep_rounds
-        return [one for one in self.settled if one.slot.number > current[one.slot.task] - kept]
+        state = store.history(store.load_state())
+        kept_from = Retention(state, (), (), Storage().keep_rounds).kept_from
+        return [one for one in self.settled if one.slot.number >= kept_from[one.slot.task.hex()]]
 
     def _model_fault(self, record: SettledRound, client: SettledClient) -> str:
         if client.committed is None or client.revealed is None:

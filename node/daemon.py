@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -24,6 +25,7 @@ from bflnode.node.p2p.network import TransportError
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import serve
 from bflnode.node.runtime.node import Node, open_node
+from bflnode.node.state.served_notice import changed_model_notice
 from bflnode.node.sync.state_sync import sync_state
 from bflnode.storage import failpoints
 from bflnode.storage.allocator import share_heap_between_threads
@@ -67,6 +69,7 @@ async def run_node(home: Home, configuration: Configuration, announce: Callable[
             _write_address_file(home, started)
             try:
                 announce(started)
+                _warn_of_changed_model(node, home)
                 nursery.start_soon(node.run)
                 nursery.start_soon(run_notifications, node, RpcMethods(node, address).call, address)
                 async for number in signals:
@@ -92,6 +95,12 @@ async def _unless_stopped(signals: AsyncIterator[int], work: Awaitable[None]) ->
         is_done = True
         nursery.cancel_scope.cancel()
     return is_done
+
+
+def _warn_of_changed_model(node: Node, home: Home) -> None:
+    with suppress(HomeError):  # the first request for a model reports an unreadable choice
+        if notice := changed_model_notice(node.chain.genesis, node.chain.tree, node.key.account, home):
+            _log.warning("%s", notice)
 
 
 def _started(node: Node, rpc_address: str) -> Started:

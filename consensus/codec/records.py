@@ -152,6 +152,9 @@ def _record(kind: Any) -> tuple[Writer, Reader]:
         return tuple(values)
 
     def read(value: Value, path: str) -> Any:
+        if type(value) is tuple and (unknown := len(value) - len(names)) > 0:
+            expected = f"{least} to {len(names)}"
+            raise Rejection(Reason.MALFORMED, field=path, items=len(value), expected=expected, unknown_fields=unknown)
         items = _array(value, least, len(names), path)
         found = [reader(item, f"{path}.{name}") for item, name, (_, reader) in zip(items, names, codecs, strict=False)]
         if len(found) > least and found[-1] == defaults[len(found) - 1 - least]:

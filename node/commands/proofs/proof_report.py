@@ -45,6 +45,8 @@ REMEDIES = {
 def refusal_text(rejection: Rejection) -> str:
     """The fault, with what to do where something can be done."""
     remedy = REMEDIES.get(rejection.reason)
+    if rejection.reason is Reason.MALFORMED and "unknown_fields" in rejection.values:
+        remedy = "a newer version of bflnode has probably made it: update this installation, and check it again"
     return str(rejection) if remedy is None else f"{rejection}; {remedy}"
 
 

@@ -92,6 +92,12 @@ DECISIONS = "/bflnode/decisions/1"
 JOIN = "/bflnode/join/1"
 """A pending decision for another member, and the requests of an invitation's holder. Both came with version 7."""
 
+DIAL_BACK = "/bflnode/dial-back/1"
+"""An invitation's holder has the inviting node test its address. It came with version 8."""
+
+PRESENCE = "/bflnode/presence/1"
+"""A request for the connections of a member and of those that it has heard of. It came with version 8."""
+
 MAX_LISTED_ACCOUNTS = MAX_VALIDATORS
 MAX_ACCOUNT_LIST_BYTES = 40 * MAX_LISTED_ACCOUNTS
 """An account takes 34 bytes; the rest is room for a blob id."""
@@ -149,6 +155,8 @@ RATES = {
     FOLLOW: Rate(2, 20),
     DECISIONS: Rate(16, 128, unit_bytes=2 * 1024),
     JOIN: Rate(2, 20),
+    PRESENCE: Rate(2, 20),
+    DIAL_BACK: Rate(0.5, 10),
     FINALS: Rate(64, 256, unit_bytes=64 * 1024),
 }
 """What a peer may send in the long run and at once. Several times what an honest one does: a validator sends two votes

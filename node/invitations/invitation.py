@@ -1,6 +1,7 @@
 """The invitation as text, and the records of the JOIN protocol."""
 
 import base64
+import re
 from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Annotated, Self
@@ -20,6 +21,10 @@ MAX_ADDRESSES = 4
 MAX_TEXT = 4096
 """Characters; an invitation with four addresses of the greatest length has under 2,000."""
 
+MAX_MAIL_BYTES = 256 * 1024
+MAX_CANDIDATES = 16
+"""Occurrences of the prefix in one text: a mail thread may quote an invitation several times."""
+
 MAX_REQUEST_BYTES = 256
 PAGE_BYTES = 256 * 1024
 """The part of the genesis file in one response."""
@@ -27,6 +32,10 @@ PAGE_BYTES = 256 * 1024
 MAX_LISTED = 4096
 """Accounts in the terms: the longest canonical array."""
 
+REACHED = b"\x01"
+"""The response of DIAL_BACK if the sender answered at its address; otherwise the response is empty."""
+
+Host = Annotated[str, AtMost(253)]
 Name = Annotated[str, AtMost(MAX_MEMBER_NAME)]
 
 
@@ -51,20 +60,33 @@ class Invitation(Record):
 
     @classmethod
     def from_text(cls, text: str) -> Self:
-        """Parse an invitation, ignoring the line breaks that mail adds. Raises `HomeError`."""
-        word = "".join(text.split()).lower()
-        if not word.startswith(PREFIX):
-            raise HomeError(f"this is not an invitation: give the text that starts with {PREFIX}, and nothing else")
-        digits = word.removeprefix(PREFIX).upper()
-        altered = HomeError("the invitation is incomplete or was altered: copy all of it, or ask for a new one")
-        try:
-            content = base64.b32decode(digits + "=" * (-len(digits) % 8))
-            invitation = cls.from_bytes(content[:-CHECKSUM_BYTES], max_bytes=MAX_TEXT)
-        except (ValueError, Rejection) as error:
-            raise altered from error
-        if invitation.to_text() != word or not invitation.addresses:
-            raise altered
-        return invitation
+        """Find the invitation in a text, which mail may have wrapped and quoted. Raises `HomeError`."""
+        parts = re.sub(r"[\s>|]", "", text).lower().split(PREFIX)[1:]
+        if not parts:
+            raise HomeError(f"this is not an invitation: give the text that starts with {PREFIX}")
+        found = {cls._at_start(part) for part in parts[:MAX_CANDIDATES]}
+        invitations = [invitation for invitation in found if invitation is not None]
+        if len(invitations) > 1 or len(parts) > MAX_CANDIDATES:
+            raise HomeError("the text has several invitations: give only the newest")
+        if not invitations:
+            raise HomeError("the invitation is incomplete or was altered: copy all of it, or ask for a new one")
+        return invitations[0]
+
+    @classmethod
+    def _at_start(cls, text: str) -> Self | None:
+        """The invitation whose digits start a text. Other words may follow, so the checksum marks its end."""
+        digits = re.split("[^a-z2-7]", text[:MAX_TEXT], maxsplit=1)[0]
+        content = base64.b32decode(digits + "a" * (-len(digits) % 8), casefold=True)
+        for size in range(len(content)):
+            if not content.startswith(tagged_hash("invitation", content[:size])[:CHECKSUM_BYTES], size):
+                continue
+            try:
+                invitation = cls.from_bytes(content[:size], max_bytes=MAX_TEXT)
+            except Rejection:
+                continue
+            if invitation.addresses and (PREFIX + digits).startswith(invitation.to_text()):
+                return invitation
+        return None
 
 
 class JoinStep(IntEnum):
@@ -90,6 +112,15 @@ class JoinMessage(Record):
 
 
 @dataclass(frozen=True, slots=True)
+class DialBackRequest(Record):
+    """The request of DIAL_BACK: a join request, and the sender's address. An empty `host` says that it has none."""
+
+    join: JoinMessage
+    host: Host
+    port: Unsigned
+
+
+@dataclass(frozen=True, slots=True)
 class Role(Record):
     """The name, tokens, stake and vote of a member, or those offered to a newcomer.
 
@@ -103,7 +134,7 @@ class Role(Record):
     has_vote: bool
     replaces: AccountId | None = None
 
-    def actions(self, account: AccountId) -> tuple[Action, ...]:
+    def actions(self, account: AccountId, *, votes_on_arrival: bool = False) -> tuple[Action, ...]:
         """The actions that admit an account with this role."""
         if self.replaces is not None:
             return (Action(ActionKind.REPLACE_KEY, self.replaces, heir=account),)
@@ -113,8 +144,12 @@ class Role(Record):
         if self.stake:
             actions.append(Action(ActionKind.OFFER_STAKE, account, self.stake))
         elif self.has_vote:
-            actions.append(Action(ActionKind.GIVE_VOTE, account))
+            actions.append(Action(ActionKind.OFFER_VOTE if votes_on_arrival else ActionKind.GIVE_VOTE, account))
         return tuple(actions)
+
+    def is_drafted_as(self, account: AccountId, actions: tuple[Action, ...]) -> bool:
+        """Whether actions admit an account with this role in any edition: a newcomer cannot read the chain yet."""
+        return actions in (self.actions(account), self.actions(account, votes_on_arrival=True))
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.keys.async_signing import asked
-from bflnode.node.p2p.messages import HELLO, JOIN, hello_payload
+from bflnode.node.p2p.messages import DIAL_BACK, HELLO, JOIN, hello_payload
 from bflnode.node.p2p.network import (
     MAX_ANSWER_BYTES,
     Network,
@@ -21,12 +21,13 @@ from bflnode.node.p2p.network import (
     PeerId,
     RemoteRefusal,
     TransportError,
+    UnsupportedProtocolError,
     open_network,
 )
 from bflnode.node.p2p.transport.tunnel import usable_proxy
 from bflnode.node.state.decision_file import DecisionFile
 
-from .invitation import PAGE_BYTES, Invitation, JoinMessage, JoinStep, JoinTerms
+from .invitation import PAGE_BYTES, REACHED, DialBackRequest, Invitation, JoinMessage, JoinStep, JoinTerms
 
 Result = TypeVar("Result")
 
@@ -78,26 +79,42 @@ class JoinClient:
             raise HomeError("the inviting node drafted a decision for another key: tell the members not to approve it")
         return DecisionFile(self._invitation.chain_id, body)
 
+    async def dial_back(self, host: str, port: int) -> bool:
+        """Whether the inviting node reaches this network at an address."""
+        request = DialBackRequest(await self._message(JoinStep.APPLY), host, port)
+        return await self._send(DIAL_BACK, request.to_bytes()) == REACHED
+
     async def _ask(self, step: JoinStep, offset: int = 0) -> bytes:
-        invitation, key, network = self._invitation, self._key, self._network
-        payload = hello_payload(network.peer_id, key.account)
+        return await self._send(JOIN, (await self._message(step, offset)).to_bytes())
+
+    async def _message(self, step: JoinStep, offset: int = 0) -> JoinMessage:
+        invitation, key = self._invitation, self._key
+        payload = hello_payload(self._network.peer_id, key.account)
         signature = await asked(lambda: key.sign("hello", invitation.chain_id, payload))
-        request = JoinMessage(step, invitation.proof, key.account, signature, offset).to_bytes()
-        failure = ""
+        return JoinMessage(step, invitation.proof, key.account, signature, offset)
+
+    async def _send(self, protocol: str, request: bytes) -> bytes:
+        invitation, network, failure = self._invitation, self._network, ""
         for address in invitation.addresses * ATTEMPTS:
             peer = None
             try:
                 peer = await network.dial(address)
                 return await network.request(
-                    peer, JOIN, request, timeout_s=REQUEST_TIMEOUT_S, max_response_bytes=MAX_ANSWER_BYTES
+                    peer, protocol, request, timeout_s=REQUEST_TIMEOUT_S, max_response_bytes=MAX_ANSWER_BYTES
                 )
             except RemoteRefusal as refusal:
                 fault = refusal.reason.split("fault=", 1)[-1]
+                if protocol == DIAL_BACK:
+                    raise HomeError(f"the inviting node refuses, because {fault}") from refusal
                 remedy = "tell its operator" if refusal.reason.startswith(Reason.LIMIT) else "ask for a new invitation"
-                if "already used" in fault:
-                    remedy += ". If you are a member and have lost your home, ask for `invite NAME --replace`"
+                if not refusal.reason.startswith(Reason.LIMIT):
+                    remedy += (
+                        ". If you are a member and have lost your home, ask any member for `invite NAME --replace`"
+                    )
                 raise HomeError(f"the inviting node refuses the invitation, because {fault}: {remedy}") from refusal
             except TransportError as error:
+                if protocol == DIAL_BACK and isinstance(error, UnsupportedProtocolError):
+                    raise HomeError("the inviting node needs version 0.6 or later for that") from error
                 failure = failure or str(error)
                 if peer is not None:
                     await network.disconnect(peer)  # or the next attempt would use the same connection
@@ -107,10 +124,11 @@ class JoinClient:
         )
 
 
-class _SilentHandlers:
+class SilentHandlers:
     """The handlers of a network that only sends requests."""
 
     def on_gossip(self, _topic: str, _sender: PeerId, _data: bytes, /) -> bool:
+        """No topic is joined."""
         return False
 
     def on_push(self, protocol: str, sender: PeerId, data: bytes) -> None:
@@ -127,21 +145,23 @@ class _SilentHandlers:
         """The next request dials again."""
 
 
-def ask_inviter(home: Home, invitation: Invitation, request: Callable[[JoinClient], Awaitable[Result]]) -> Result:
-    """Make requests for a home that has keys and no running node. Blocks, and listens on no port."""
+def ask_inviter(
+    home: Home, invitation: Invitation, request: Callable[[JoinClient], Awaitable[Result]], listen: tuple[str, ...] = ()
+) -> Result:
+    """Make requests for a home that has keys and no running node. Blocks, and listens only for a dial-back."""
     key = home.load_account_key()
     config = NetworkConfig(
         identity_seed=secrets.token_bytes(32),
-        listen=(),
+        listen=listen,
         topics=(),
         pushes=(),
-        requests=(JOIN, HELLO),
+        requests=(JOIN, DIAL_BACK, HELLO),
         network_key=None if invitation.network_key is None else invitation.network_key.hex(),
         proxy=usable_proxy(load_configuration(home).p2p),
     )
 
     async def connect_and_ask() -> Result:
-        async with open_network(config, _SilentHandlers()) as network:
+        async with open_network(config, SilentHandlers()) as network:
             return await request(JoinClient(network, invitation, key))
 
     return trio.run(connect_and_ask)

@@ -3,6 +3,8 @@
 Two kinds: proven addresses, at which a peer of this chain answered when this node dialled, and hearsay, which peers
 named. Hearsay never pushes out what is proven, and is bounded for each host and each peer that told it: a liar fills
 its own share.
+
+The book also has the address that each member's node last announced for itself, and whether its key is still valid.
 """
 
 import logging
@@ -10,6 +12,7 @@ import random
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import asdict, dataclass, replace
+from enum import StrEnum
 from pathlib import Path
 
 from .protection.bans import read_json, set_aside, write_json
@@ -30,6 +33,9 @@ MAX_PER_HOST = 64
 MAX_PER_SOURCE = 64
 """Hearsay of one peer: two full messages."""
 
+MAX_MEMBERS = 320
+"""The clients of the largest task, and 64 validators. The node that was noted first is dropped first."""
+
 MAX_ADDRESS_LENGTH = 256
 
 PROVEN_FAILURES = 100
@@ -37,7 +43,7 @@ HEARSAY_FAILURES = 2
 """Failed dials in a row after which an address is dropped: a proven one may be of a machine that is off for days."""
 
 MAX_FILE_BYTES = 512 * 1024
-"""Twice 256 addresses of 256 bytes with what is known of each."""
+"""Twice 256 entries of 400 bytes, and the members with 750 bytes each."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +63,30 @@ class Entry:
     source: str = ""
 
 
+class KeyStatus(StrEnum):
+    """Whether a node's account key is still a member's."""
+
+    CURRENT = "current"
+    REMOVED = "removed"
+    REPLACED = "replaced"
+
+
+@dataclass(frozen=True, slots=True)
+class MemberNode:
+    """The node of an account on the chain.
+
+    Attributes:
+        account: in hexadecimal.
+        address: the full multiaddr that it last announced; empty if it accepts no connections.
+        first_address: the first one that it announced, if it has moved since.
+    """
+
+    account: str
+    address: str
+    first_address: str = ""
+    status: KeyStatus = KeyStatus.CURRENT
+
+
 class AddressBook:
     """The addresses of one node.
 
@@ -73,6 +103,7 @@ class AddressBook:
         self._sources: Counter[str] = Counter()
         for peer, entry in _read(path) if path is not None else ():
             self._put(peer, entry)
+        self.members = {} if path is None else read_member_nodes(path)
         self._is_saved = True
 
     def __len__(self) -> int:
@@ -85,6 +116,27 @@ class AddressBook:
     def proven(self) -> int:
         """How many proven addresses there are."""
         return sum(entry.met_ms > 0 for entry in self._entries.values())
+
+    def is_member(self, peer: PeerId) -> bool:
+        """Whether a peer is known as the node of a current member."""
+        return peer in self.members and not self.is_retired(peer)
+
+    def is_retired(self, peer: PeerId) -> bool:
+        """Whether a peer's key was removed or replaced."""
+        return peer in self.members and self.members[peer].status is not KeyStatus.CURRENT
+
+    def note_member(self, peer: PeerId, node: MemberNode) -> None:
+        """Record a member's node. An account has one, so that a member cannot push the others out of the book."""
+        before = self.members.get(peer)
+        if node == before:
+            return
+        others = [(known, other) for known, other in self.members.items() if other.account != node.account]
+        self.members = dict([*others, (peer, node)][-MAX_MEMBERS:])
+        self._is_saved = False
+        if (entry := self._entries.get(peer)) is not None:
+            is_outdated = before is not None and entry.address == before.address != node.address
+            if is_outdated or self.is_retired(peer):
+                self._drop(peer)
 
     def met(self, peer: PeerId, address: str) -> None:
         """A peer of this chain answered at an address that this node dialled."""
@@ -102,7 +154,7 @@ class AddressBook:
             host = host_and_port(address)[0]
         except TransportError:
             return False
-        if peer in self._entries or len(address) > MAX_ADDRESS_LENGTH:
+        if peer in self._entries or self.is_retired(peer) or len(address) > MAX_ADDRESS_LENGTH:
             return False
         if self._hosts[host] >= MAX_PER_HOST or self._sources[source] >= MAX_PER_SOURCE:
             return False
@@ -124,9 +176,18 @@ class AddressBook:
 
     def sample(self, count: int) -> tuple[str, ...]:
         """Addresses to dial: those that failed least and were met last come first, drawn among equals."""
-        entries = random.sample(list(self._entries.values()), len(self._entries))
+        entries = [*self._entries.values(), *self._announced()]
+        random.shuffle(entries)
         entries.sort(key=lambda entry: (entry.failures, -entry.met_ms))
         return tuple(entry.address for entry in entries[:count])
+
+    def _announced(self) -> Iterator[Entry]:
+        """The members' own addresses, where the book has no other that works."""
+        for peer, node in self.members.items():
+            entry = self._entries.get(peer)
+            is_needed = entry is None or (entry.failures > 0 and entry.address != node.address)
+            if is_needed and node.address and self.is_member(peer):
+                yield Entry(node.address, failures=HEARSAY_FAILURES)
 
     def proven_addresses(self, count: int) -> tuple[str, ...]:
         """Proven addresses drawn at random, to tell others."""
@@ -137,8 +198,11 @@ class AddressBook:
         """Write the file if something changed; blocking. A full disk costs the memory of addresses, not the node."""
         if self._is_saved or self._path is None:
             return
-        content = {"peers": [asdict(entry) for entry in tuple(self._entries.values())]}
         self._is_saved = True  # before writing: what is added meanwhile is written the next time
+        content = {
+            "peers": [asdict(entry) for entry in tuple(self._entries.values())],
+            "members": {peer: asdict(node) for peer, node in self.members.items()},
+        }
         try:
             write_json(self._path, content)
         except OSError as error:
@@ -160,6 +224,23 @@ class AddressBook:
             if not counter[key]:
                 del counter[key]
         self._is_saved = False
+
+
+def read_member_nodes(path: Path) -> dict[PeerId, MemberNode]:
+    """The members in an address book's file; none if it is missing, damaged, or from before version 0.6."""
+    try:
+        members = {}
+        for peer, fields in (read_json(path, MAX_FILE_BYTES) or {}).get("members", {}).items():
+            node = MemberNode(**{**fields, "status": KeyStatus(fields["status"])})
+            bytes.fromhex(node.account)
+            if node.address != "":
+                parse_address(node.address)
+                host_and_port(node.address)
+            members[PeerId(peer)] = node
+    except (OSError, ValueError, KeyError, TypeError, AttributeError, TransportError) as error:
+        _log.warning("the members' addresses in %s cannot be read, and will be learnt again: %s", path, error)
+        return {}
+    return members
 
 
 def _read(path: Path) -> Iterator[tuple[PeerId, Entry]]:

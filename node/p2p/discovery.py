@@ -6,16 +6,20 @@ Who a dialled node is, and whether it belongs here, is found out by `peers`.
 
 import logging
 import random
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
 
 import trio
 
 from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId
 
-from .address_book import AddressBook
+from .address_book import AddressBook, KeyStatus, MemberNode
 from .messages import MAX_ADDRESSES, PEERS, PeerAddresses
 from .network import Network, PeerId, TransportError, parse_address
+from .transport.addresses import host_and_port
+from .transport.hosts import is_loopback, plain_host
 
 _log = logging.getLogger(__name__)
 
@@ -94,6 +98,8 @@ class Discovery:
         self.fallback: Callable[[], Iterable[str]] = tuple
         self._candidates, self._candidates_to_dial = trio.open_memory_channel[str](MAX_CANDIDATES)
         self._waiting: set[str] = set()
+        self._configured: dict[PeerId, list[str]] = {}
+        self._save_now = trio.Event()
 
     @property
     def waiting(self) -> int:
@@ -123,11 +129,76 @@ class Discovery:
         finally:
             self._book.save()
 
+    def keep(self, address: str) -> PeerId:
+        """Keep a connection to a configured peer, also at the address to which it has moved.
+
+        Raises:
+            TransportError: the address is malformed.
+        """
+        peer = parse_address(address)[1]
+        self._configured.setdefault(peer, []).append(address)
+        if self._book.is_retired(peer):
+            _log.info("%s is not dialled: a decision has removed or replaced its key", address)
+        else:
+            self._remember_configured(peer)
+        return peer
+
+    def _remember_configured(self, peer: PeerId) -> None:
+        configured, node = self._configured.get(peer, []), self._book.members.get(peer)
+        moved = [node.address] if configured and node and node.address and node.first_address else []
+        is_outdated = node is not None and node.first_address in configured
+        for address in (*moved, *configured) if is_outdated else (*configured, *moved):
+            self._network.remember(address)
+
+    def note_member(self, peer: PeerId, account: AccountId, addresses: Sequence[str]) -> None:
+        """Record the addresses that a connected member has announced for its own node."""
+        usable = [address for address in addresses if self._is_dialable(peer, address)] or [""]
+        before = self._book.members.get(peer)
+        if before is None:
+            self._book.note_member(peer, MemberNode(account.hex(), usable[0]))
+            return
+        node = before if before.account == account.hex() else MemberNode(account.hex(), before.address)
+        if before.address not in usable:
+            node = replace(node, address=usable[0], first_address=before.first_address or before.address)
+        if node != before:
+            self._update_member(peer, node)
+
+    def set_status(self, peer: PeerId, node: MemberNode, status: KeyStatus) -> None:
+        """Stop dialling a node whose key was removed or replaced."""
+        self._update_member(peer, replace(node, status=status))
+
+    def _update_member(self, peer: PeerId, node: MemberNode) -> None:
+        self._book.note_member(peer, node)
+        self._save_now.set()
+        self._network.forget(peer)
+        if self._book.is_member(peer):
+            self._remember_configured(peer)
+
+    def _is_dialable(self, peer: PeerId, address: str) -> bool:
+        """A node without an address announces loopback, which leads to it only from its own machine."""
+        try:
+            host = host_and_port(address)[0]
+        except TransportError:
+            return False
+        return not is_loopback(host) or is_loopback(plain_host(self._network.remote_address(peer) or ""))
+
     def heard(self, addresses: Iterable[str], source: PeerId) -> None:
         """A greeted peer names others."""
         for address in addresses:
             if not address.endswith(self._network.peer_id) and self._book.heard(address, source):
                 self.suggest(address)
+            elif self._book.is_member(source):
+                with suppress(TransportError):
+                    self._follow_member(address, source)
+
+    def _follow_member(self, address: str, source: PeerId) -> None:
+        """Try another member's report that a member has moved, or is back with its new key and its old node id."""
+        peer = parse_address(address)[1]
+        node = self._book.members.get(peer)
+        if node is None or node.status is KeyStatus.REMOVED or not self._is_dialable(source, address):
+            return
+        if node.status is KeyStatus.REPLACED or address != node.address:
+            self._enqueue(peer, address)
 
     def suggest(self, address: str) -> None:
         """Dial an address when there is time, unless its peer is connected; what is too much is left out."""
@@ -135,6 +206,10 @@ class Discovery:
             peer = parse_address(address)[1]
         except TransportError:
             return
+        if not self._book.is_retired(peer):
+            self._enqueue(peer, address)
+
+    def _enqueue(self, peer: PeerId, address: str) -> None:
         if peer == self._network.peer_id or self._network.is_connected(peer) or address in self._waiting:
             return
         try:
@@ -174,6 +249,10 @@ class Discovery:
             if not found:
                 for address in random.sample(self._settings.bootstrap, len(self._settings.bootstrap)):
                     self.suggest(address)
+                for peer, node in self._book.members.items():  # `keys switch --keep-peer-key` keeps the address
+                    if node.status is KeyStatus.REPLACED:
+                        for address in filter(None, (node.address, *self._configured.get(peer, ()))):
+                            self._enqueue(peer, address)
             for address in self.fallback():
                 self.suggest(address)
             if found < self._settings.wanted_peers:
@@ -205,5 +284,7 @@ class Discovery:
 
     async def _save_regularly(self) -> None:
         while True:
-            await trio.sleep(SAVE_S)
+            with trio.move_on_after(SAVE_S):
+                await self._save_now.wait()
+            self._save_now = trio.Event()
             await trio.to_thread.run_sync(self._book.save)

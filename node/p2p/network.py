@@ -513,7 +513,10 @@ class Network:
             return
         if peer in self._sessions:
             return
-        self._sessions.begin(peer, self._dialling.get(peer))
+        dialled = self._dialling.get(peer)
+        if dialled and not connection.muxed_conn.is_initiator and f"/{self.remote_address(peer)}/" not in dialled:
+            dialled = None  # a peer that has moved came by itself, while its old address was being dialled
+        self._sessions.begin(peer, dialled)
 
     def _refusal(self, peer: PeerId) -> str | None:
         ban = self._bans.get(peer)

@@ -164,7 +164,7 @@ class Peers:
         Raises:
             TransportError: the address is malformed.
         """
-        self._configured.add(self._network.remember(address))
+        self._configured.add(self.discovery.keep(address))
 
     @property
     def advertised(self) -> tuple[str, ...]:
@@ -516,6 +516,8 @@ class Peers:
         self._accounts = {}
         if peer in self._greeted:
             self._greeted[peer].set()
+        if self._own.has_account(hello.account):
+            self.discovery.note_member(peer, hello.account, own)
         dialled = self._network.dialled_address(peer)
         if dialled is not None:
             self.discovery.book.met(peer, dialled)

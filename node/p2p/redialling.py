@@ -73,7 +73,7 @@ class Redialler:
             self._for_ever.add(peer)
         if peer not in self._scopes:
             self._scopes[peer] = trio.CancelScope()
-            self._nursery.start_soon(self._keep_connected, peer, self._scopes[peer])
+            self._nursery.start_soon(self._keep_connected, peer, self._addresses[peer], self._scopes[peer])
 
     def forget(self, peer: PeerId) -> None:
         """Stop dialling a peer."""
@@ -83,15 +83,16 @@ class Redialler:
         if scope is not None:
             scope.cancel()
 
-    async def _keep_connected(self, peer: PeerId, scope: trio.CancelScope) -> None:
+    async def _keep_connected(self, peer: PeerId, known: dict[str, None], scope: trio.CancelScope) -> None:
         with scope:
             delay_s = REDIAL_FIRST_S
             last_seen_s = trio.current_time()
-            for address in _in_turn(self._addresses[peer]):
+            addresses = _in_turn(known)
+            while not scope.cancel_called:
                 session = self._session_of(peer)
                 if session is None:
                     try:
-                        await self._dial(address)
+                        await self._dial(next(addresses))
                         session = self._session_of(peer)
                     except TransportError as error:
                         logger.debug("redial: %s", error)
@@ -99,7 +100,7 @@ class Redialler:
                     await session.finished.wait()
                     last_seen_s = trio.current_time()
                     if last_seen_s - session.started_at > STABLE_CONNECTION_S:
-                        delay_s = REDIAL_FIRST_S
+                        delay_s, addresses = REDIAL_FIRST_S, _in_turn(known)
                 is_named = peer in self._for_ever
                 if not is_named and trio.current_time() - last_seen_s > GIVE_UP_S:
                     logger.info("peer %s has been gone for %g s: it is not dialled any more", peer, GIVE_UP_S)

@@ -2,11 +2,13 @@
 
 import errno
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.commands.console.addresses import ask_address, keep_proxy
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import (
     UNREACHABLE,
@@ -67,7 +69,8 @@ def invite(name: str | None, revoke: bool, home: "Home", as_json: bool, **given:
     in `bflnode decision list`, and the members admit it with `bflnode decision approve`. This node must be running, and
     reachable from the site.
 
-    NAME is the new member's name. Inviting it again replaces its invitation. Without NAME, the invitations are listed.
+    NAME is the new member's name. Its vote begins once its node has caught up; until then, repeating the command
+    replaces its invitation. For a member that has lost its disk, add --replace. Without NAME, lists the invitations.
     """
     if name is None and (revoke or any(given.values())):
         raise click.UsageError("give the NAME of the site.")
@@ -123,14 +126,21 @@ def _invited(home: "Home", name: str, given: dict[str, Any]) -> dict[str, Any]:
 
 
 def _warnings(home: "Home", chain: "Decisions", invitation: "Invitation", role: "Role") -> list[str]:
+    from bflnode.node.founding.own_address import lost_address_warnings
     from bflnode.node.p2p.transport.hosts import is_loopback
+    from bflnode.node.state.decision_file import FAULT_TOLERANT, FEW_VOTERS
+    from bflnode.node.stewardship.decisions import is_awaited
 
     warnings = _few_validators(sum(one["stake"] > 0 for one in chain["members"]), role)
     if all(is_loopback(address.split("/")[2]) for address in invitation.addresses):
         warnings.append(
-            "only this machine can reach this node. For a site elsewhere, let a reachable member invite, or set "
-            f"p2p.host and p2p.external_host in {home.configuration_file}, restart the node and invite again"
+            "only this machine can reach this node. For a site elsewhere, let a reachable member invite, or run "
+            + with_home("`bflnode stop` and `bflnode start --background --address ADDRESS`, and invite again")
         )
+    warnings += [with_home(f"{text}, and invite again") for text in lost_address_warnings(home)]
+    voters = sum(bool(one["votes"]) or is_awaited(one) for one in chain["members"])
+    if role.has_vote and not role.replaces and voters + 1 < FAULT_TOLERANT:
+        warnings.append(FEW_VOTERS)
     if invitation.network_key is None:
         warnings.append("this network has no pre-shared key: anybody can read its blocks and models uninvited")
     return warnings
@@ -158,7 +168,13 @@ def _show_invitation(answer: dict[str, Any]) -> None:
     if answer["replaces"]:
         _say(f"Its holder takes over the account {short(answer['replaces'])}. Both nodes need version 0.6 or later.")
     _say(f"Send this secret invitation only to {name}. It works once, until {moment(answer['expires_ms'])}.")
-    notify(f"{name} runs: bflnode start --join {Path(file).name if file else 'INVITATION'} --data ITS-DATA")
+    options = "--data ITS-DATA" + (" --address ITS-ADDRESS" if answer["stake"] else "")
+    notify(f"{name} runs: bflnode start --join {Path(file).name if file else 'INVITATION'} {options}")
+    if answer["stake"]:
+        _say(
+            "ITS-ADDRESS is the IP address or host name at which the other validators can dial it, by default on TCP "
+            "port 26656. A site that allows no inbound connections gives none, as in --address none."
+        )
     notify(with_home("Its join request then appears in `bflnode decision list`."))
 
 
@@ -175,6 +191,7 @@ def _revoked(home: "Home", name: str) -> list[str]:
 
 
 def _listed(home: "Home") -> list[dict[str, Any]]:
+    from bflnode.node.invitations.dial_back import dial_back_result
     from bflnode.node.invitations.issuing import issued_invitations, state_of
 
     with reading(home) as reader:
@@ -185,14 +202,22 @@ def _listed(home: "Home") -> list[dict[str, Any]]:
             "is_validator": issued.role.stake > 0,
             "expires_ms": issued.expires_ms,
             "state": state_of(home, chain, issued),
+            "dial_back": result.text if (result := dial_back_result(home, issued.account)) else None,
         }
         for issued in sorted(issued_invitations(home).all().values(), key=lambda issued: issued.expires_ms)
     ]
 
 
 def _show_list(invitations: list[dict[str, Any]]) -> None:
-    rows = ((one["name"], one["is_validator"], moment(one["expires_ms"]), one["state"]) for one in invitations)
-    table(("name", "validator", "expires", "state"), rows, with_home("no invitations: run `bflnode invite NAME`"))
+    rows = (
+        (one["name"], one["is_validator"], moment(one["expires_ms"]), one["state"], one["dial_back"] or "-")
+        for one in invitations
+    )
+    table(
+        ("name", "validator", "expires", "state", "address"),
+        rows,
+        with_home("no invitations: run `bflnode invite NAME`"),
+    )
 
 
 def join_by_invitation(home: "Home", request: JoinRequest) -> None:
@@ -218,6 +243,7 @@ def _request_admission(home: "Home", request: JoinRequest, invitation: "Invitati
             role = _accept_terms(home, request, invitation)
         except InviterUnreachableError as error:
             raise CommandError(printable(str(error)), UNREACHABLE) from error
+    keep_proxy(home)
     try:
         draft = ask_inviter(home, invitation, JoinClient.apply)
     except InviterUnreachableError as error:
@@ -225,7 +251,7 @@ def _request_admission(home: "Home", request: JoinRequest, invitation: "Invitati
         return
     if draft is None:
         return
-    if role is not None and draft.decision.actions != role.actions(home.load_account()):
+    if role is not None and not role.is_drafted_as(home.load_account(), draft.decision.actions):
         raise CommandError("the inviting node drafted other terms than it showed: tell the members not to approve")
     click.echo(click.wrap_text(f"Next: {waiting_text(draft)}."))
     click.echo(with_home("This node waits until then: see `bflnode status`."))
@@ -234,14 +260,14 @@ def _request_admission(home: "Home", request: JoinRequest, invitation: "Invitati
 def _read_invitation(target: str) -> "Invitation":
     from bflnode.fl.support.text_file import TextFileError, read_text
     from bflnode.node.config.home import expanded
-    from bflnode.node.invitations.invitation import MAX_TEXT, PREFIX, Invitation
+    from bflnode.node.invitations.invitation import MAX_MAIL_BYTES, PREFIX, Invitation
 
     if target == "-" and sys.stdin.isatty():
         return Invitation.from_text(click.prompt("Invitation", hide_input=True, err=True))
     if target == "-":
-        return Invitation.from_text(sys.stdin.buffer.read(MAX_TEXT).decode(errors="replace"))
+        return Invitation.from_text(sys.stdin.buffer.read(MAX_MAIL_BYTES).decode(errors="replace"))
     try:
-        return Invitation.from_text(read_text(expanded(target), MAX_TEXT))
+        return Invitation.from_text(read_text(expanded(target), MAX_MAIL_BYTES))
     except TextFileError as error:
         raise CommandError(f"{target} is not an invitation: it {error}") from error
     except OSError as error:
@@ -255,7 +281,8 @@ def _read_invitation(target: str) -> "Invitation":
 
 def _accept_terms(home: "Home", request: JoinRequest, invitation: "Invitation") -> "Role":
     """Fetch and confirm the terms, and set up the home. The keys come first, because the token binds to them."""
-    from bflnode.node.config.account_names import namesakes
+    from bflnode.consensus.codec.keys import account_text
+    from bflnode.node.config.account_names import add_names, name_fault, namesakes
     from bflnode.node.config.home import KEY_MODE, make_home, read_genesis
     from bflnode.node.founding.founding_file import read_founding_file
     from bflnode.node.founding.home_setup import HomeSetup, set_up_home
@@ -275,8 +302,10 @@ def _accept_terms(home: "Home", request: JoinRequest, invitation: "Invitation") 
         raise CommandError("the inviting node sent the genesis of another chain: ask for a new invitation")
     if request.name is not None and not namesakes(request.name, [name]):
         raise CommandError(f"the invitation is for the name {name}: leave out --name, or ask for a new invitation")
-    _show_offer(received, terms, request)
+    _show_offer(received, terms)
     confirm_terms(request)
+    if is_new and terms.role.stake and not request.address:
+        request = replace(request, address=ask_address(may_prompt=not request.yes))
 
     founding = read_founding_file(received)
     founders = () if founding is None else founding.peers_of(terms.role.replaces or home.load_account())
@@ -291,11 +320,13 @@ def _accept_terms(home: "Home", request: JoinRequest, invitation: "Invitation") 
             if is_rebuilt:
                 record_origin(home, has_imported_key=False, is_rebuilt=True)
             set_up_home(home, received, setup)
+        if read_genesis(received).origin is not None:  # a continued chain lacks the decisions that gave the names
+            add_names(home, {one.name: account_text(key) for key, one in terms.members if not name_fault(one.name)})
         received.unlink()
     return terms.role
 
 
-def _show_offer(genesis_file: Path, terms: "JoinTerms", request: JoinRequest) -> None:
+def _show_offer(genesis_file: Path, terms: "JoinTerms") -> None:
     from bflnode.node.state.decision_file import token_count
 
     role = terms.role
@@ -314,5 +345,3 @@ def _show_offer(genesis_file: Path, terms: "JoinTerms", request: JoinRequest) ->
     show_terms(genesis_file, sorted(rows, key=lambda row: row.name), offer)
     for warning in _few_validators(sum(row.stake > 0 for row in rows), role):
         _say(f"warning: {warning}.")
-    if role.stake and not request.address:
-        _say("warning: without --address, other nodes cannot dial this validator, and must relay for it.")

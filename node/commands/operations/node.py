@@ -24,6 +24,7 @@ from bflnode.node.api.named_metrics import (
     stage_metrics,
     stage_values,
 )
+from bflnode.node.commands.console.addresses import change_address, request_dial_back, warn_of_lost_address
 from bflnode.node.commands.console.comparison import comparison_facts, print_comparison, print_rounds
 from bflnode.node.commands.console.event_files import event_files, tensorboard_option
 from bflnode.node.commands.console.measures import beside_accuracy, metric_facts
@@ -73,6 +74,7 @@ To join a consortium, or to found one:
     epilog=examples(
         "bflnode start --join testnet",
         "bflnode start --join INVITATION --data patients.csv",
+        "bflnode start --address 192.0.2.8",
         "bflnode start --home node0",
         "bflnode start --peer /ip4/192.0.2.7/tcp/26656/p2p/12D3KooW…",
         "bflnode start --background",
@@ -146,8 +148,11 @@ def start(
     from bflnode.node.queries.reader import find_running
     from bflnode.storage.home_lock import HomeLock
 
+    address = joining.get("address")
     if join is None:
-        if unused := next((name for name, value in joining.items() if value), None):
+        if joining.get("host") and not address:
+            raise click.UsageError("--host is stored with an address: give --address or --join too.")
+        if unused := next((name for name, value in joining.items() if value and name not in ("address", "host")), None):
             raise click.UsageError(f"{flag(unused)} is for a new home: give --join too, or leave it out.")
         if not home.genesis_file.exists() and not home.network_file.exists():
             click.echo(FIRST_STEPS)
@@ -155,12 +160,18 @@ def start(
     running = find_running(home, to_ask=False) if home.genesis_file.exists() else None
     if running is not None:
         another = "" if join is None else "; to join with another node, add --home NEW-FOLDER"
+        another += "; to change its address, run `bflnode stop` first" if address else ""
         raise CommandError(f"a node already runs on {home.root}: process {running.pid}, RPC {running.rpc}{another}")
     if home.genesis_file.exists():
         warn_of_safeguards(home)
     if join is not None:
         logging.basicConfig(format="%(message)s")  # otherwise py-libp2p's first log call sets Python's raw format
         join_network(home, JoinRequest.from_options(join, {**joining, "port": port, "rpc_port": rpc_port}))
+    if address:
+        change_address(home, address, joining.get("host"), port)
+    warn_of_lost_address(home, is_confirmed=bool(address) and join is None)
+    if (address or join) and home.invitation_file.exists():
+        request_dial_back(home)
     chosen = StartOptions(peers, port, rpc_port, log_level, state_sync, state_sync_peers, bootstrap, mdns)
     if background:
         _start_in_background(home, chosen)

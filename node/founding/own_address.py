@@ -1,0 +1,134 @@
+"""A home's address and proxy: storing them, and noticing that the machine has lost the address."""
+
+import errno
+import ipaddress
+import os
+import socket
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from bflnode.node.config.home import KEY_MODE, Home, HomeError
+from bflnode.node.config.proxy import DISABLED, parse_proxy
+from bflnode.node.config.settings import PeerToPeer, change_settings, load_configuration
+from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on, is_loopback, is_wildcard
+from bflnode.storage.durable import write_durably
+from bflnode.storage.errors import disk_errors
+
+from .member import is_host
+
+
+def stated_address(p2p: PeerToPeer) -> str:
+    """The value of `--address` that the settings stand for; a wildcard if the node advertises all its interfaces."""
+    return p2p.external_host or (NOBODY if is_loopback(p2p.host) else p2p.host)
+
+
+def address_fault(address: str) -> str | None:
+    """The reason why peers could not dial an address, with the next step."""
+    is_numeric = ":" in address or address.replace(".", "").isdigit()
+    if is_host(address) and not is_wildcard(address) and (_is_ip_address(address) or not is_numeric):
+        return None
+    return f"peers cannot dial {address!r}: give this machine's IP address or host name without a port, or {NOBODY}"
+
+
+def _is_ip_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def is_foreign(host: str) -> bool:
+    """Whether a host is an IP address that none of this machine's interfaces has. Nothing is sent."""
+    if not _is_ip_address(host):
+        return False
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            probe.bind((host, 0))
+    except OSError as error:
+        return error.errno == errno.EADDRNOTAVAIL
+    return False
+
+
+def store_address(home: Home, address: str, host: str | None = None, port: int | None = None) -> bool:
+    """Store `--address`, with `--host` and `--port` if given. Returns whether a setting has changed.
+
+    Raises:
+        HomeError: the address is unusable, or an environment variable would override it.
+    """
+    p2p = load_configuration(home).p2p
+    wanted: dict[str, Any] = {"host": host or p2p.host, "port": port or p2p.port}
+    if address != stated_address(p2p):
+        if fault := address_fault(address):
+            raise HomeError(f"--address: {fault}")
+        wanted["external_host"] = "" if address == NOBODY else address
+        wanted["host"] = host or _listening_host(p2p, address)
+    changes = {name: value for name, value in wanted.items() if value != getattr(p2p, name)}
+    if "host" in changes and (is_foreign(changes["host"]) or not _is_ip_address(changes["host"])):
+        raise HomeError(f"cannot listen on {changes['host']}: give --host with one of this machine's IP addresses")
+    for name in ("host", "external_host"):
+        if name in changes and (variable := _variable(name)):
+            raise HomeError(f"{variable} would override --address: unset it, or change it instead")
+    with disk_errors(home.configuration_file, "storing the address"):
+        if changes:
+            home.configuration_file.touch()
+            change_settings(home, {"p2p": {name: value or None for name, value in changes.items()}})
+    return bool(changes)
+
+
+def _listening_host(p2p: PeerToPeer, address: str) -> str:
+    """An interface that the owner chose, such as the end of a tunnel, stays while the machine has it."""
+    if address in (NOBODY, "localhost"):
+        return PeerToPeer().host
+    is_chosen = not is_wildcard(p2p.host) and p2p.external_host not in ("", "localhost", p2p.host)
+    return p2p.host if is_chosen and not is_foreign(p2p.host) else host_to_listen_on(address)
+
+
+def _variable(setting: str) -> str | None:
+    return next((name for name in os.environ if name.upper() == f"BFLNODE_P2P__{setting.upper()}"), None)
+
+
+def _local_address_file(home: Home) -> Path:
+    """Holds the address if the machine has had it. A router's public address is never local, and needs no warning."""
+    return home.address_book_file.with_name("local-address")
+
+
+def record_local_address(home: Home, *, is_confirmed: bool = False) -> None:
+    """Record that the machine has the home's address. If it lacks an address that the owner confirms, that is NAT."""
+    address, file = stated_address(load_configuration(home).p2p), _local_address_file(home)
+    with suppress(OSError):  # the node reports a full or read-only disk
+        if is_foreign(address):
+            if is_confirmed:
+                file.unlink(missing_ok=True)
+        elif _is_ip_address(address) and not (is_loopback(address) or is_wildcard(address)):
+            write_durably(file, address.encode())
+
+
+def lost_address_warnings(home: Home) -> list[str]:
+    """A warning if the home's address is no longer this machine's."""
+    p2p = load_configuration(home).p2p
+    address = stated_address(p2p)
+    was_local = address == p2p.host
+    with suppress(OSError):
+        was_local |= _local_address_file(home).read_bytes() == address.encode()
+    if not (was_local and is_foreign(address)):
+        return []
+    return [
+        f"{address} is no longer an address of this machine, so no node can dial this one: run `bflnode stop`, "
+        "then `bflnode start --background --address NEW-ADDRESS`"
+    ]
+
+
+def store_proxy(home: Home) -> str | None:
+    """Store the proxy settings of `BFLNODE_` variables, which a later start may lack. Returns a note if any."""
+    p2p, file = load_configuration(home).p2p, home.configuration_file
+    changes = {name: getattr(p2p, name) for name in ("proxy", "no_proxy") if _variable(name) and getattr(p2p, name)}
+    if not changes:
+        return None
+    has_credentials = p2p.proxy not in ("", DISABLED) and bool(parse_proxy(p2p.proxy).credentials)
+    with disk_errors(file, "storing the proxy"):
+        if has_credentials:
+            file.chmod(KEY_MODE)
+        change_settings(home, {"p2p": changes})
+    return f"The proxy setting is stored in {file}{', which only you can read' if has_credentials else ''}."

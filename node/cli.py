@@ -19,6 +19,7 @@ from .commands.datasets.tables import data_check, data_schema
 from .commands.ledger.accounts import account, keys, queue, transfer
 from .commands.ledger.chain import block, chain, clusters, learning_round, learning_rounds, tx
 from .commands.ledger.decision import decision
+from .commands.ledger.members import members
 from .commands.ledger.reputation import reputation
 from .commands.ledger.rewards import reward
 from .commands.ledger.upgrade import chain_upgrade
@@ -76,7 +77,7 @@ def bflnode() -> None:
 
 
 bflnode.add_section("Getting started", testnet, init, found, invite, join, completion)
-bflnode.add_section("Node", start, stop, status, health, page, peers, notifications, doctor, debug)
+bflnode.add_section("Node", start, stop, status, health, members, page, peers, notifications, doctor, debug)
 bflnode.add_section(
     "Training", data, encoder, recipe, task, model, learning_round, learning_rounds, clusters, journal, experiment
 )

@@ -72,6 +72,11 @@ def listed(parts: Sequence[object]) -> str:
     return f"{', '.join(others)} and {last}" if others else last
 
 
+def natural_order(name: str) -> str:
+    """A sort key that puts node2 before node10."""
+    return re.sub(r"\d+", lambda digits: digits[0].zfill(12), name.casefold())
+
+
 def moment(time_ms: int | None) -> str:
     """A time in UTC."""
     if time_ms is None:

@@ -55,6 +55,7 @@ from .learning_types import (
     TaskLine,
     Timeline,
 )
+from .member_types import Members
 
 
 class Questions(Protocol):
@@ -80,6 +81,10 @@ class Questions(Protocol):
     def health(self) -> Health:
         """Whether a running node takes part as it should."""
         return self.call("health")
+
+    def members(self) -> Members:
+        """Each member's role, connection and pending steps, and whose outage would halt the chain."""
+        return self.call("members")
 
     def net_info(self) -> Network:
         """A running node's peers, bans and traffic."""

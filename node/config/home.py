@@ -34,6 +34,7 @@ HOME/data/test.npz             the global test set, where there is one
 HOME/data/held/                keys and unreleased updates of running rounds on sums
 HOME/data/own/                 personalised models, and the last model trained in each masked task
 HOME/data/scratch/             files in the making
+HOME/data/last-seen.json       when each member was last online
 HOME/data/peers.json           addresses at which peers were met
 HOME/data/bans.json            who is banned
 HOME/run/                      sockets and logs of the running node
@@ -241,6 +242,11 @@ class Home:
     def address_book_file(self) -> Path:
         """Addresses at which peers were met, JSON."""
         return self.root / "data" / "peers.json"
+
+    @property
+    def last_seen_file(self) -> Path:
+        """When each member was last online, JSON."""
+        return self.root / "data" / "last-seen.json"
 
     @property
     def bans_file(self) -> Path:

@@ -22,6 +22,7 @@ from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.about import chain_fault, genesis_digests, oldest_protocol, version_fault
 from bflnode.node.p2p.adapters.libp2p_greetings import Greeting, hear_greeting
 from bflnode.node.p2p.adapters.libp2p_tcp import FAMILIES
+from bflnode.node.p2p.address_book import KeyStatus, MemberNode, read_member_nodes
 from bflnode.node.p2p.messages import (
     ABOUT,
     MAX_ABOUT_BYTES,
@@ -119,8 +120,15 @@ async def examine(patient: Patient, addresses: Sequence[str]) -> list[Check]:
         addresses: full multiaddrs of peers; the configured ones where none are given.
     """
     p2p = patient.configuration.p2p
-    targets = tuple(dict.fromkeys(addresses or (*p2p.persistent_peers, *p2p.bootstrap)))[:MAX_TARGETS]
+    members = {} if addresses else read_member_nodes(patient.home.address_book_file)
+    nodes = {
+        address: members.get(PeerId(address.rpartition("/")[2]))
+        for address in addresses or (*p2p.persistent_peers, *p2p.bootstrap)
+    }
+    retired = [address for address, node in nodes.items() if node and node.status is not KeyStatus.CURRENT]
+    targets = tuple(address for address in nodes if address not in retired)[:MAX_TARGETS]
     checks = [*machine_checks(patient), *_listening_checks(patient, targets)]
+    checks += [ok("address", address, "not dialled: its key was removed or replaced") for address in retired]
     identity = secrets.token_bytes(32) if patient.running is not None else patient.peer_seed
     config = NetworkConfig(
         identity_seed=identity,
@@ -137,7 +145,7 @@ async def examine(patient: Patient, addresses: Sequence[str]) -> list[Check]:
         found: dict[str, list[Check]] = {}
 
         async def look(address: str) -> None:
-            found[address] = await examine_peer(patient, network, address)
+            found[address] = await _examine_configured(patient, network, address, nodes[address])
 
         async with trio.open_nursery() as nursery:
             for address in targets:
@@ -184,7 +192,7 @@ def _listening_checks(patient: Patient, targets: Sequence[str]) -> list[Check]:
     elif is_outbound_only:
         text = f"it listens on {p2p.host} only, but has peers elsewhere ({remote[0]}): they cannot dial it"
         checks.append(
-            warning("listening", THIS_NODE, text, 'set p2p.host = "0.0.0.0", and p2p.external_host behind NAT')
+            warning("listening", THIS_NODE, text, "run `bflnode start --address ADDRESS`, which sets p2p.host")
         )
     elif is_wildcard(p2p.host) and not p2p.external_host:
         text = f"it listens on all addresses ({p2p.host}) and advertises those of its network interfaces"
@@ -231,6 +239,20 @@ async def _own_port_checks(patient: Patient, network: Network) -> list[Check]:
 
 
 # Others
+
+
+async def _examine_configured(patient: Patient, network: Network, address: str, node: MemberNode | None) -> list[Check]:
+    """Examine a configured address, or the one that its member has announced since."""
+    if node is None or node.address == address:
+        return await examine_peer(patient, network, address)
+    if address != node.first_address:
+        checks = await examine_peer(patient, network, address)
+        if not node.address or all(check.verdict is not CheckResult.FAILED for check in checks):
+            return checks
+    if not node.address:
+        return [ok("address", address, "its member no longer accepts connections")]
+    moved = ok("address", address, f"its member now announces {node.address}")
+    return [moved, *await examine_peer(patient, network, node.address)]
 
 
 async def examine_peer(patient: Patient, network: Network, address: str) -> list[Check]:

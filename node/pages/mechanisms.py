@@ -1,10 +1,10 @@
 """The values behind a task's pictures: clusters over the rounds, and bars for pay and reputation."""
 
-import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from bflnode.node.api.learning_types import NO_CLIENT, TaskParticipant, Timeline, TimelineCell
+from bflnode.node.formatting import natural_order as natural_order
 
 COLOURS = 8
 """The cluster colours in page.css."""
@@ -67,11 +67,6 @@ def member_rows(
             )
         )
     return sorted(rows, key=lambda row: natural_order(name(row.account)))
-
-
-def natural_order(name: str) -> str:
-    """A sort key that puts node2 before node10."""
-    return re.sub(r"\d+", lambda digits: digits[0].zfill(12), name.casefold())
 
 
 def _mark(number: int, cell: TimelineCell, *, has_clusters: bool) -> Mark:

@@ -15,6 +15,7 @@ from bflnode.node.api.errors import ParameterError
 from .analyses import analysis
 from .decisions import check_decision, decisions
 from .inspector import Inspector
+from .peers import stored_members
 from .proofs import commit, proof
 from .reputation import reputation, reputation_history
 from .upgrade import edition
@@ -28,6 +29,7 @@ INSPECTIONS: dict[str, Callable[..., Any]] = {
     "account": Inspector.account,
     "account_transactions": Inspector.account_transactions,
     "accounts": Inspector.accounts,
+    "members": stored_members,
     "names": Inspector.names,
     "task": Inspector.task,
     "tasks": Inspector.tasks,

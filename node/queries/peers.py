@@ -1,19 +1,46 @@
-"""What a running node says about its peers: who is connected, who was refused or is banned, and the traffic with them.
+"""What a node says about other nodes: its peers, refusals, bans and traffic, and the table of all members.
 
 What belongs here: reading the network's parts, and the two things that a person may change there: banning and
 unbanning. JSON-RPC is `server`'s business, texts for terminals are `commands.operations.peers`'.
 """
 
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, cast
 
+from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.economy.treasury import treasury_account
+from bflnode.consensus.governance.votes import decision_votes
+from bflnode.consensus.store.membership import STAKE_OFFERS
+from bflnode.consensus.store.tables import ACCOUNTS, PARTICIPANTS, current_validators
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.validators.staking import standing
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import ParameterError
+from bflnode.node.api.member_types import ONLINE, MemberLine, Members, Outage, Pending
+from bflnode.node.clock import now_ms
+from bflnode.node.config.account_names import account_label
+from bflnode.node.formatting import natural_order
 from bflnode.node.p2p.protection.bans import FOR_EVER_MS, Ban, BanError, check_target
+from bflnode.node.runtime.connectivity import OutageRisk, Topology, outage_risk
+from bflnode.node.runtime.health import MAX_NAMED
+from bflnode.node.runtime.last_seen import Sighting, load_sightings
+from bflnode.node.state.participation import awaited_sites
+from bflnode.node.stewardship.pending_decisions import stored_decisions
+
+from .decisions import decisions
+from .inspector import Inspector
+from .tasks import Roster
+from .validators import validators_away
 
 if TYPE_CHECKING:
     from bflnode.node.runtime.node import Node
+
+_Namer = Callable[[Iterable[AccountId], str], str]
+"""Lists accounts by name, with a conjunction."""
 
 MAX_BAN_S = 100 * 365 * 86_400
 """A hundred years; longer is for ever."""
@@ -89,3 +116,182 @@ def _target(text: str) -> str:
         return check_target(text)
     except BanError as error:
         raise ParameterError(str(error)) from error
+
+
+def stored_members(inspector: Inspector) -> Members:
+    """The members as a stopped node knows them."""
+    home = inspector.sources.home
+    lines = _member_lines(inspector, {} if home is None else load_sightings(home))
+    validators = current_validators(inspector.sources.state)
+    risk = outage_risk(Topology({one: set(validators.accounts) for one in validators.accounts}), validators)
+    by_power = _halt_clause(risk, _namer(inspector)) or "The voting power tolerates the outage of any one validator"
+    text = f"{by_power}; the connections are unknown while this node is stopped."
+    return _members_json(lines, {**_outage_json(risk, (), text), "has_quorum": None}, is_running=False)
+
+
+def live_members(node: "Node", inspector: Inspector) -> Members:
+    """The members as of the node's last `Presence.refresh`."""
+    presence, state = node.watch.presence, node.chain.tree
+    topology, validators = presence.topology, current_validators(state)
+    peers = set(node.peers.accounts().values())
+    # Every member dials the validators, so one that neither they nor this node's peers report is unreachable.
+    has_gaps = any(account in peers or account in validators for account in topology.unreported)
+    lines = _member_lines(inspector, presence.sightings)
+    for account, line in lines.items():
+        if account == node.key.account:
+            line["connection"] = "self"
+        elif account in peers:
+            line["connection"] = "direct"
+        elif account in topology.links:
+            line["connection"], line["via"] = "relayed", _texts(presence.relays[account])
+        elif not has_gaps:
+            line["connection"] = "unreachable"
+    outage = _live_outage(topology, state, _namer(inspector), has_gaps=has_gaps)
+    return _members_json(lines, outage, is_running=True)
+
+
+def _members_json(lines: Mapping[AccountId, MemberLine], outage: Outage, *, is_running: bool) -> Members:
+    with_node = [line for line in lines.values() if line["role"] != "account"]
+    return {
+        "running": is_running,
+        "time_ms": now_ms(),
+        "total": len(with_node),
+        "online": sum(line["connection"] in ONLINE for line in with_node) if is_running else None,
+        "members": sorted(lines.values(), key=lambda line: (not line["name"], natural_order(line["name"]))),
+        "outage": outage,
+    }
+
+
+def _member_lines(inspector: Inspector, sightings: Mapping[str, Sighting]) -> dict[AccountId, MemberLine]:
+    """A line for each account but the treasury, with its connection still unknown."""
+    state, treasury = inspector.sources.state, treasury_account(inspector.sources.store.genesis.beacon)
+    validators, votes, away = current_validators(state), decision_votes(state), validators_away(state)
+    names = {account: name for name, account in inspector.names().items()}
+    sites = {entry.account for task in open_tasks(state) for _, entry in PARTICIPANTS.scan(state, task.id)}
+    pending: defaultdict[str, list[Pending]] = defaultdict(list)
+    for awaited, step in (*_arrivals(state), *_unsigned_decisions(inspector), *_task_steps(inspector)):
+        pending[awaited].append(step)
+    lines: dict[AccountId, MemberLine] = {}
+    for key, record in ACCOUNTS.scan(state):
+        account = AccountId(key)
+        text, is_own = account_text(account), account == inspector.account_id
+        seen = sightings.get(text)
+        has_node = is_own or seen is not None or account in votes or account in sites or text in pending
+        lines[account] = {
+            "account": text,
+            "name": names.get(text, ""),
+            "is_own": is_own,
+            "role": "validator" if account in validators else "member" if has_node else "account",
+            "standing": standing(state, account).value,
+            "voting_power": validators.stake_of(account) / validators.total,
+            "has_vote": account in votes,
+            "is_away": account in away,
+            "balance": record.balance,
+            "connection": "unknown",
+            "via": [],
+            "last_seen_ms": None if seen is None else seen.time_ms,
+            "version": None if seen is None else seen.version or None,
+            "pending": pending[text],
+        }
+    lines.pop(treasury, None)
+    return lines
+
+
+def _arrivals(state: StateReader) -> Iterator[tuple[str, Pending]]:
+    for key, _ in STAKE_OFFERS.scan(state):
+        yield account_text(AccountId(key)), {"kind": "arrival", "reference": "", "text": "start its node and catch up"}
+
+
+def _unsigned_decisions(inspector: Inspector) -> Iterator[tuple[str, Pending]]:
+    """The voters whose approval has not reached this home."""
+    home = inspector.sources.home
+    if home is None or not (home.decisions.exists() or home.sent_decisions.exists()):
+        return
+    voters = decision_votes(inspector.sources.state).keys()
+    for file in stored_decisions(home, decisions(inspector)).files:
+        code = file.code.split()[0]
+        for account in _texts(voters - {approval.account for approval in file.decision.approvals}):
+            yield account, {"kind": "decision", "reference": code, "text": f"review decision {code}"}
+
+
+def _task_steps(inspector: Inspector) -> Iterator[tuple[str, Pending]]:
+    sources, state = inspector.sources, inspector.sources.state
+    roster = Roster.of(state, sources.store.genesis, sources.home)
+    for task in open_tasks(state):
+        name, reference = task.specification.name, task.id.hex()
+        if task.status is TaskStatus.PROPOSED:
+            for account in _texts(set(current_validators(state).accounts).difference(task.accepted)):
+                yield account, {"kind": "task", "reference": reference, "text": f"accept task {name} as a validator"}
+        if task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION):
+            for account in roster.attendance(task)["awaited"]:
+                yield account, {"kind": "task", "reference": reference, "text": f"join or decline task {name}"}
+        for account in _texts(awaited_sites(state, task)):
+            yield account, {"kind": "round", "reference": reference, "text": f"round {task.round} of {name}"}
+
+
+def without_decisions(answer: Members) -> Members:
+    """The table for a caller other than the owner: pending decisions are not on the chain, and so not public."""
+    lines: list[MemberLine] = [
+        {**line, "pending": [step for step in line["pending"] if step["kind"] != "decision"]}
+        for line in answer["members"]
+    ]
+    return {**answer, "members": lines}
+
+
+def _live_outage(topology: Topology, state: StateReader, name: _Namer, *, has_gaps: bool) -> Outage:
+    validators, away = current_validators(state), frozenset(validators_away(state))
+    risk, unreported = outage_risk(topology, validators, away), topology.unreported
+    missing = [account for account in validators.accounts if account not in topology.links or account in away]
+    gap = f"there is no connection report from {name(unreported, 'and')} (nodes before 0.6.0 send none)"
+    if has_gaps and (hidden := set(missing) - away):
+        text = f"Whose outage would halt the chain is unknown: this node cannot see {name(hidden, 'or')}, and {gap}."
+        return {**_outage_json(OutageRisk(True), unreported, text), "has_quorum": risk.has_quorum or None}
+    if not risk.has_quorum:
+        verb = "is" if len(missing) == 1 else "are"
+        text = f"This node sees no quorum: {name(missing, 'and')} {verb} missing, with a third of the stake or more."
+        return _outage_json(risk, unreported, text)
+    text = _halt_clause(risk, name)
+    if risk.uncertain:
+        subject = f"{text}; it may also" if text else "The chain may"
+        text = f"{subject} halt if {name(risk.uncertain, 'or')} stops: {gap}"
+    text = text or "No single member's outage would halt the chain"
+    if missing:
+        text = f"With {name(missing, 'and')} missing, {text[0].lower()}{text[1:]}"
+    return _outage_json(risk, unreported, f"{text}.")
+
+
+def _halt_clause(risk: OutageRisk, name: _Namer) -> str:
+    """The certain single points of failure; empty if there are none."""
+    causes = []
+    if risk.by_power:
+        causes.append(f"if {name(risk.by_power, 'or')} stops (too little voting power would remain)")
+    if risk.by_relaying:
+        causes.append(f"if {name(risk.by_relaying, 'or')} stops (validators reach each other only through it)")
+    return f"The chain halts {', and '.join(causes)}" if causes else ""
+
+
+def _outage_json(risk: OutageRisk, unreported: Iterable[AccountId], text: str) -> Outage:
+    return {
+        "has_quorum": risk.has_quorum,
+        "critical": _texts((*risk.by_power, *risk.by_relaying)),
+        "relays": _texts(risk.by_relaying),
+        "uncertain": _texts(risk.uncertain),
+        "unreported": _texts(unreported),
+        "text": text,
+    }
+
+
+def _namer(inspector: Inspector) -> _Namer:
+    names = inspector.names()
+
+    def name(accounts: Iterable[AccountId], conjunction: str) -> str:
+        labels = sorted((account_label(account, names) for account in _texts(accounts)), key=natural_order)
+        if len(labels) > MAX_NAMED + 1:
+            labels[MAX_NAMED:] = [f"{'any of ' * (conjunction == 'or')}{len(labels) - MAX_NAMED} others"]
+        return f" {conjunction} ".join(filter(None, (", ".join(labels[:-1]), *labels[-1:])))
+
+    return name
+
+
+def _texts(accounts: Iterable[AccountId]) -> list[str]:
+    return sorted(map(account_text, accounts))

@@ -22,7 +22,7 @@ from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.publication import MAX_TASKS_OF_REQUESTER, can_open, is_accepted, publishing_price
 from bflnode.consensus.rounds.registration import is_expelled
 from bflnode.consensus.store.archive import is_archived, registrations
-from bflnode.consensus.store.membership import DECISIONS, current_key, is_removed, voting_members
+from bflnode.consensus.store.membership import DECISIONS, STAKE_OFFERS, current_key, is_removed, voting_members
 from bflnode.consensus.store.tables import (
     ABSTENTIONS,
     PARTICIPANTS,
@@ -262,8 +262,9 @@ class Roster:
         return cls(state, genesis, _declared_rows(home, genesis.chain_id) if home is not None and genesis.tasks else {})
 
     def members(self) -> set[AccountId]:
-        """The voting members; on a chain that votes by stake, the validators."""
-        return set(voting_members(self.state) or current_validators(self.state).accounts)
+        """The voting members; on a chain that votes by stake, the validators. Those about to arrive count too."""
+        arriving = {AccountId(key) for key, _ in STAKE_OFFERS.scan(self.state)}
+        return arriving.union(voting_members(self.state) or current_validators(self.state).accounts)
 
     def sites(self) -> set[AccountId]:
         """The members, except founders that declared no data and have registered none since."""

@@ -20,6 +20,7 @@ from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.api import analysis_types, chain_types, learning_types
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import Json
+from bflnode.node.api.member_types import Members
 from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import Names
 from bflnode.node.config.settings import shard_path
@@ -32,7 +33,7 @@ from bflnode.node.queries.dispatch import INSPECTIONS, bind
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.manifests import known_model
 from bflnode.node.queries.models import note_file, without_site_models
-from bflnode.node.queries.peers import ban_peer, network_information, unban_peer
+from bflnode.node.queries.peers import ban_peer, live_members, network_information, unban_peer, without_decisions
 from bflnode.node.queries.proofs import collect, finish
 from bflnode.node.queries.references import digest
 from bflnode.node.queries.transactions import transaction_details, transaction_line
@@ -97,6 +98,7 @@ class RpcMethods:
             "privacy_context": self.privacy_context,
             "health": self.health,
             "net_info": self.net_info,
+            "members": self.members,
             "ban": self.ban,
             "unban": self.unban,
             "consensus_state": self.consensus_state,
@@ -151,6 +153,8 @@ class RpcMethods:
             return self._health(is_owner=False)
         if method == "journal":
             return await self._shareable(answer)
+        if method == "members":
+            return without_decisions(answer)
         if method == "model":
             return without_site_models(answer, self.home)
         if method == "round":
@@ -291,6 +295,11 @@ class RpcMethods:
     async def net_info(self) -> chain_types.Network:
         """The peers, who was refused or is banned, and the traffic."""
         return network_information(self._node)
+
+    async def members(self) -> Members:
+        """The members table, after asking some peers for their connections."""
+        await self._node.watch.presence.refresh()
+        return await self._in_turn(lambda: live_members(self._node, self._inspector))
 
     async def ban(self, target: str, seconds: int | None = None, reason: str = "") -> chain_types.Ban:
         """Ban a peer or an IP address, and end its connections."""

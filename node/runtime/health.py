@@ -23,6 +23,8 @@ NEARLY_FULL_BYTES = 128 * 1024**2
 
 USE_NTP = "synchronise the clock with NTP (`timedatectl status`)"
 
+OWN_ADDRESSES = "give each validator an address that the others can dial (`bflnode start --address HOST`)"
+
 
 class Cause(StrEnum):
     """What is wrong: stable words for programs."""
@@ -57,6 +59,7 @@ class Cause(StrEnum):
     PEER_ABSENT = "peer-absent"
     NOTIFICATIONS = "notifications"
     HANDLER = "handler"
+    SINGLE_RELAY = "single-relay"
 
 
 HALTS = frozenset({Cause.NO_QUORUM, Cause.CLOCKS, Cause.DATE, Cause.STANDSTILL})
@@ -98,6 +101,7 @@ class Voter:
         blocks_behind: how many blocks it lacks, by its own word.
         unheard_s: how long nothing was heard of it; None if nothing was since this node's start.
         clock_ms: how far its clock is ahead of this machine's; None where that isn't known.
+        lost_relay: the member through which alone this node reached it, if that member has disconnected.
     """
 
     name: str
@@ -108,6 +112,7 @@ class Voter:
     blocks_behind: int = 0
     unheard_s: float | None = 0.0
     clock_ms: int | None = None
+    lost_relay: str = ""
 
     @property
     def takes_part(self) -> bool:
@@ -117,6 +122,8 @@ class Voter:
     @property
     def state(self) -> str:
         """Why its votes don't come, as far as one can tell from here."""
+        if self.lost_relay:
+            return f"reachable only through {self.lost_relay}"
         if not self.is_connected:
             heard = "not seen yet" if self.unheard_s is None else f"last seen {_ago(self.unheard_s)} ago"
             return f"away, {heard}"
@@ -193,10 +200,18 @@ def diagnose(facts: Facts) -> tuple[Finding, ...]:
     return tuple(finding for finding in found if finding is not None)
 
 
+def single_relay(name: str) -> Finding:
+    """The warning about a member without which no quorum of validators stays connected."""
+    text = f"the chain halts if {name} stops, because validators reach each other only through it"
+    return Finding(Cause.SINGLE_RELAY, "the operators of the validators", text, OWN_ADDRESSES)
+
+
 def _no_peers(facts: Facts) -> Finding | None:
     if facts.peers or not facts.others:
         return None
     remedy = "check p2p.persistent_peers or give `bflnode start` a --peer"
+    if left := [voter for voter in facts.others if voter.has_left]:
+        remedy = f"{_names(left)} disconnected, and `bflnode doctor` tests the addresses"
     return Finding(Cause.NO_PEERS, "this node", "no peer is connected", remedy)
 
 
@@ -304,9 +319,12 @@ def _no_quorum(facts: Facts, since: str) -> Finding | None:
     whose = _operators(missing)
     start = "their operators have to start them" if len(missing) > 1 else "its operator has to start it"
     remedy = f"{start}, or run `bflnode health` there"
-    if not any(voter.is_connected for voter in facts.others):
+    if relays := sorted({voter.lost_relay for voter in missing if voter.lost_relay}):
+        whose = f"the operator{'s' * (len(relays) > 1)} of {listed(relays)}"
+        remedy = f"start {listed(relays)} again; to end this dependence, {OWN_ADDRESSES}"
+    elif not any(voter.is_connected for voter in facts.others):
         whose = f"this machine, or {whose}"
-        remedy = f"check this machine's network first, since no validator is connected; otherwise {remedy}"
+        remedy = f"{remedy}; if all is well there, check this machine's network"
     return Finding(Cause.NO_QUORUM, whose, text, remedy, goes_on)
 
 

@@ -9,6 +9,7 @@ import math
 import random
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cached_property
 from statistics import median_low
 from typing import Protocol
 
@@ -48,7 +49,8 @@ from .duty_health import (
     missing_site_findings,
     task_findings,
 )
-from .health import Cause, Facts, Finding, Voter, diagnose
+from .health import Cause, Facts, Finding, Voter, diagnose, single_relay
+from .presence import Presence
 from .round_log import RoundLog
 from .screening_health import ScreeningLog
 from .unjailing import Unjailer
@@ -137,6 +139,11 @@ class Watch:
         self.warning_sources: list[Callable[[bool], Iterable[Finding]]] = []
         """Services beside the node add theirs; each is told whether the owner asks."""
 
+    @cached_property
+    def presence(self) -> Presence:
+        """The other members' connections."""
+        return Presence(self._node.home, self._node.chain, self._node.network, self._node.peers)
+
     def look(self, *, is_owner: bool = True) -> tuple[Finding, ...]:
         """The problems that make the node not ready now. Only the owner gets error messages, which may quote data."""
         if obstacle := self._node.applicant.obstacle:
@@ -162,6 +169,7 @@ class Watch:
         yield from self._handler_findings()
         if node.synchroniser.is_far_behind:
             return
+        yield from (Rated(single_relay(relay.hex()[:12])) for relay in self.presence.critical_relays())
         yield from jail_findings(genesis, state, account, node.unjailer.obstacle)
         for failure in node.participant.failures.all():
             yield failure_finding(state, failure, is_owner=is_owner)
@@ -225,6 +233,7 @@ class Watch:
         screening = ScreeningLog()
         rounds = RoundLog(self._node.key.account, self._node.journal, self._names, self._node.started_ms)
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.presence.run)
             while True:
                 facts = self.facts()
                 self._tell(() if self._node.applicant.obstacle else diagnose(facts))
@@ -343,6 +352,8 @@ class Watch:
             if account == node.key.account:
                 continue
             heard_s = now_s if peer is not None else agreement.heard_s.get(account)
+            relays = self.presence.relays.get(account, ()) if peer is None else ()
+            is_cut_off = len(relays) == 1 and relays[0] not in speakers
             found.append(
                 Voter(
                     name=account.hex()[:12],
@@ -353,6 +364,7 @@ class Watch:
                     blocks_behind=0 if peer is None or is_following else max(0, node.chain.height - peer.height),
                     unheard_s=None if heard_s is None else now_s - heard_s,
                     clock_ms=None if peer is None else self._clocks_ms.get(account),
+                    lost_relay=relays[0].hex()[:12] if is_cut_off else "",
                 )
             )
         return tuple(found)

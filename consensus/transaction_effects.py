@@ -10,6 +10,7 @@ from .chain.evidence import verify_evidence
 from .chain.transaction import (
     MAX_AGGREGATE_BYTES,
     MAX_TRANSACTION_BYTES,
+    AcceptVote,
     AdmitBody,
     AggregateBody,
     Bond,
@@ -36,7 +37,7 @@ from .codec.keys import admission_payload, verify
 from .codec.rejection import Premature, Reason, Rejection
 from .codec.types import AccountId, Signature
 from .economy import valuation
-from .governance.decisions import bond_offered_stake, decide
+from .governance.decisions import accept_offered_vote, bond_offered_stake, decide
 from .governance.upgrade import upgrade
 from .rounds import registration
 from .rounds.phases import apply
@@ -78,6 +79,10 @@ def apply_transaction(work: Workspace, transaction: Transaction) -> None:
         case Bond(amount) if STAKE_OFFERS.get(work.view, transaction.sender) == Tokens(amount):
             _require_payment(work, transaction)
             bond_offered_stake(work, transaction.sender, amount)
+            _pay_fee(work, transaction)
+        case AcceptVote():
+            _require_payment(work, transaction)
+            accept_offered_vote(work, transaction.sender)
             _pay_fee(work, transaction)
         case Bond() | Unbond() | Unjail():
             _change_stake(work, transaction, body)

@@ -49,7 +49,7 @@ from .specification import (
     specification_faults,
     unsupported_choice,
 )
-from .terms import Terms, contract_faults, name_faults, unsupported_term
+from .terms import Pay, Terms, contract_faults, name_faults, unsupported_term
 
 MAX_GENESIS_BYTES = 1024 * 1024
 """Largest canonical genesis: thousands of accounts."""
@@ -141,6 +141,14 @@ class GenesisAccount(Record):
 
 
 @dataclass(frozen=True, slots=True)
+class GenesisOffer(Record):
+    """A vote, and any stake, that an account or its heir gets once its node has caught up."""
+
+    account: AccountId
+    stake: Amount
+
+
+@dataclass(frozen=True, slots=True)
 class GenesisTask(Record):
     """A treasury task: its escrow is in the supply from the start."""
 
@@ -153,6 +161,8 @@ class GenesisTask(Record):
     """Whether its packing queue proposes blocks although it has terms. A published task cannot ask for this."""
     alternates_proposers: bool = False
     """Whether it keeps its own packing queue, which proposes blocks only at even heights and while the task runs."""
+    repeats: bool = False
+    """Whether a new task with the same settings follows it; see `economy.repetition`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,6 +229,8 @@ class Genesis(Record):
     """Commits to `past`."""
     past: Annotated[bytes, AtMost(MAX_PAST_BYTES)] = field(default=b"", repr=False)
     """The tasks after `past_tasks`, where they do not fit there; see the module `past`. A node needs them to start."""
+    offers: Annotated[tuple[GenesisOffer, ...], AtMost(MAX_GENESIS_ACCOUNTS)] = ()
+    """The seats that a continuation keeps for absent members, ascending by account."""
 
     @property
     def without_past(self) -> "Genesis":
@@ -311,6 +323,7 @@ def validate_genesis(genesis: Genesis) -> None:
         "make the file again with `bflnode found --continue`",
     )
     _validate_members(genesis)
+    _validate_offers(genesis)
     _validate_past(genesis)
     _require(
         parameters.missed_to_jail <= parameters.attendance_window,
@@ -344,6 +357,11 @@ def validate_genesis(genesis: Genesis) -> None:
             _require(rules.has_proposing_tasks, path, fault, "remove it, or name a later edition")
             has_own_queue = task.terms is not None and not task.proposes_blocks
             _require(has_own_queue, path, "is set, but the task's queue proposes all blocks", "remove it")
+        if task.repeats:
+            path = f"tasks[{index}].repeats"
+            _require(rules.has_repeating_tasks, path, fault, "remove it, or name a later edition")
+            is_allowed = task.terms is not None and task.terms.pay is not Pay.SHAPLEY
+            _require(is_allowed, path, "needs terms that pay by cluster size", "remove it")
         for broken in name_faults(task.specification, task.terms, rules_of(genesis.edition)):
             _require(False, f"tasks[{index}].{broken.field}", broken.text, broken.remedy)
         _validate_task(f"tasks[{index}]", task)
@@ -461,6 +479,19 @@ def _validate_members(genesis: Genesis) -> None:
         _require(member in known, path, "has no account", "remove it or add it to the accounts")
         is_ascending = index == 0 or member > genesis.members[index - 1]
         _require(is_ascending, path, "is out of order or listed twice", "sort the members, and list each once")
+
+
+def _validate_offers(genesis: Genesis) -> None:
+    is_allowed = rules_of(genesis.edition).votes_on_arrival and genesis.origin is not None
+    unstaked = {entry.account for entry in genesis.accounts} - {entry.account for entry in genesis.validators}
+    for index, offer in enumerate(genesis.offers):
+        path = f"offers[{index}]"
+        _require(is_allowed, path, "needs a continued chain of edition 7 or later", "remove it")
+        _require(offer.account in unstaked, path, "has no account, or is a validator", "remove it")
+        is_usable = offer.stake >= genesis.parameters.minimum_stake if offer.stake else bool(genesis.members)
+        _require(is_usable, path, "has less than the minimum stake", "raise its stake")
+        is_ascending = index == 0 or offer.account > genesis.offers[index - 1].account
+        _require(is_ascending, path, "is out of order or listed twice", "sort the offers, and list each once")
 
 
 def _validate_task(path: str, task: GenesisTask) -> None:

@@ -89,6 +89,7 @@ class Kind(IntEnum):
     SCREENED_AGGREGATE = 27
     CHECKED_REVEAL = 28
     SKETCHED_AGGREGATE = 29
+    ACCEPT_VOTE = 30
 
 
 class Fault(IntEnum):
@@ -258,6 +259,8 @@ class ActionKind(IntEnum):
     """Let `account` bond `amount` once, at the consortium's cost. A newcomer then validates when its node is ready."""
     REMOVE_VOTE = 10
     """Leave `account`, which has no stake, without a vote, also after a later `MEMBER_VOTES`."""
+    OFFER_VOTE = 11
+    """Give `account`, which has no stake, one vote once it sends ACCEPT_VOTE."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -277,7 +280,7 @@ class Decide(Record):
     """Apply all actions, or none; see `decisions`.
 
     Attributes:
-        number: the chain's next decision number, from 1.
+        number: the chain's next decision number, from 1; for an exception, see `admissions`.
         last_height: the last block that may include the decision.
         actions: the changes.
         approvals: signatures of `decisions.decision_payload`, ascending by account.
@@ -287,6 +290,11 @@ class Decide(Record):
     last_height: Unsigned
     actions: Annotated[tuple[Action, ...], AtMost(MAX_ACTIONS)]
     approvals: Annotated[tuple[Approval, ...], AtMost(2 * MAX_VALIDATORS)] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class AcceptVote(Record):
+    """Start the vote that a decision has offered to the sender. A node sends it once it has caught up."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -483,8 +491,9 @@ StakeBody: TypeAlias = Bond | Unbond | Unjail
 RoundBody: TypeAlias = Probe | Commit | Reveal | Available | AggregateBody | Attest
 ContractBody: TypeAlias = TaskPublish | TaskAccept | TaskCancel | TaskUnseal | TaskValue | TaskJudge
 _ClientBody: TypeAlias = TaskRegister | TaskLeave | TaskAbstain
+_MemberBody: TypeAlias = Decide | AcceptVote
 Body: TypeAlias = (
-    Transfer | AdmitBody | _ClientBody | StakeBody | Evidence | RoundBody | Upgrade | ContractBody | Decide
+    Transfer | AdmitBody | _ClientBody | StakeBody | Evidence | RoundBody | Upgrade | ContractBody | _MemberBody
 )
 
 BODIES: dict[Kind, type[Body]] = {
@@ -517,6 +526,7 @@ BODIES: dict[Kind, type[Body]] = {
     Kind.SCREENED_AGGREGATE: ScreenedAggregate,
     Kind.CHECKED_REVEAL: CheckedReveal,
     Kind.SKETCHED_AGGREGATE: SketchedAggregate,
+    Kind.ACCEPT_VOTE: AcceptVote,
 }
 KINDS = {body: kind for kind, body in BODIES.items()}
 ROUND_KINDS = frozenset(

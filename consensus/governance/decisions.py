@@ -12,9 +12,10 @@ from typing import assert_never
 from bflnode.consensus.chain.genesis import MAX_MEMBERS
 from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.transaction import Action, ActionKind, Decide
+from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import verify
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.codec.types import MAX_SUPPLY, AccountId, Amount, TransactionId
+from bflnode.consensus.codec.types import MAX_SUPPLY, AccountId, Amount, ChainId, Hash, TransactionId
 from bflnode.consensus.store.membership import (
     DECISIONS,
     GOVERNANCE,
@@ -45,8 +46,9 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import EventKind, Workspace
 from bflnode.consensus.validators.staking import choose_validators, refresh_validators, set_stake
 
+from .admissions import is_admission, valid_number
 from .succession import STOPPABLE, remove_account, retire_validator, stop_task
-from .votes import decision_votes, gives_vote, members_after, tally
+from .votes import OFFERS, decision_votes, gives_vote, members_after, tally
 from .votes import electorate as electorate
 
 _FIELDS: Mapping[ActionKind, tuple[str, ...]] = {
@@ -60,6 +62,7 @@ _FIELDS: Mapping[ActionKind, tuple[str, ...]] = {
     ActionKind.GIVE_VOTE: ("account",),
     ActionKind.OFFER_STAKE: ("account", "amount"),
     ActionKind.REMOVE_VOTE: ("account",),
+    ActionKind.OFFER_VOTE: ("account",),
 }
 
 _REMOVALS = (ActionKind.REMOVE_MEMBER, ActionKind.REPLACE_KEY)
@@ -68,6 +71,11 @@ _REMOVALS = (ActionKind.REMOVE_MEMBER, ActionKind.REPLACE_KEY)
 def decision_payload(body: Decide) -> bytes:
     """The bytes that an approver signs (kind "decide"): the decision without approvals."""
     return replace(body, approvals=()).to_bytes()
+
+
+def decision_digest(chain_id: ChainId, body: Decide) -> Hash:
+    """The hash of the signed content. Members compare its start, the decision's code."""
+    return tagged_hash("decision", chain_id, decision_payload(body))
 
 
 def decide(work: Workspace, body: Decide, transaction: TransactionId) -> None:
@@ -88,6 +96,11 @@ def decide(work: Workspace, body: Decide, transaction: TransactionId) -> None:
         verify(approval.account, "decide", work.genesis.chain_id, payload, approval.signature)
     check_presence(work, body, approvers)
 
+    number = governance(work.view).decisions + 1
+    applied = AppliedDecision(number, work.context.height, work.context.time_ms, transaction, body.actions)
+    if work.rules.keeps_admissions_valid:
+        digest = decision_digest(work.genesis.chain_id, body)
+        applied = replace(applied, digest=digest, is_admission=is_admission(work.view, body.actions))
     if fixes_validators(work, body.actions):
         GOVERNANCE.put(work.view, replace(governance(work.view), has_fixed_validators=True))
     if (members := members_after(work.genesis, work.view, body.actions)) is not None:
@@ -101,10 +114,9 @@ def decide(work: Workspace, body: Decide, transaction: TransactionId) -> None:
         for account in bonded:
             if not stake_of(work.view, account).bonded and not is_removed(work.view, account):
                 retire_validator(work, account)
-    GOVERNANCE.put(work.view, replace(governance(work.view), decisions=body.number))
-    applied = AppliedDecision(body.number, work.context.height, work.context.time_ms, transaction, body.actions)
-    DECISIONS.put(work.view, body.number.to_bytes(8, "big"), applied)
-    work.note(EventKind.DECIDED, detail=f"decision {body.number}")
+    GOVERNANCE.put(work.view, replace(governance(work.view), decisions=number))
+    DECISIONS.put(work.view, number.to_bytes(8, "big"), applied)
+    work.note(EventKind.DECIDED, detail=f"decision {number}")
 
 
 def check_draft(work: Workspace, body: Decide) -> None:
@@ -112,7 +124,8 @@ def check_draft(work: Workspace, body: Decide) -> None:
     _require(work.rules.has_decisions, Reason.UNSUPPORTED, "decisions need edition 4: run `bflnode chain upgrade`")
     expected = governance(work.view).decisions + 1
     fault = f"it has number {body.number}, but the chain's next decision is {expected}: see `bflnode decision list`"
-    _require(body.number == expected, Reason.DUPLICATE if body.number < expected else Reason.WRONG_NONCE, fault)
+    is_current = body.number == valid_number(work.view, body)
+    _require(is_current, Reason.DUPLICATE if body.number < expected else Reason.WRONG_NONCE, fault)
     fault = f"it expired at block {body.last_height}: draft it again"
     _require(work.context.height <= body.last_height, Reason.EXPIRED, fault)
     check_form(body.actions)
@@ -135,8 +148,13 @@ def _check_seats_and_votes(work: Workspace, actions: Sequence[Action]) -> None:
     fault = "it removes or replaces a validator and changes another stake: draft one decision for each"
     _require(len(seats) <= 1 or set(seats) == {ActionKind.ADD_MEMBER}, Reason.LIMIT, fault)
     _require(bool(members), Reason.LIMIT, "it would leave no member with a vote: add another member first")
-    fault = f"{len(members)} members would have a vote, and the limit is {MAX_MEMBERS}: remove a member"
-    _require(len(members) <= MAX_MEMBERS, Reason.LIMIT, fault)
+    offered = {action.account for action in actions if action.kind in OFFERS}
+    _check_vote_count(len(offered.union(members)))
+
+
+def _check_vote_count(count: int) -> None:
+    fault = f"{count} members would have a vote, and the limit is {MAX_MEMBERS}: remove a member"
+    _require(count <= MAX_MEMBERS, Reason.LIMIT, fault)
 
 
 def fixes_validators(work: Workspace, actions: Sequence[Action]) -> bool:
@@ -222,7 +240,7 @@ def _check_action(work: Workspace, action: Action, actions: Sequence[Action]) ->
             has_members = work.rules.has_member_votes and members_after(work.genesis, view, actions) is not None
             _require(has_members, Reason.UNSUPPORTED, "this chain votes by stake: add --member-votes")
             _require_account(view, action.account, actions)
-        case ActionKind.OFFER_STAKE:
+        case ActionKind.OFFER_STAKE | ActionKind.OFFER_VOTE:
             _check_offer(work, action, actions)
         case ActionKind.REMOVE_VOTE:
             _check_vote_removal(work, action.account, actions)
@@ -242,6 +260,11 @@ def _check_action(work: Workspace, action: Action, actions: Sequence[Action]) ->
 
 
 def _check_offer(work: Workspace, offer: Action, actions: Sequence[Action]) -> None:
+    if offer.kind is ActionKind.OFFER_VOTE:
+        fault = "an offer of a vote needs edition 7: run `bflnode chain upgrade`"
+        _require(work.rules.votes_on_arrival, Reason.UNSUPPORTED, fault)
+        fault = "this chain votes by stake: first decide --member-votes"
+        _require(voting_members(work.view) is not None, Reason.UNSUPPORTED, fault)
     fault = "an offer of stake needs edition 6: run `bflnode chain upgrade`"
     _require(work.rules.has_stake_offers, Reason.UNSUPPORTED, fault)
     fault = "an offer of stake needs closed bonding: retire admission first"
@@ -249,8 +272,8 @@ def _check_offer(work: Workspace, offer: Action, actions: Sequence[Action]) -> N
     _require_account(work.view, offer.account, actions)
     minimum = work.genesis.parameters.minimum_stake
     fault = f"the stake is below the minimum of {minimum} micro-tokens: raise it"
-    _require(offer.amount >= minimum, Reason.INSUFFICIENT_STAKE, fault)
-    offers = sum((action.kind, action.account) == (offer.kind, offer.account) for action in actions)
+    _require(offer.kind is ActionKind.OFFER_VOTE or offer.amount >= minimum, Reason.INSUFFICIENT_STAKE, fault)
+    offers = sum(action.kind in OFFERS and action.account == offer.account for action in actions)
     has_stake = stakes_after(work.view, actions).get(offer.account, NO_STAKE).bonded > 0
     fault = f"account {_short(offer.account)} has stake or another offer: leave the offer out"
     _require(offers == 1 and not has_stake, Reason.DUPLICATE, fault)
@@ -270,14 +293,32 @@ def bond_offered_stake(work: Workspace, account: AccountId, amount: Amount) -> N
     """Bond the stake that a decision has offered, and fund it like that of ADD_MEMBER.
 
     Raises:
-        Rejection: TOMBSTONED, LIMIT (the supply). Nothing has changed then.
+        Rejection: TOMBSTONED, LIMIT (the supply or the number of votes). Nothing has changed then.
     """
     seat = Action(ActionKind.ADD_MEMBER, account, amount)
     _check_action(work, seat, [seat])
     fault = "the stake would exceed the maximum token supply: ask the members for a lower one"
     _require(_supply(work.view) + minted_by(work.view, [seat]) <= MAX_SUPPLY, Reason.LIMIT, fault)
+    if work.rules.votes_on_arrival:
+        _start_vote(work, account)
     _fund(work, [seat])
     _apply(work, seat)
+
+
+def accept_offered_vote(work: Workspace, account: AccountId) -> None:
+    """Start the vote that was offered without stake; raises `Rejection`: UNSUPPORTED, BARRED, LIMIT."""
+    _require(work.rules.votes_on_arrival, Reason.UNSUPPORTED, "ACCEPT_VOTE needs edition 7")
+    fault = f"account {_short(account)} has no offer of a vote without stake: see `bflnode decision list`"
+    _require(STAKE_OFFERS.get(work.view, account) == Tokens(0), Reason.BARRED, fault)
+    _start_vote(work, account)
+    STAKE_OFFERS.delete(work.view, account)
+
+
+def _start_vote(work: Workspace, account: AccountId) -> None:
+    members = voting_members(work.view)
+    if members is not None and account not in members:
+        _check_vote_count(len(members) + 1)
+        MEMBERS.put(work.view, Members(tuple(sorted((*members, account)))))
 
 
 def _require_account(reader: StateReader, account: AccountId, actions: Sequence[Action]) -> None:
@@ -298,8 +339,10 @@ def _fund(work: Workspace, actions: Sequence[Action]) -> None:
 
 def _apply(work: Workspace, action: Action) -> None:
     ends_offer = action.kind in (ActionKind.ADD_MEMBER, ActionKind.REMOVE_VOTE, *_REMOVALS)
-    if ends_offer and STAKE_OFFERS.get(work.view, action.account) is not None:
+    if ends_offer and (offer := STAKE_OFFERS.get(work.view, action.account)) is not None:
         STAKE_OFFERS.delete(work.view, action.account)
+        if action.kind is ActionKind.REPLACE_KEY and work.rules.votes_on_arrival:
+            STAKE_OFFERS.put(work.view, action.heir, offer)
     match action.kind:
         case ActionKind.ADD_MEMBER:
             _open_account(work, action.account)
@@ -315,7 +358,7 @@ def _apply(work: Workspace, action: Action) -> None:
             stop_task(work, action.task)
         case ActionKind.RETIRE_ADMISSION:
             GOVERNANCE.put(work.view, replace(governance(work.view), is_retired=True))
-        case ActionKind.OFFER_STAKE:
+        case ActionKind.OFFER_STAKE | ActionKind.OFFER_VOTE:
             STAKE_OFFERS.put(work.view, action.account, Tokens(action.amount))
         case ActionKind.MEMBER_VOTES | ActionKind.GIVE_VOTE | ActionKind.REMOVE_VOTE:
             pass  # `decide` has written the members

@@ -12,11 +12,14 @@ from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.transaction import Action, ActionKind
 from bflnode.consensus.codec.types import AccountId, Amount
 from bflnode.consensus.store.membership import DECISIONS, current_key, is_removed, voting_members
-from bflnode.consensus.store.tables import STAKES, current_validators, stake_of
+from bflnode.consensus.store.tables import STAKES, current_rules, current_validators, stake_of
 from bflnode.consensus.store.tree import StateReader
 
 Votes = Mapping[AccountId, int]
 """The weight of each account's approval; an account that is missing has none."""
+
+OFFERS = (ActionKind.OFFER_STAKE, ActionKind.OFFER_VOTE)
+"""The actions whose vote, from edition 7 on, begins when the account accepts them."""
 
 
 def electorate(reader: StateReader) -> dict[AccountId, Amount]:
@@ -44,9 +47,9 @@ def tally(votes: Votes, approvers: Collection[AccountId]) -> tuple[int, int]:
 
 
 def gives_vote(action: Action) -> bool:
-    """Whether an action gives its account a vote where members vote. Stake always comes with one."""
+    """Whether an action gives or offers its account a vote where members vote. Stake always comes with one."""
     has_stake = action.kind in (ActionKind.ADD_MEMBER, ActionKind.OFFER_STAKE) and action.amount > 0
-    return has_stake or action.kind is ActionKind.GIVE_VOTE
+    return has_stake or action.kind in (ActionKind.GIVE_VOTE, ActionKind.OFFER_VOTE)
 
 
 def members_after(genesis: Genesis, reader: StateReader, actions: Sequence[Action]) -> tuple[AccountId, ...] | None:
@@ -56,6 +59,8 @@ def members_after(genesis: Genesis, reader: StateReader, actions: Sequence[Actio
         return None
     members = _members_so_far(genesis, reader) if before is None else set(before)
     for action in actions:  # no valid decision both adds and removes a key, so their order does not matter
+        if action.kind in OFFERS and current_rules(reader).votes_on_arrival:
+            continue
         if gives_vote(action):
             members.add(action.account)
         elif action.kind is ActionKind.REMOVE_VOTE:
@@ -78,17 +83,19 @@ def _members_so_far(genesis: Genesis, reader: StateReader) -> set[AccountId]:
     return {account for account in keys if not is_removed(reader, account)}
 
 
-def carried_members(reader: StateReader, founders: Collection[AccountId]) -> tuple[AccountId, ...]:
+def carried_members(
+    reader: StateReader, founders: Collection[AccountId], lost: Collection[AccountId] = ()
+) -> tuple[AccountId, ...]:
     """The members with a vote on a chain that these validators continue; empty if stake votes.
 
     A validator that does not continue loses its vote with its stake. Otherwise the lost validators that halted the old
-    chain could block every decision of the new one.
+    chain could block every decision of the new one. The same holds for the `lost` members.
     """
-    members = voting_members(reader) or ()
+    members = (account for account in voting_members(reader) or () if account not in lost)
     return tuple(account for account in members if account in founders or not stake_of(reader, account).bonded)
 
 
-def can_decide(reader: StateReader, founders: Collection[AccountId]) -> bool:
+def can_decide(reader: StateReader, founders: Collection[AccountId], lost: Collection[AccountId] = ()) -> bool:
     """Whether the accounts that would vote after a continuation can already make decisions."""
-    voters = founders if voting_members(reader) is None else carried_members(reader, founders)
+    voters = founders if voting_members(reader) is None else carried_members(reader, founders, lost)
     return is_quorum(*tally(decision_votes(reader), voters))

@@ -5,7 +5,7 @@
     decision/<number>          applied decisions
     removed/<account>          removed and replaced keys; their accounts are deleted
     predecessor/<account>      the key that an heir replaced
-    offer/<account>            stake that a decision has offered, until it is bonded
+    offer/<account>            stake that a decision has offered, until it is bonded; 0 offers only a vote
 
 The rules that change this state are in `decisions` and `succession`.
 """
@@ -18,7 +18,16 @@ from bflnode.consensus.chain.transaction import MAX_ACTIONS, Action
 from bflnode.consensus.codec.keys import admission_payload, is_signed, signed_message
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.codec.types import AccountId, Amount, AtMost, Milliseconds, Signature, TransactionId, Unsigned
+from bflnode.consensus.codec.types import (
+    AccountId,
+    Amount,
+    AtMost,
+    Hash,
+    Milliseconds,
+    Signature,
+    TransactionId,
+    Unsigned,
+)
 
 from .tables import ACCOUNTS, ADMISSION_POOL, Tokens, current_rules
 from .tree import Cell, StateReader, StateView, Table
@@ -55,6 +64,9 @@ class AppliedDecision(Record):
     time_ms: Milliseconds
     transaction: TransactionId
     actions: Annotated[tuple[Action, ...], AtMost(MAX_ACTIONS)]
+    digest: Hash | None = None
+    """The hash of the signed draft, whose number may be lower. Set from edition 7 on, like the next field."""
+    is_admission: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +102,8 @@ def genesis_members(view: StateView, genesis: Genesis) -> None:
     """Put the first votes into a state, and close bonding if the genesis fixes the validators."""
     if genesis.members:
         MEMBERS.put(view, Members(genesis.members))
+    for offer in genesis.offers:
+        STAKE_OFFERS.put(view, offer.account, Tokens(offer.stake))
     if genesis.has_fixed_validators:
         GOVERNANCE.put(view, replace(governance(view), has_fixed_validators=True))
 

@@ -15,6 +15,10 @@ class Decision(TypedDict):
     """The first block from the decision on that the node still has: `trust`, or a later anchor that serves as well."""
     actions: list[dict[str, Any]]
     summary: list[str]
+    code: NotRequired[str | None]
+    """The code that its approvers compared; None before edition 7."""
+    is_admission: NotRequired[bool]
+    """Whether it left the signatures of pending admissions valid."""
 
 
 class Member(TypedDict):
@@ -26,6 +30,8 @@ class Member(TypedDict):
     earlier_keys: list[str]
     votes: int
     """The weight of its approval: 1 or 0 where members vote, otherwise its stake."""
+    offer: NotRequired[int | None]
+    """The stake that it gets once its node has caught up; 0 for only a vote, None without an offer."""
 
 
 class Decisions(TypedDict):

@@ -1,10 +1,13 @@
 """Why a transaction was refused or dropped, in words for its sender and with a next step."""
 
 from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.node.state.decision_file import MORE_TOKENS
 
 
 def refusal_message(rejection: Rejection) -> str:
     """The message for a refused transaction. Like the rejection's own, it starts with the reason code."""
+    if rejection.reason is Reason.INSUFFICIENT_FUNDS:
+        return f"{rejection}. {MORE_TOKENS}"
     return _task_limit(rejection) or str(rejection)
 
 

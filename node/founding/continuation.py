@@ -67,13 +67,13 @@ class Continuation:
         return f"{json.dumps(content, indent=2)}\n".encode()
 
 
-def prepare(home: Home, founders: Collection[AccountId]) -> Continuation:
+def prepare(home: Home, founders: Collection[AccountId], lost: Collection[AccountId] = ()) -> Continuation:
     """Compute the continuation of the home's chain, without signing it."""
     _require_local_key(home)
     if home.load_account() not in founders:
         raise FoundingError("this home's account is not among --founders: add it, or wait for the genesis and join")
     with open_store(home) as store:
-        genesis = continued_genesis(store.genesis, store.tip(), store.load_state(), founders)
+        genesis = continued_genesis(store.genesis, store.tip(), store.load_state(), founders, lost)
     founding = read_founded_genesis(home.genesis_file)[1]
     return Continuation(genesis, founding if isinstance(founding, dict) else {}, {})
 
@@ -108,7 +108,9 @@ def read_continuation(paths: Sequence[Path]) -> Continuation:
                 "nodes until they have the same block, then have the one that was behind sign again"
             )
         if other.genesis != first.genesis:
-            raise FoundingError(f"{paths[0]} and {path} differ: sign again with the same --founders and version")
+            raise FoundingError(
+                f"{paths[0]} and {path} differ: sign again with the same --founders, --lost and version"
+            )
         first = replace(first, consents={**first.consents, **other.consents})
     if missing := [short(one.account.hex()) for one in first.genesis.validators if one.account not in first.consents]:
         raise FoundingError(
@@ -161,8 +163,9 @@ def check_continuation(home: Home, continuation: Continuation) -> None:
                 f"the genesis continues block {origin.height}, but this home has block {tip.height}, so it would undo "
                 "final blocks: the founders must fetch them from this node and sign again"
             )
+        lost = [offer.account for offer in genesis.offers if offer.account not in genesis.members]
         is_checkable = tip.height == origin.height and home.load_account() not in founders
-        if is_checkable and continued_genesis(store.genesis, tip, state, founders) != genesis:
+        if is_checkable and continued_genesis(store.genesis, tip, state, founders, lost) != genesis:
             raise FoundingError("the genesis does not follow from this home's chain: use the founders' version")
 
 

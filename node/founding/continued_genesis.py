@@ -5,14 +5,22 @@ from dataclasses import replace
 
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.edition import LATEST_EDITION
-from bflnode.consensus.chain.genesis import MAX_GENESIS_BYTES, MAX_PAST_BYTES, Genesis, GenesisAccount, Origin
+from bflnode.consensus.chain.genesis import (
+    MAX_GENESIS_BYTES,
+    MAX_PAST_BYTES,
+    Genesis,
+    GenesisAccount,
+    GenesisOffer,
+    Origin,
+)
 from bflnode.consensus.chain.past import with_past_tasks
 from bflnode.consensus.codec.encoding import MAX_ITEMS
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.consensus.economy.valuation import due_payment
-from bflnode.consensus.governance.votes import can_decide, carried_members, electorate
+from bflnode.consensus.governance.votes import can_decide, carried_members, decision_votes, electorate
+from bflnode.consensus.store.membership import STAKE_OFFERS, voting_members
 from bflnode.consensus.store.supply import money
 from bflnode.consensus.store.tables import ACCOUNTS, STAKES, current_validators
 from bflnode.consensus.store.tree import StateReader
@@ -24,9 +32,12 @@ from .genesis import FoundingError
 from .past_tasks import inherited_tasks
 
 
-def continued_genesis(old: Genesis, tip: Tip, state: StateReader, founders: Collection[AccountId]) -> Genesis:
+def continued_genesis(
+    old: Genesis, tip: Tip, state: StateReader, founders: Collection[AccountId], lost: Collection[AccountId] = ()
+) -> Genesis:
     """Carry accounts, votes, the supply and spent privacy over. Only founders keep stake; open tasks are refunded.
 
+    The vote and stake of each `lost` member become an offer, so the founders cannot silence a member that still runs.
     The beacon and the retired admission key stay, because they tie the genesis file to its first founders.
 
     Raises:
@@ -39,12 +50,14 @@ def continued_genesis(old: Genesis, tip: Tip, state: StateReader, founders: Coll
     require_third(state, founders)
     validators, voting = tuple(Validator(one, stakes[one]) for one in sorted(founders)), current_validators(state)
     bonded = sum(validator.stake for validator in validators)
-    if can_decide(state, founders) and voting.is_quorum(voting.weight_of(founders)):
+    offers = _offers(old, state, founders, lost)
+    if can_decide(state, founders, lost) and voting.is_quorum(voting.weight_of(founders)):
         raise FoundingError(
             "these founders hold more than two thirds of the stake and need no new chain: start their nodes, and use "
-            "`bflnode decision draft --remove`"
+            "`bflnode invite NAME --replace` or `bflnode decision draft --remove`. If lost keys block those decisions, "
+            "name each of their members with --lost"
         )
-    accounts = _balances(old, state, founders)
+    accounts = _balances(old, state, {*founders, *(offer.account for offer in offers if offer.stake)})
     parameters = old.parameters
     if parameters.propose_timeout_ms <= parameters.block_interval_ms:  # earlier editions allowed it
         parameters = replace(parameters, block_interval_ms=parameters.propose_timeout_ms // 2)
@@ -54,7 +67,8 @@ def continued_genesis(old: Genesis, tip: Tip, state: StateReader, founders: Coll
         parameters=parameters,
         accounts=accounts,
         validators=validators,
-        members=carried_members(state, founders),
+        members=carried_members(state, founders, lost),
+        offers=offers,
         queue=(),
         admission_pool=sum(money(state).values()) - bonded - sum(entry.balance for entry in accounts),
         tasks=(),
@@ -79,10 +93,27 @@ def require_third(state: StateReader, signers: Collection[AccountId]) -> None:
         )
 
 
-def _balances(old: Genesis, state: StateReader, founders: Collection[AccountId]) -> tuple[GenesisAccount, ...]:
-    work = Workspace(old, BlockContext(0, 0, 0, min(founders)), state)
+def _offers(
+    old: Genesis, state: StateReader, founders: Collection[AccountId], lost: Collection[AccountId]
+) -> tuple[GenesisOffer, ...]:
+    """The offers that are still open, and the seats of the lost members."""
+    offers = {AccountId(key): offer.amount for key, offer in STAKE_OFFERS.scan(state)}
+    votes, stakes = decision_votes(state), electorate(state)
+    for account in sorted(set(lost) - offers.keys()):
+        if account in founders or account not in votes:
+            raise FoundingError(f"{short(account.hex())} is a founder, or has no vote: leave it out of --lost")
+        if stakes.get(account, 0) >= old.parameters.minimum_stake:
+            offers[account] = stakes[account]
+        elif voting_members(state) is not None:
+            offers[account] = 0
+    return tuple(GenesisOffer(account, offers[account]) for account in sorted(offers))
+
+
+def _balances(old: Genesis, state: StateReader, seated: Collection[AccountId]) -> tuple[GenesisAccount, ...]:
+    """The free tokens. The bonded stake of the `seated` accounts stays bonded, or waits in the pool."""
+    work = Workspace(old, BlockContext(0, 0, 0, min(seated)), state)
     for key, stake in STAKES.scan(state):
-        work.credit(AccountId(key), stake.total - (stake.bonded if key in founders else 0))
+        work.credit(AccountId(key), stake.total - (stake.bonded if key in seated else 0))
     for task in open_tasks(state):
         work.credit(task.requester, task.escrow - task.reserved)
         if task.reserved:

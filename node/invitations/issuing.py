@@ -2,6 +2,7 @@
 
 import secrets
 import shlex
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from bflnode.consensus.chain.edition import rules_of
@@ -10,7 +11,7 @@ from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import AccountId, Hash, Milliseconds
-from bflnode.node.api.decision_types import Decisions
+from bflnode.node.api.decision_types import Decisions, Member
 from bflnode.node.api.methods import Questions
 from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import namesakes
@@ -18,7 +19,7 @@ from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.state.decision_file import DecisionFile
-from bflnode.node.stewardship.decisions import consortium, equal_stake, has_vote, member_names
+from bflnode.node.stewardship.decisions import consortium_after_arrival, equal_stake, has_vote, is_awaited, member_names
 from bflnode.node.stewardship.record_folder import RecordFolder
 from bflnode.node.stewardship.sent_decisions import MIN_CODE_DIGITS, SentDecisions, sent_key
 
@@ -52,9 +53,13 @@ def invitation_key(proof: Hash) -> str:
 
 
 def offered_role(reader: Questions, home: Home, name: str, *, is_validator: bool) -> Role:
-    """The role of a newcomer, if this member can invite it to this network."""
+    """The role of a newcomer, if this member can invite it. It replaces a namesake whose node has never arrived."""
     chain = _inviting_chain(reader, home)
-    if taken := namesakes(name, member_names(home, chain)):
+    names = member_names(home, chain)
+    if taken := namesakes(name, names):
+        member = next(one for one in chain["members"] if one["account"] == names[taken[0]])
+        if is_awaited(member) and taken == [name] and is_validator == bool(member["offer"]):
+            return inherited_role(reader, home, name)
         raise HomeError(
             f"a member is named {taken[0]} already: choose another name, or if that member has lost its home, run "
             f"`bflnode invite {shlex.quote(taken[0])} --replace`"
@@ -77,23 +82,39 @@ def inherited_role(reader: Questions, home: Home, name: str) -> Role:
     if account == account_text(home.load_account()):
         raise HomeError(f"{name} is this home: to replace its key, run `bflnode keys new`")
     member = next(one for one in chain["members"] if one["account"] == account)
-    votes = sum(one["votes"] for one in chain["members"])
-    if not is_quorum(votes - member["votes"], votes):
+    _check_replaceable(chain, names, member, name)
+    balance, stake = reader.account(account)["balance"], member["stake"]
+    if rules_of(reader.edition()["edition"]).votes_on_arrival:
+        stake = member.get("offer") or stake
+    return Role(name, balance, stake, member["votes"] > 0 or is_awaited(member), replaces=parse_account(account))
+
+
+def _check_replaceable(chain: Decisions, names: Mapping[str, str], lost: Member, name: str) -> None:
+    """Raise `HomeError` with the way out if the others cannot decide, or cannot make blocks, without a member."""
+    others = [one for one in chain["members"] if one is not lost]
+    votes, stake = sum(one["votes"] for one in others), sum(one["stake"] for one in others)
+    has_votes = is_quorum(votes, votes + lost["votes"])
+    if has_votes and is_quorum(stake, stake + lost["stake"]):
+        return
+    way_out = "found a new network, because a continuation needs more than a third of the stake"
+    if 2 * stake > lost["stake"]:
+        named = {account: other for other, account in names.items() if "," not in other}
+        founders = ",".join(sorted(named.get(one["account"], one["account"]) for one in others if one["stake"]))
         way_out = (
-            "continue the chain without it (`bflnode found --continue`)" if member["stake"] else "found a new network"
+            "continue under a new chain id, which cancels open tasks: each remaining validator stops its node and runs "
+            f"`bflnode found --continue --founders {shlex.quote(founders)} --lost {shlex.quote(name)} "
+            "-o ITS-NAME.consent`. Repeat this invitation on the new chain"
         )
-        raise HomeError(
-            f"no decision can pass without the lost key of {name}, as the others hold at most two thirds of the votes: "
-            f"{name} must restore a backup, or give a copy of its key to `bflnode init --account-key`. "
-            f"Otherwise {way_out}"
-        )
-    balance = reader.account(account)["balance"]
-    return Role(name, balance, member["stake"], member["votes"] > 0, replaces=parse_account(account))
+    raise HomeError(
+        f"no decision can pass without the lost key of {name}, as the others hold at most two thirds of the "
+        f"{'stake' if has_votes else 'votes'}: {name} must restore a backup, or give a copy of its key to "
+        f"`bflnode init --account-key`. Otherwise {way_out}"
+    )
 
 
 def _inviting_chain(reader: Questions, home: Home) -> Decisions:
     """The members and decisions, if this member can invite."""
-    chain = consortium(reader)
+    chain = consortium_after_arrival(reader, home)
     if not chain["is_supported"]:
         raise HomeError("invitations need decisions, which came with edition 4: run `bflnode chain upgrade`")
     if not has_vote(home, chain):
@@ -130,8 +151,8 @@ def revoke(home: Home, name: str) -> list[str]:
             if not namesakes(name, [issued.role.name]) or issued.is_revoked:
                 continue
             store.save(key, replace(issued, is_revoked=True))
-            notes.append(f"the earlier invitation of {name} no longer works")
             sent = decisions.get(sent_key(issued.request)) if issued.request else None
+            notes.append(f"the earlier invitation of {issued.role.name} no longer works")
             if sent is not None and not sent.ending:
                 decisions.discard(sent.file)
                 notes.append(f"its join request {sent.file.code} is discarded here; signatures of it stay valid")

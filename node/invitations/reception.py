@@ -5,17 +5,17 @@ from dataclasses import replace
 
 import trio
 
-from bflnode.consensus.chain.transaction import Decide
+from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME, Decide
 from bflnode.consensus.codec.keys import account_text, parse_account, verify
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.consensus.governance.decisions import check_draft
 from bflnode.consensus.governance.votes import decision_votes
-from bflnode.consensus.store.membership import governance, is_removed, voting_members
-from bflnode.consensus.store.tables import ACCOUNTS, stake_of
+from bflnode.consensus.store.membership import STAKE_OFFERS, governance, is_removed, voting_members
+from bflnode.consensus.store.tables import ACCOUNTS, current_rules, stake_of
 from bflnode.node.clock import now_ms
-from bflnode.node.config.account_names import namesakes
+from bflnode.node.config.account_names import known_names, namesakes
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import moment
 from bflnode.node.p2p.messages import hello_payload
@@ -33,6 +33,10 @@ VALID_BLOCKS = 1_000_000
 
 def _refusal(fault: str) -> Rejection:
     return Rejection(Reason.BARRED, fault=fault)
+
+
+def _is_listable(name: str) -> bool:
+    return name.isascii() and len(name) <= MAX_MEMBER_NAME
 
 
 class Reception:
@@ -102,7 +106,8 @@ class Reception:
         for name in namesakes(role.name, names) if role.replaces is None else ():
             if not is_removed(chain.tree, parse_account(names[name])):
                 raise _refusal(f"another site has joined as {name}")
-        body = Decide(governance(chain.tree).decisions + 1, chain.height + VALID_BLOCKS, role.actions(account))
+        actions = role.actions(account, votes_on_arrival=current_rules(chain.tree).votes_on_arrival)
+        body = Decide(governance(chain.tree).decisions + 1, chain.height + VALID_BLOCKS, actions)
         try:
             check_draft(next_workspace(chain), body)
         except Rejection as rejection:
@@ -118,17 +123,24 @@ class Reception:
         return request.decision.to_bytes()
 
     def _terms(self, role: Role) -> JoinTerms:
-        names = {account: name for name, account in self._names().items() if name.isascii()}
+        names = {account: name for name, account in self._listed_names().items() if _is_listable(name)}
         state, members = self._chain.tree, []
         votes, treasury = decision_votes(state), treasury_account(self._chain.genesis.beacon)
         for key, entry in ACCOUNTS.scan(state):
             account = AccountId(key)
             name, stake = names.get(account_text(account), ""), stake_of(state, account).bonded
             if account != treasury:
-                members.append((account, Role(name, entry.balance, stake, account in votes)))
+                has_vote = account in votes or STAKE_OFFERS.get(state, account) is not None
+                members.append((account, Role(name, entry.balance, stake, has_vote)))
         if len(members) > MAX_LISTED:
             raise Rejection(Reason.LIMIT, fault=f"a network of over {MAX_LISTED} accounts admits members by files")
         return JoinTerms(role, self._account, voting_members(state) is not None, tuple(members))
+
+    def _listed_names(self) -> Mapping[str, str]:
+        """A continued chain lacks the decisions that named its members, so only their homes have those names."""
+        if self._chain.genesis.origin is None:
+            return self._names()
+        return {**self._names(), **known_names(self._home)}
 
     def _genesis_page(self, offset: int) -> bytes:
         path = self._home.genesis_file

@@ -1,11 +1,11 @@
-"""Bonds the stake that a decision has offered to this node, once the node is able to vote."""
+"""Accepts the stake or vote that a decision has offered to this node, once the node is able to vote."""
 
 import logging
 from collections.abc import Awaitable, Callable
 
 import trio
 
-from bflnode.consensus.chain.transaction import Body, Bond, Transaction
+from bflnode.consensus.chain.transaction import AcceptVote, Body, Bond, Transaction
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.membership import STAKE_OFFERS
@@ -16,7 +16,7 @@ _log = logging.getLogger(__name__)
 
 POLL_S = 0.5
 RETRY_S = 10.0
-"""Time for a block to include the BOND."""
+"""Time for a block to include the transaction."""
 
 
 async def accept_stake_offers(
@@ -32,9 +32,9 @@ async def accept_stake_offers(
             await trio.sleep(POLL_S)
         else:
             try:
-                await send(Bond(offer.amount))
+                await send(Bond(offer.amount) if offer.amount else AcceptVote())
             except (Rejection, SignerError) as error:
                 if str(error) != last_fault:
-                    _log.warning("this node cannot bond its offered stake yet: %s", error)
+                    _log.warning("this node cannot accept its offered stake or vote yet: %s", error)
                 last_fault = str(error)
             await trio.sleep(RETRY_S)

@@ -21,6 +21,7 @@ from bflnode.node.config.settings import Storage, load_configuration
 from bflnode.node.formatting import short, tokens_text
 from bflnode.node.privacy.guarantee import privacy_text
 from bflnode.node.queries.reader import Reader
+from bflnode.node.state.decision_file import MORE_TOKENS
 from bflnode.node.task_profile import profile_of, training_text
 from bflnode.node.tasks.builder import unsupported_setting
 from bflnode.node.tasks.conflicts import missing_rule
@@ -191,7 +192,8 @@ def _account_obstacle(plan: Plan) -> str:
     """Why the requester cannot publish now; empty if it can."""
     if plan["balance"] < plan["cost"]:
         free, wanted = tokens_text(plan["balance"]), tokens_text(plan["cost"])
-        return f"insufficient-funds: {free} are available, the task costs {wanted}: lower rounds or reward"
+        shortfall = f"{free} are available, the task costs {wanted}"
+        return f"insufficient-funds: {shortfall}: lower rounds or reward. {MORE_TOKENS}"
     if not plan["places"]:
         return "too many published tasks are open, on the chain or from your account: wait until one has ended"
     return ""

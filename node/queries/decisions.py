@@ -16,10 +16,11 @@ from bflnode.consensus.governance.decisions import (
     minted_by,
     stakes_after,
 )
-from bflnode.consensus.governance.votes import decision_votes, electorate, members_after, tally
+from bflnode.consensus.governance.votes import OFFERS, decision_votes, electorate, members_after, tally
 from bflnode.consensus.store.membership import (
     DECISIONS,
     REMOVED,
+    STAKE_OFFERS,
     AppliedDecision,
     admission_obstacle,
     current_key,
@@ -37,7 +38,7 @@ from bflnode.node.api import decision_types
 from bflnode.node.api.errors import ParameterError
 from bflnode.node.formatting import listed, percent, short
 from bflnode.node.runtime.member_names import chain_names
-from bflnode.node.state.decision_file import FAULT_TOLERANT, describe, token_count
+from bflnode.node.state.decision_file import FAULT_TOLERANT, FEW_VOTERS, code_of, describe, outage_warning, token_count
 
 from .inspector import Inspector
 
@@ -48,6 +49,7 @@ def decisions(inspector: Inspector) -> decision_types.Decisions:
     applied, stakes = [record for _, record in DECISIONS.scan(state)], electorate(state)
     names = {current_key(state, one.account): one.name for record in applied for one in record.actions if one.name}
     obstacle, votes = admission_obstacle(store.genesis, state), decision_votes(state)
+    offers = {key: offer.amount for key, offer in STAKE_OFFERS.scan(state)}
     is_full = obstacle is not None and obstacle.reason is Reason.POOL_EMPTY
     why = "no place for a newcomer is left" if is_full else "the admission key is retired"
     return {
@@ -67,6 +69,7 @@ def decisions(inspector: Inspector) -> decision_types.Decisions:
                 "stake": stakes.get(account, 0),
                 "earlier_keys": [account_text(key) for key in lineage(state, account)[1:]],
                 "votes": votes.get(account, 0),
+                "offer": offers.get(account),
             }
             for account in (AccountId(key) for key, _ in ACCOUNTS.scan(state))
             if account != treasury_account(store.genesis.beacon)
@@ -94,6 +97,8 @@ def _decision_json(inspector: Inspector, record: AppliedDecision) -> decision_ty
         "earliest_trust": anchor,
         "actions": [record_to_json(action) for action in record.actions],
         "summary": [describe(action, record.actions) for action in record.actions],
+        "code": None if record.digest is None else code_of(record.digest),
+        "is_admission": record.is_admission,
     }
 
 
@@ -163,6 +168,10 @@ def _member_votes(work: Workspace, body: Decide) -> Iterator[str]:
         if losing := [short(account.hex()) for account in decision_votes(work.view) if account not in after]:
             yield f"Without a vote afterwards: {', '.join(losing)}."
         yield f"Members with a vote afterwards: {len(after)}; a decision then needs {2 * len(after) // 3 + 1}."
+    if after is not None:
+        voters = {*after, *(action.account for action in body.actions if action.kind in OFFERS)}
+        if len(voters) != len(before or ()) and 1 < len(voters) < FAULT_TOLERANT:
+            yield f"WARNING: {FEW_VOTERS}."
     if fixes_validators(work, body.actions):
         yield "Bonding closes permanently: only decisions will add validators or stake."
 
@@ -175,6 +184,8 @@ def _votes(work: Workspace, body: Decide) -> Iterator[str]:
     shares = (f"{short(one.account.hex())} {percent(one.stake / after.total)}" for one in after.validators)
     is_by_stake = members_after(work.genesis, work.view, body.actions) is None
     yield f"{'Voting power' if is_by_stake else 'Validators'} afterwards: {', '.join(shares)}."
+    if warning := outage_warning([one.stake for one in before.validators], [one.stake for one in after.validators]):
+        yield f"WARNING: {warning}."
     retired = [one.account for one in body.actions if one.kind is ActionKind.ADD_MEMBER and not one.amount]
     if not work.rules.renews_committees and any(account in before for account in retired):
         yield "Before edition 6, open rounds still need a retired validator: keep its node running until they settle."

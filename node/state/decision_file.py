@@ -8,14 +8,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Self, assert_never
 
+from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.transaction import Action, ActionKind, Approval, Decide
-from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import AccountKey, account_text, verify
 from bflnode.consensus.codec.record_json import RecordJsonError, parse_record
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import Amount, ChainId
-from bflnode.consensus.governance.decisions import check_form, decision_payload
+from bflnode.consensus.governance.decisions import check_form, decision_digest, decision_payload
 from bflnode.fl.support.text_file import TextFileError, read_text
 from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import plain_tokens
@@ -25,6 +25,16 @@ MAX_FILE_BYTES = 256 * 1024
 
 FAULT_TOLERANT = 4
 """The fewest equal validators of which one may fail."""
+
+MORE_TOKENS = (
+    "For more tokens, ask a member for `bflnode transfer --to NAME --amount TOKENS`, or all members with "
+    "`bflnode decision draft --grant NAME TOKENS --send`"
+)
+
+FEW_VOTERS = (
+    f"with under {FAULT_TOLERANT} voting members, one lost key ends all decisions, so each should back up "
+    "its home. Without a backup, the way out is a new chain: `bflnode found --continue --lost NAME`"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +47,7 @@ class DecisionFile(Record):
     @property
     def code(self) -> str:
         """64 bits of a hash of the signed content, for approvers to compare by phone."""
-        return tagged_hash("decision", self.chain_id, decision_payload(self.decision))[:8].hex(" ", 2)
+        return code_of(decision_digest(self.chain_id, self.decision))
 
     def has_content_of(self, other: "DecisionFile") -> bool:
         """Whether two files are copies of one decision, whichever approvals they have."""
@@ -59,6 +69,11 @@ class DecisionFile(Record):
         """The file with further approvals, one per account."""
         found = {approval.account: approval for approval in (*self.decision.approvals, *approvals)}
         return replace(self, decision=replace(self.decision, approvals=tuple(found[key] for key in sorted(found))))
+
+
+def code_of(digest: bytes) -> str:
+    """The code of the decision with this digest."""
+    return digest[:8].hex(" ", 2)
 
 
 def read_decision(paths: Sequence[Path], chain_id: ChainId) -> DecisionFile:
@@ -132,10 +147,26 @@ def describe(action: Action, actions: Sequence[Action] = ()) -> str:
             return f"Give {who} one vote in decisions and upgrades."
         case ActionKind.OFFER_STAKE:
             return f"Make {who} a validator with a vote and a stake of {tokens}, once its node has caught up."
+        case ActionKind.OFFER_VOTE:
+            return f"Give {who} one vote in decisions and upgrades, once its node has caught up."
         case ActionKind.REMOVE_VOTE:
             return f"Leave {who} without a vote in decisions and upgrades."
         case _:
             assert_never(action.kind)
+
+
+def outage_warning(stakes_before: Sequence[Amount], stakes_after: Sequence[Amount]) -> str:
+    """A warning if the validators tolerate any single outage before a change, and not after it; otherwise empty."""
+    if not stakes_after or _tolerates_outage(stakes_after) or not _tolerates_outage(stakes_before):
+        return ""
+    return (
+        f"afterwards one outage can halt the chain, as one of its {len(stakes_after)} validators holds at least a "
+        f"third of the stake: keep {FAULT_TOLERANT} equal validators"
+    )
+
+
+def _tolerates_outage(stakes: Sequence[Amount]) -> bool:
+    return is_quorum(sum(stakes) - max(stakes), sum(stakes))
 
 
 def token_count(amount: Amount) -> str:

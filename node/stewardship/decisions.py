@@ -1,12 +1,16 @@
 """Reviewing and signing the members' decisions. Functions raise `HomeError` with the cause and the next step."""
 
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.transaction import ActionKind
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.api.decision_types import Decisions
+from bflnode.consensus.codec.record_json import record_to_json
+from bflnode.consensus.governance.votes import gives_vote
+from bflnode.node.api.decision_types import Decision, Decisions, Member
 from bflnode.node.api.methods import Questions
 from bflnode.node.config.account_names import ChainNames, Names, namesakes, stored_chain_names, with_names
 from bflnode.node.config.account_names import name_fault as name_fault
@@ -18,7 +22,12 @@ from bflnode.node.state.decision_file import DecisionFile, describe
 from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
 
 from .pending_decisions import store_decision
-from .sent_decisions import SentDecisions
+from .sent_decisions import SentDecisions, includes_actions
+
+OWN_VOTE_S = 20.0
+"""How long a command waits for a new member's node to accept its vote, which may take a second attempt."""
+
+POLL_S = 0.2
 
 
 def consortium(reader: Questions) -> Decisions:
@@ -29,6 +38,34 @@ def consortium(reader: Questions) -> Decisions:
     for member in chain["members"]:
         member.setdefault("votes", member["stake"])
     return chain
+
+
+def is_awaited(member: Member) -> bool:
+    """Whether a member's vote begins only once its node has caught up."""
+    return member.get("offer") is not None and not member["votes"]
+
+
+def consortium_after_arrival(reader: Questions, home: Home) -> Decisions:
+    """`consortium`, once this home's node has accepted any vote that it was offered."""
+    own, deadline_s = account_text(home.load_account()), time.monotonic() + OWN_VOTE_S
+    while True:
+        chain = consortium(reader)
+        if not any(one["account"] == own and is_awaited(one) for one in chain["members"]):
+            return chain
+        is_running = reader.status()["running"]
+        if not is_running or time.monotonic() > deadline_s:
+            remedy = "see `bflnode health`" if is_running else home.how_to_start
+            raise HomeError(f"this member's vote begins once its node has caught up: {remedy}")
+        time.sleep(POLL_S)
+
+
+def applied_as(chain: Decisions, file: DecisionFile) -> Decision | None:
+    """The applied decision of a draft. An admission may have applied under a later number."""
+    content = (file.decision.number, [record_to_json(action) for action in file.decision.actions])
+    for one in chain["decisions"]:
+        if one.get("code") == file.code or (one["number"], one["actions"]) == content:
+            return one
+    return None
 
 
 def member_names(home: Home, chain: Decisions) -> dict[str, str]:
@@ -80,8 +117,30 @@ def review(reader: Questions, home: Home, file: DecisionFile) -> dict[str, Any]:
     sent = SentDecisions(home).copy_of(file)
     if sent is not None and sent.codes[0] != file.code:
         effects.append(f"Drafted again, because another decision applied first. Its first code was {sent.codes[0]}.")
+    if _includes_join_request(home, file):
+        effects += _early_vote_warnings(reader, file)
     obstacle = checked["obstacle"] and with_names(checked["obstacle"], labels)
     return described(file) | {"effects": effects, "obstacle": obstacle}
+
+
+def _includes_join_request(home: Home, file: DecisionFile) -> bool:
+    requests = (sent.file for sent in SentDecisions(home).of_chain(file.chain_id) if sent.is_join_request)
+    return any(includes_actions(file.decision.actions, request.decision.actions) for request in requests)
+
+
+def _early_vote_warnings(reader: Questions, file: DecisionFile) -> Iterator[str]:
+    """Before edition 7, the key of an abandoned join request gets a vote that nobody can cast."""
+    if rules_of(reader.edition()["edition"]).votes_on_arrival or not consortium(reader)["has_member_votes"]:
+        return
+    peers = {peer["account"] for peer in reader.net_info()["peers"]} if reader.status()["running"] else set()
+    for action in filter(gives_vote, file.decision.actions):
+        account = account_text(action.account)
+        state = "is connected" if account in peers else "is NOT connected"
+        yield (
+            f"WARNING: before edition 7, the vote of {short(account)} counts even if its node never arrives, which can "
+            f"block all decisions. That node {state} to this one. Approve only while it runs, or first run "
+            "`bflnode chain upgrade` and invite the site again."
+        )
 
 
 def add_pending(reader: Questions, home: Home, file: DecisionFile) -> DecisionFile:

@@ -12,6 +12,7 @@ from pathlib import Path
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import format_record
 from bflnode.consensus.codec.types import ChainId
+from bflnode.consensus.governance.admissions import admits_only
 from bflnode.node.api.decision_types import Decisions
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
 from bflnode.node.state.decision_file import DecisionFile, read_decision
@@ -37,8 +38,20 @@ def decision_key(file: DecisionFile) -> str:
     return file.code.replace(" ", "")
 
 
+def only_admits(chain: Decisions, file: DecisionFile) -> bool:
+    """Whether a draft is an admission: it only brings in keys that the chain has not seen."""
+    used = {*chain["removed"], *(one["account"] for one in chain["members"])}
+    return admits_only(file.decision.actions, lambda key: account_text(key) in used)
+
+
+def is_superseded(chain: Decisions, file: DecisionFile) -> bool:
+    """Whether a draft has been applied, or another decision has voided its signatures."""
+    later = [one for one in chain["decisions"] if one["number"] >= file.decision.number]
+    return bool(later) and not (all(one.get("is_admission") for one in later) and only_admits(chain, file))
+
+
 def stored_decisions(home: Home, chain: Decisions) -> StoredDecisions:
-    """Read the folder. Decisions that have expired, or whose number the chain has used, are left out."""
+    """Read the folder. Decisions that have expired, or are superseded, are left out."""
     with disk_errors(home.decisions, "reading the pending decisions"):
         paths = [path for path in home.decisions.glob("*.json") if path.is_file()]
         paths.sort(key=lambda path: path.stat().st_mtime, reverse=True)
@@ -52,7 +65,7 @@ def stored_decisions(home: Home, chain: Decisions) -> StoredDecisions:
         except HomeError as error:
             faults.append(str(error))
     for path, file in copies.items():
-        if file.decision.number <= len(chain["decisions"]) or file.decision.last_height <= chain["height"]:
+        if is_superseded(chain, file) or file.decision.last_height <= chain["height"]:
             continue
         known = found.get(decision_key(file), file)
         if known.has_content_of(file):

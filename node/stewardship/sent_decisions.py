@@ -2,15 +2,18 @@
 
 Signatures cover a decision's number, so they lapse when another decision takes it. Every node then drafts the same
 actions with the next number and the same last height. All nodes thus get the same new draft without a message.
+From edition 7 on, an admission keeps its number and signatures while only other admissions apply.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated, Self
 
-from bflnode.consensus.chain.transaction import ActionKind, Decide
+from bflnode.consensus.chain.transaction import Action, ActionKind, Decide
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, AtMost, ChainId, Unsigned
+from bflnode.consensus.governance.admissions import valid_number
 from bflnode.consensus.governance.decisions import check_draft
 from bflnode.consensus.governance.votes import decision_votes
 from bflnode.consensus.store.membership import DECISIONS, current_key, governance
@@ -18,7 +21,7 @@ from bflnode.consensus.store.workspace import BlockContext, Workspace
 from bflnode.node.config.account_names import namesakes
 from bflnode.node.config.home import Home
 from bflnode.node.state.chain import Chain
-from bflnode.node.state.decision_file import DecisionFile
+from bflnode.node.state.decision_file import DecisionFile, code_of
 
 from .record_folder import RecordFolder
 
@@ -96,6 +99,12 @@ def next_workspace(chain: Chain) -> Workspace:
     return Workspace(chain.genesis, context, chain.tree)
 
 
+def includes_actions(applied: Sequence[Action], drafted: Sequence[Action]) -> bool:
+    """Whether an applied decision has done a draft's work. A new member may have been admitted together with others."""
+    names_member = any(action.name for action in drafted)
+    return set(drafted) <= set(applied) if names_member else set(drafted) == set(applied)
+
+
 def brought_up_to_date(sent: SentDecision, work: Workspace) -> SentDecision:
     """The decision as the state leaves it: unchanged, drafted again, or ended."""
     body, expected = sent.file.decision, governance(work.view).decisions + 1
@@ -103,8 +112,9 @@ def brought_up_to_date(sent: SentDecision, work: Workspace) -> SentDecision:
         return sent
     later = [applied for _, applied in DECISIONS.scan(work.view) if applied.number >= sent.first_number]
     for applied in later:
-        if set(applied.actions) == set(body.actions):
-            file = sent.file if applied.number == body.number else _renumbered(sent.file, applied.number)
+        if includes_actions(applied.actions, body.actions):
+            is_this_draft = applied.number == body.number or code_of(applied.digest or b"") == sent.file.code
+            file = sent.file if is_this_draft else _renumbered(sent.file, applied.number)
             return replace(sent, file=file, ending=APPLIED)
     taken = {action.name for applied in later for action in applied.actions if action.name}
     for action in body.actions:
@@ -112,7 +122,8 @@ def brought_up_to_date(sent: SentDecision, work: Workspace) -> SentDecision:
             return replace(sent, ending=f"another decision has named a member {action.name}")
     if current_key(work.view, sent.sponsor) not in decision_votes(work.view):
         return replace(sent, ending="the member that sent it has lost its vote")
-    file = sent.file if body.number == expected else _renumbered(sent.file, expected)
+    number = valid_number(work.view, body)
+    file = sent.file if body.number == number else _renumbered(sent.file, number)
     try:
         check_draft(work, file.decision)
     except Rejection as rejection:

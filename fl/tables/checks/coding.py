@@ -118,6 +118,13 @@ class CodingCheck:
             f"has {counts_text(strange)}, which the schema does not list ({named}): they count as {fate}. To map a "
             f'value, write {mapping_line("value", name, "…", next(iter(strange)))} with a level, or with "" for missing'
         )
+        if self._schema.is_dictionary:
+            text += (
+                ". To keep it as a further level, add it to a copy of the dictionary, and give that copy as --schema. "
+                "The network's dictionary is config/schema.toml in each home: a new site joins without --data, and "
+                "then runs `bflnode data add NAME FILE --schema COPY`. Tasks can use the level once all their sites "
+                "have registered their tables with that copy"
+            )
         yield Finding(name, text, is_serious=is_serious)
 
     def _shift(self, name: str, own: Column, levels: Sequence[str]) -> Finding | None:

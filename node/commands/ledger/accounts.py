@@ -306,9 +306,11 @@ def _send(reader: "Reader", home: "Home", recipient: str, micro_tokens: int, *, 
     from bflnode.consensus.chain.transaction import Transfer
     from bflnode.consensus.codec.keys import parse_account
     from bflnode.node.formatting import tokens_text
+    from bflnode.node.state.decision_file import MORE_TOKENS
 
     own, to = reader.account(), reader.account(reference=recipient)
     if own["balance"] < micro_tokens:
         free, wanted = tokens_text(own["balance"]), tokens_text(micro_tokens)
-        raise CommandError(f"insufficient-funds: {free} are available, the transfer needs {wanted}: send less")
+        shortfall = f"{free} are available, the transfer needs {wanted}"
+        raise CommandError(f"insufficient-funds: {shortfall}: send less. {MORE_TOKENS}")
     return send(reader, home, Transfer(parse_account(to["account"]), micro_tokens), own, wait=wait)

@@ -24,8 +24,13 @@ from bflnode.node.commands.console.output import emit, facts, printable, table
 from bflnode.node.commands.console.sending import hand_in, require_running, sending_options
 from bflnode.node.formatting import moment, percent, short
 
+from .joint_approval import find_admissions, grouped_codes, show_outcomes
 from .sent_decision import (
+    AlreadyAppliedError,
+    address_notes,
+    await_outcome,
     find_sent,
+    hand_to_node,
     is_code,
     pending_json,
     require_sendable,
@@ -104,7 +109,7 @@ def decision() -> None:
     nargs=2,
     multiple=True,
     metavar="MEMBER NEW_ACCOUNT",
-    help="Replace a lost or leaked key by one from `bflnode keys new`.",
+    help="Replace a lost or leaked key by one from `bflnode keys new`. For a lost home, see `invite --replace`.",
 )
 @click.option("--grant", nargs=2, multiple=True, metavar="MEMBER TOKENS", help="Grant tokens; bonding must be closed.")
 @click.option("--stop-task", multiple=True, metavar="TASK", help="Cancel the task with this number, name or id.")
@@ -127,7 +132,7 @@ def draft(out: Path | None, force: bool, home: "Home", as_json: bool, **given: A
 
     All actions apply together, or none. On a chain that votes by stake, at most one may change a stake. MEMBER is a
     name, an account id or a prefix of one. If another decision applies first, a draft file becomes invalid, and
-    a sent draft is drafted again for new approvals.
+    a sent draft is drafted again for new approvals. From edition 7 on, admissions do not void each other.
     """
     from bflnode.consensus.chain.transaction import MAX_ACTIONS, Decide
     from bflnode.consensus.codec.types import ChainId
@@ -222,14 +227,14 @@ def _validator_changes(chain: "Decisions", names: dict[str, str], given: dict[st
     """ADD_MEMBER without a name, which only sets the stake of an account that has a vote already."""
     from bflnode.consensus.chain.transaction import Action, ActionKind
     from bflnode.consensus.codec.keys import account_text
-    from bflnode.node.stewardship.decisions import equal_stake
+    from bflnode.node.stewardship.decisions import equal_stake, is_awaited
 
     members = {one["account"]: one for one in chain["members"]}
     for option, is_added in (("add_validator", True), ("remove_validator", False)):
         for reference in given.get(option, ()):
             account = find_member(reference, names, chain)
             member = members.get(account_text(account))
-            if member is None or (chain["has_member_votes"] and not member["votes"]):
+            if member is None or (chain["has_member_votes"] and not member["votes"] and not is_awaited(member)):
                 remedy = "--add-member gives it a vote and sets its stake, and --remove expels it"
                 raise CommandError(f"{printable(reference)} is not a member with a vote: {remedy}")
             if bool(member["stake"]) == is_added:
@@ -292,11 +297,13 @@ def add(files: tuple[Path, ...], home: "Home", as_json: bool) -> None:
 @decision.command(
     epilog=examples(
         "bflnode decision approve 3a47",
+        "bflnode decision approve 3a47 90be c2d1",
         "bflnode decision approve west.json -o north.json",
         "bflnode decision approve west.json --yes --json",
     )
 )
 @click.argument("path", metavar="ID|FILE", type=FILE)
+@click.argument("more", metavar="[ID]...", nargs=-1)
 @click.option(
     "-o",
     "--output",
@@ -308,11 +315,14 @@ def add(files: tuple[Path, ...], home: "Home", as_json: bool) -> None:
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @click.option("--yes", is_flag=True, help="Sign without asking.")
 @local_options
-def approve(path: Path, out: Path | None, force: bool, yes: bool, home: "Home", as_json: bool) -> None:
+def approve(
+    path: Path, out: Path | None, force: bool, yes: bool, home: "Home", as_json: bool, more: tuple[str, ...] = ()
+) -> None:
     """Show a decision in plain words, and sign it.
 
     ID is the start of a pending decision's code, from `decision list`. This node sends the signature to the other
-    members, and the decision applies once it has enough. FILE is a draft that a member gave you.
+    members, and the decision applies once it has enough. Several IDs admit several sites with one approval. FILE is a
+    draft that a member gave you.
 
     An approval cannot be withdrawn. If the decision gives stake to this home's new key, that key signs too, as a
     promise to run its node.
@@ -323,8 +333,19 @@ def approve(path: Path, out: Path | None, force: bool, yes: bool, home: "Home", 
 
     if out is not None:
         require_free(out, force)
-    if not path.is_file() and is_code(str(path)):
-        sent = find_sent(home.require(), str(path))
+    codes = grouped_codes(home.require(), (str(path), *more)) if more else [str(path)]
+    if len(codes) > 1:
+        if out is not None:
+            raise click.UsageError("--output writes one decision: give one ID.")
+        _admit_together(home, codes, asks=not yes, as_json=as_json)
+        return
+    if more or (not path.is_file() and is_code(str(path))):
+        try:
+            sent = find_sent(home.require(), codes[0])
+        except AlreadyAppliedError as error:
+            text = error.message
+            emit({**error.applied, "status": "included"}, as_json, lambda _: click.echo(text))
+            return
         if sent.ending:
             show_ended(sent, as_json)
         else:
@@ -337,6 +358,28 @@ def approve(path: Path, out: Path | None, force: bool, yes: bool, home: "Home", 
     answer = described(file) | {"effects": effects, "file": str(out or path)}
     done = f"wrote {out or path}: send it to the member who runs `bflnode decision apply`"
     emit(answer, as_json, lambda _: click.echo(done))
+
+
+def _admit_together(home: "Home", codes: list[str], *, asks: bool, as_json: bool) -> None:
+    """The node gets all signatures at once, so that the first newcomer's vote is not needed for the others."""
+    from bflnode.node.stewardship.decisions import sign
+
+    files, outcomes = find_admissions(home, codes)
+    for file in files:
+        require_sendable(home, file)
+    reviews = [_review(home, file) for file in files]
+    shown = set[str]()
+    for answer, _ in reviews:
+        _show(answer | {"effects": [effect for effect in answer["effects"] if effect not in shown]}, err=as_json)
+        shown.update(effect for effect in answer["effects"] if effect.startswith("WARNING"))
+    if asks and files:
+        _confirm("Sign all these admissions?")
+    signed = [sign(home, file, keys) for file, (_, keys) in zip(files, reviews, strict=True)]
+    hand_to_node(home, signed, is_join_request=True)
+    for file, (answer, _) in zip(signed, reviews, strict=True):
+        outcomes.append(await_outcome(home, file) | {"effects": answer["effects"]})
+    status = "included" if all(one["status"] == "included" for one in outcomes) else "pending"
+    emit({"status": status, "decisions": outcomes}, as_json, show_outcomes)
 
 
 def _sign_and_send(home: "Home", file: "DecisionFile", out: Path | None, *, asks: bool, as_json: bool) -> None:
@@ -352,14 +395,30 @@ def _review_and_sign(
     home: "Home", file: "DecisionFile", *, asks: bool, as_json: bool
 ) -> tuple["DecisionFile", list[str]]:
     """The signed decision, and the effects that were shown."""
+    from bflnode.node.stewardship.decisions import sign
+
+    answer, keys = _review(home, file)
+    _show(answer, err=as_json)
+    if asks:
+        _confirm("Sign this decision?")
+    return sign(home, file, keys), answer["effects"]
+
+
+def _confirm(question: str) -> None:
+    require_terminal("review the decision, then give --yes")
+    click.confirm(question, abort=True, err=True)
+
+
+def _review(home: "Home", file: "DecisionFile") -> tuple[dict[str, Any], list[Path]]:
+    """The decision in words, and this home's keys whose signatures count."""
     from bflnode.node.stewardship.decisions import (
         consortium,
+        consortium_after_arrival,
         described,
         has_vote,
         named_summary,
         review,
         seated_keys,
-        sign,
     )
 
     keys = seated_keys(home, file)
@@ -367,20 +426,17 @@ def _review_and_sign(
     lacking = "stake"
     if home.account_key_file.exists():
         with reading(home) as reader:
-            chain = consortium(reader)
+            chain = consortium(reader) if keys else consortium_after_arrival(reader, home)
             lacking = "vote" if chain["has_member_votes"] else "stake"
             if has_vote(home, chain):
                 answer = review(reader, home, file) | {"summary": named_summary(home, chain, file)}
+                answer["effects"] += address_notes(home, file)
                 keys.append(home.account_key_file)
     if not keys:
         raise CommandError(
             f"this account has no {lacking}, so its approval does not count: see `bflnode decision list`"
         )
-    _show(answer, err=as_json)
-    if asks:
-        require_terminal("review the decision, then give --yes")
-        click.confirm("Sign this decision?", abort=True, err=True)
-    return sign(home, file, keys), answer["effects"]
+    return answer, keys
 
 
 @decision.command(epilog=examples("bflnode decision discard 3a47", "bflnode decision discard 3a47 --json"))
@@ -417,21 +473,19 @@ def apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bool) -> N
     Prints the new trust anchor for light clients and state sync. Repeating the command never applies a decision twice.
     """
     from bflnode.consensus.chain.transaction import sign_transaction
-    from bflnode.consensus.codec.record_json import record_to_json
     from bflnode.node.api.errors import RpcError
     from bflnode.node.config.home import HomeError
     from bflnode.node.state.decision_file import read_decision
     from bflnode.node.state.privacy_ledger import Event
-    from bflnode.node.stewardship.decisions import described, next_steps, record_action, review
+    from bflnode.node.stewardship.decisions import applied_as, described, next_steps, record_action, review
 
     file = read_decision(files, home.require().load_genesis().chain_id)
-    content = (file.decision.number, [record_to_json(action) for action in file.decision.actions])
 
     def applied() -> dict[str, Any]:
-        for one in reader.decisions()["decisions"]:
-            if (one["number"], one["actions"]) == content:
-                return {"id": one["transaction"], "status": "included", "height": one["height"], "trust": one["trust"]}
-        return {}
+        if (one := applied_as(reader.decisions(), file)) is None:
+            return {}
+        block = {"number": one["number"], "height": one["height"], "trust": one["trust"]}
+        return {"id": one["transaction"], "status": "included", **block}
 
     with reading(home) as reader:
         require_running(reader, home)
@@ -472,6 +526,7 @@ def list_decisions(home: "Home", as_json: bool) -> None:
 
 def _show_list(chain: "Decisions", names: dict[str, str]) -> None:
     from bflnode.node.formatting import plain_tokens
+    from bflnode.node.stewardship.decisions import is_awaited
 
     named, total = {account: name for name, account in names.items()}, sum(one["votes"] for one in chain["members"])
     table(
@@ -481,7 +536,7 @@ def _show_list(chain: "Decisions", names: dict[str, str]) -> None:
                 named.get(one["account"]),
                 short(one["account"]),
                 plain_tokens(one["stake"]),
-                percent(one["votes"] / total),
+                "once its node runs" if is_awaited(one) else percent(one["votes"] / total),
             )
             for one in chain["members"]
         ],

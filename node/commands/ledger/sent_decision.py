@@ -2,6 +2,7 @@
 
 import re
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -12,7 +13,7 @@ from bflnode.node.commands.console.output import emit, printable
 from bflnode.node.formatting import short
 
 if TYPE_CHECKING:
-    from bflnode.node.api.decision_types import Decisions
+    from bflnode.node.api.decision_types import Decision, Decisions
     from bflnode.node.config.home import Home
     from bflnode.node.state.decision_file import DecisionFile
     from bflnode.node.stewardship.sent_decisions import SentDecision
@@ -21,6 +22,16 @@ ARRIVAL_S = 8.0
 """How long a running node gets to receive or redraft a decision that the user names."""
 
 POLL_S = 0.2
+
+OTHERS_RUN = "the other members run"
+
+
+class AlreadyAppliedError(CommandError):
+    """A decision applied before its draft reached this node."""
+
+    def __init__(self, applied: "Decision") -> None:
+        super().__init__(f"decision {applied['number']} has been applied, and needs no further approval")
+        self.applied = applied
 
 
 def is_code(text: str) -> bool:
@@ -31,6 +42,7 @@ def is_code(text: str) -> bool:
 def find_sent(home: "Home", code: str) -> "SentDecision":
     """The decision of which any draft has a code with this start; raises `CommandError`."""
     from bflnode.node.stewardship.decisions import consortium
+    from bflnode.node.stewardship.pending_decisions import is_superseded
     from bflnode.node.stewardship.sent_decisions import MIN_CODE_DIGITS
 
     digits, deadline_s = code.replace(" ", "").lower(), time.monotonic() + ARRIVAL_S
@@ -40,7 +52,9 @@ def find_sent(home: "Home", code: str) -> "SentDecision":
         while True:
             chain = consortium(reader)
             found = _matching(home, chain, digits)
-            is_current = any(one.ending or one.file.decision.number > len(chain["decisions"]) for one in found)
+            is_current = any(one.ending or not is_superseded(chain, one.file) for one in found)
+            if not found and (applied := _applied_with_code(chain, digits)):
+                raise AlreadyAppliedError(applied)
             if is_current or not reader.is_running or time.monotonic() > deadline_s:
                 break
             time.sleep(POLL_S)
@@ -53,6 +67,11 @@ def find_sent(home: "Home", code: str) -> "SentDecision":
         codes = ", ".join(one.file.code.replace(" ", "") for one in found)
         raise CommandError(f"{code} matches several decisions: confirm the whole code, and give one of {codes}")
     return found[0]
+
+
+def _applied_with_code(chain: "Decisions", digits: str) -> "Decision | None":
+    found = (one for one in chain["decisions"] if (one.get("code") or "").replace(" ", "").startswith(digits))
+    return next(found, None)
 
 
 def _matching(home: "Home", chain: "Decisions", digits: str) -> list["SentDecision"]:
@@ -70,30 +89,45 @@ def _matching(home: "Home", chain: "Decisions", digits: str) -> list["SentDecisi
 
 def require_sendable(home: "Home", file: "DecisionFile") -> None:
     """Refuse, before anything is signed, a new decision that other nodes would not take."""
-    from bflnode.node.stewardship.decisions import consortium, has_vote
+    from bflnode.node.stewardship.decisions import consortium_after_arrival, has_vote
     from bflnode.node.stewardship.sent_decisions import MAX_PER_SPONSOR, SentDecisions
 
     store = SentDecisions(home)
     if store.copy_of(file):
         return
     with reading(home) as reader:
-        if not has_vote(home, consortium(reader)):
+        if not has_vote(home, consortium_after_arrival(reader, home)):
             raise CommandError("only a member with a vote can send a decision: give one the file from --output")
     if not store.has_room(file.chain_id, home.load_account()):
         raise CommandError(f"this member has {MAX_PER_SPONSOR} pending decisions: see `bflnode decision discard`")
 
 
+def hand_to_node(home: "Home", files: Sequence["DecisionFile"], *, is_join_request: bool = False) -> None:
+    """Store signed decisions in the folder from which the node sends them."""
+    from bflnode.node.stewardship.sent_decisions import SentDecision, SentDecisions
+
+    store = SentDecisions(home)
+    for file in files:
+        sent = SentDecision(file, file.decision.number, home.load_account(), is_join_request)
+        if not (store.add_approvals(file) or store.add(sent)):
+            raise CommandError("this member has too many pending decisions: see `bflnode decision discard`")
+
+
 def send_approved(home: "Home", file: "DecisionFile") -> dict[str, Any]:
     """Hand a signed decision to the node, and wait for the outcome if it has enough approvals."""
+    hand_to_node(home, [file])
+    return await_outcome(home, file)
+
+
+def await_outcome(home: "Home", file: "DecisionFile") -> dict[str, Any]:
+    """The state of a decision that the node has, after waiting for a block if it has enough approvals."""
     from bflnode.node.config.account_names import with_names
     from bflnode.node.operations.waiting import WAIT_S
-    from bflnode.node.stewardship.decisions import described, member_names, next_steps
+    from bflnode.node.stewardship.decisions import applied_as, described, member_names, next_steps
     from bflnode.node.stewardship.sent_decisions import APPLIED, MIN_CODE_DIGITS, SentDecision, SentDecisions
 
     store, deadline_s = SentDecisions(home), time.monotonic() + WAIT_S
     sent = SentDecision(file, file.decision.number, home.load_account())
-    if not (store.add_approvals(file) or store.add(sent)):
-        raise CommandError("this member has too many pending decisions: see `bflnode decision discard`")
     with reading(home) as reader:
         while True:
             sent = store.get(sent.key) or sent
@@ -104,8 +138,9 @@ def send_approved(home: "Home", file: "DecisionFile") -> dict[str, Any]:
         chain, is_running = reader.decisions(), reader.is_running
     approve = f"`bflnode decision approve {sent.file.code[:MIN_CODE_DIGITS]}`"
     if sent.ending == APPLIED:
-        applied = chain["decisions"][sent.file.decision.number - 1]
+        applied = applied_as(chain, sent.file) or chain["decisions"][sent.file.decision.number - 1]
         outcome = {"id": applied["transaction"], "height": applied["height"], "trust": applied["trust"]}
+        outcome["number"] = applied["number"]
         return described(sent.file) | outcome | {"status": "included", "next_steps": [*next_steps(home, file)]}
     if sent.ending:
         raise CommandError(f"the decision is no longer pending: {sent.ending}")
@@ -114,7 +149,7 @@ def send_approved(home: "Home", file: "DecisionFile") -> dict[str, Any]:
     steps = [] if is_running else [f"this node sends it once it runs: {home.how_to_start}"]
     if obstacle:
         obstacle = with_names(obstacle, member_names(home, chain))
-        steps.append(f"the other members run {approve}")
+        steps.append(f"{OTHERS_RUN} {approve}")
     elif is_running:
         steps.append("no block has it yet: see `bflnode health`")
     return described(sent.file) | {"status": "pending", "obstacle": obstacle, "next_steps": steps}
@@ -134,19 +169,35 @@ def show_ended(sent: "SentDecision", as_json: bool) -> None:
 
     if sent.ending != APPLIED:
         raise CommandError(f"decision {sent.file.code} is no longer pending: {sent.ending}")
-    text = f"decision {sent.file.decision.number} has been applied, and needs no further approval"
+    text = f"decision {sent.file.code} has been applied, and needs no further approval"
     emit(described(sent.file) | {"status": "included"}, as_json, lambda _: click.echo(text))
+
+
+def address_notes(home: "Home", file: "DecisionFile") -> list[str]:
+    """The results of dialling a decision's newcomers back, which only their inviter has."""
+    from bflnode.consensus.chain.transaction import ActionKind
+    from bflnode.node.invitations.dial_back import dial_back_result
+
+    actions = file.decision.actions
+    newcomers = {one.account: one.name for one in actions if one.name}
+    newcomers |= {one.heir: "the new key's node" for one in actions if one.kind is ActionKind.REPLACE_KEY}
+    results = ((name, dial_back_result(home, account)) for account, name in newcomers.items())
+    return [f"Address of {name}: {result.text}." for name, result in results if result]
 
 
 def pending_json(home: "Home", chain: "Decisions") -> list[dict[str, Any]]:
     """The decisions that are pending at this member."""
     from bflnode.node.config.account_names import with_names
     from bflnode.node.stewardship.decisions import described, member_names, named_summary
-    from bflnode.node.stewardship.pending_decisions import awaits_signature, stored_decisions
+    from bflnode.node.stewardship.pending_decisions import awaits_signature, only_admits, stored_decisions
 
     names, pending = member_names(home, chain), []
     for file in stored_decisions(home, chain).files:
-        entry = described(file) | {"summary": named_summary(home, chain, file)}
+        entry = described(file) | {
+            "summary": named_summary(home, chain, file),
+            "is_admission": only_admits(chain, file),
+        }
+        entry["addresses"] = address_notes(home, file)
         signed_by = [with_names(account, names) for account in entry["approvers"]]
         pending.append(entry | {"signed_by": signed_by, "awaits_signature": awaits_signature(home, chain, file)})
     return pending
@@ -157,10 +208,14 @@ def show_pending(pending: list[dict[str, Any]]) -> None:
     for one in pending:
         click.echo()
         click.echo(printable(f"Pending, code {one['code']}, signed by {', '.join(one['signed_by']) or 'nobody'}:"))
-        for text in one["summary"]:
+        for text in (*one["summary"], *one.get("addresses", ())):
             show_action(text)
         if one["awaits_signature"]:
             click.echo(with_home(f"  To review and sign it: `bflnode decision approve {one['code'].split()[0]}`"))
+    codes = [one["code"].split()[0] for one in pending if one["awaits_signature"] and one.get("is_admission")]
+    if len(codes) > 1:
+        click.echo()
+        click.echo(with_home(f"To admit these sites together: `bflnode decision approve {' '.join(codes)}`"))
 
 
 def show_action(text: str) -> None:

@@ -104,6 +104,7 @@ def bond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
     """
     from bflnode.consensus.chain.transaction import Bond
     from bflnode.node.formatting import tokens_text
+    from bflnode.node.state.decision_file import MORE_TOKENS
 
     micro_tokens = _amount(amount)
     with reading(home) as reader:
@@ -111,7 +112,9 @@ def bond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
         own = reader.account()
         if own["balance"] < micro_tokens:
             free, wanted = tokens_text(own["balance"]), tokens_text(micro_tokens)
-            raise CommandError(f"insufficient-funds: {free} are available, the bond needs {wanted}: bond less")
+            raise CommandError(
+                f"insufficient-funds: {free} are available, the bond needs {wanted}: bond less. {MORE_TOKENS}"
+            )
         answer = send(reader, home, Bond(micro_tokens), own, wait=wait)
     emit_sent(answer, as_json)
 
@@ -127,6 +130,7 @@ def unbond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
     """
     from bflnode.consensus.chain.transaction import Unbond
     from bflnode.node.formatting import tokens_text
+    from bflnode.node.state.decision_file import outage_warning
 
     wanted_tokens = None if amount == ALL else _amount(amount)
     with reading(home) as reader:
@@ -138,6 +142,10 @@ def unbond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
         if stake < micro_tokens:
             bonded, wanted = tokens_text(stake), tokens_text(micro_tokens)
             raise CommandError(f"insufficient-stake: {bonded} are bonded, {wanted} were requested: unbond less")
+        active = [one for one in reader.validators() if one["index"] is not None]
+        left = [one["stake"] - (micro_tokens if one["is_own"] else 0) for one in active]
+        if warning := outage_warning([one["stake"] for one in active], [amount for amount in left if amount]):
+            click.echo(f"warning: {warning}", err=True)
         answer = send(reader, home, Unbond(micro_tokens), reader.account(), wait=wait)
     emit_sent(answer, as_json)
 

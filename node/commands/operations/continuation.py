@@ -35,13 +35,20 @@ def continue_options(function: Function) -> Function:
         envvar="BFLNODE_HOME",
         help=f"The node's home folder, for --name or --continue; default: BFLNODE_HOME, or {DEFAULT_HOME}.",
     )
+    lost = click.option(
+        "--lost",
+        multiple=True,
+        metavar="MEMBER",
+        help="With --continue: a member that has lost its key. Its vote and stake are suspended until it returns by "
+        "`invite MEMBER --replace`. Repeatable.",
+    )
     return click.option(
         "--continue",
         "is_continued",
         is_flag=True,
-        help="Continue a network that has permanently lost a third of its stake, under a new chain id. With "
-        "--founders, sign the new genesis and stop voting on the old chain; with the signed files, combine them.",
-    )(yes(home(function)))
+        help="Continue a network that has permanently lost a third of its stake or votes, under a new chain id. "
+        "With --founders, sign the new genesis and stop voting on the old chain; with the signed files, combine them.",
+    )(lost(yes(home(function))))
 
 
 def found_continued(files: Sequence[Path], output: Path, as_json: bool, given: dict[str, Any]) -> None:
@@ -56,21 +63,25 @@ def found_continued(files: Sequence[Path], output: Path, as_json: bool, given: d
     if not files and click.get_current_context().get_parameter_source("output") is ParameterSource.DEFAULT:
         raise click.UsageError("name the file for this founder's consent, such as -o north.consent.")
     require_free(output, given["force"])
+    joining = f"every member stops its node and runs `bflnode join {shlex.quote(output.name)}`"
     if files:
         continuation = read_continuation(files)
         answer = _show(continuation, as_json)
-        step = f"every member stops its node and runs `bflnode join {shlex.quote(output.name)}`"
+        step = joining
     else:
         home = Home(expanded(given["home"] or DEFAULT_HOME))
         with reading(home) as reader:
             chain = reader.decisions()
         founders = {find_member(name, member_names(home, chain), chain) for name in given["founders"].split(",")}
+        lost = {find_member(name, member_names(home, chain), chain) for name in given.get("lost", ())}
         with stopped(home):
-            continuation = prepare(home, founders)
+            continuation = prepare(home, founders, lost)
             answer = _show(continuation, as_json)
             _confirm("Sign, and stop voting on the old chain permanently?", given["yes"])
             continuation = consent(home, continuation)
         step = "one founder combines all founders' files with `bflnode found --continue FILE... -o continued.json`"
+        if len(founders) == 1:
+            step = joining
     try:
         write_durably(output, continuation.to_bytes())
     except OSError as error:
@@ -98,6 +109,8 @@ def join_continued(path: Path, home: "Home", *, yes: bool, as_json: bool, approv
         previous = switch_chain(home, continuation)
     old_home = shlex.quote(str(previous.root))
     done = f"joined: {home.how_to_start}. To read the old chain and its models, give --home {old_home}"
+    if continuation.genesis.offers:
+        done += "\nOnce the nodes run, one member brings back each lost member with `bflnode invite NAME --replace`."
     emit(answer | {"home": str(home.root), "previous_home": str(previous.root)}, as_json, lambda _: click.echo(done))
     return True
 
@@ -117,6 +130,11 @@ def _show(continuation: "Continuation", as_json: bool) -> dict[str, Any]:
         *(f"  {account_text(one.account)} with {token_count(one.stake)}" for one in genesis.validators),
         f"All {len(genesis.accounts)} accounts keep their tokens and spent privacy budget; other stake is unbonded.",
         *([votes] if genesis.members else []),
+        *(
+            f"Account {short(one.account.hex())} gets its vote and a stake of {token_count(one.stake)} once its node, "
+            "or that of its new key, has caught up."
+            for one in genesis.offers
+        ),
         "Open tasks are cancelled and refunded, and their whole privacy cost is charged. Reputation starts again.",
         "Only decisions add members or stake. Proofs of the old chain are not valid on the new one.",
         f"Code {code}: all founders must see the same code, compare it by phone.",
@@ -129,6 +147,7 @@ def _show(continuation: "Continuation", as_json: bool) -> dict[str, Any]:
         "previous_chain_id": origin.chain_id.hex(),
         "previous_height": origin.height,
         "founders": [{"account": account_text(one.account), "stake": one.stake} for one in genesis.validators],
+        "offers": [{"account": account_text(one.account), "stake": one.stake} for one in genesis.offers],
     }
 
 

@@ -55,6 +55,7 @@ _FOR_FILES = frozenset(
         "bflnode found --draft --recipe my-recipe > network.toml",
         "bflnode found network.toml north.member south.member east.member -o genesis.json",
         "bflnode found --continue --founders north,south -o north.consent",
+        "bflnode found --continue --founders north --lost south -o north.consent",
         "bflnode found --continue north.consent south.consent -o continued.json",
     )
 )
@@ -117,6 +118,8 @@ def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json
     """
     context = click.get_current_context()
     typed = [one for one in context.params if context.get_parameter_source(one) is ParameterSource.COMMANDLINE]
+    if given.get("lost") and not (given.get("is_continued") and given["founders"]):
+        raise click.UsageError("--lost needs --continue, and --founders with the remaining validators.")
     if own := next((name for name in typed if name in FOUNDER_OPTIONS), None):
         if network is not None or not _FOR_FILES.isdisjoint(typed):
             raise click.UsageError(

@@ -193,17 +193,19 @@ def no_vote(harness: Harness, actor: int) -> Action:
     return Action(ActionKind.REMOVE_VOTE, harness.account(actor))
 
 
-def test_offered_stake_votes_only_once_its_member_bonds_exactly_that_amount() -> None:
-    harness = chain()
+@pytest.mark.parametrize("edition", [6, 7])
+def test_offered_stake_votes_only_once_its_member_bonds_exactly_that_amount(edition: int) -> None:
+    harness = chain(edition=edition)
     new = new_actor(harness)
     key, account = harness.keys[new], harness.account(new)
     harness.block(decision(harness, member(harness, new), grant(harness, new, 2 * TOKEN), offer(harness, new), by=ALL))
-    assert (new in voters(harness), account in current_validators(harness.tree)) == (True, False)
+    assert (new in voters(harness), account in current_validators(harness.tree)) == (edition == 6, False)
 
     assert harness.rejection(harness.sign(key, Bond(TOKEN + 1))).reason is Reason.BARRED
     harness.block(harness.sign(key, Bond(TOKEN)))
 
     assert (stake_of(harness.tree, account).bonded, account in current_validators(harness.tree)) == (TOKEN, True)
+    assert new in voters(harness)
     assert harness.rejection(harness.sign(key, Bond(TOKEN), nonce=1)).reason is Reason.BARRED
 
 

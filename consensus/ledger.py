@@ -124,7 +124,7 @@ def genesis_state(genesis: Genesis) -> StateTree:
             approval_ms=approval_time_ms(entry.specification, entry.terms, rules_of(genesis.edition)),
         )
         task = replace(task, proposes_blocks=entry.proposes_blocks, alternates_proposers=entry.alternates_proposers)
-        TASKS.put(view, task.id, task)
+        TASKS.put(view, task.id, replace(task, repeats=entry.repeats))
     if rules_of(genesis.edition).has_contracts:
         index_tasks(view)
     tree = StateTree((key, value) for key, value in view.changes.items() if value is not None)

@@ -25,17 +25,30 @@ COMPATIBLE_OPTIONS = frozenset(
 LIVE_VALIDATORS = 4
 """The fewest that tolerate one stopped validator."""
 
-LIVE_ROUNDS = 10_000
-"""About twelve hours. Each round stays in the state, so a forgotten testnet must not go on for ever."""
+LIVE_ROUNDS = 20
+"""Rounds per task. Accuracy has levelled off by then, and reputation scores change only when a task ends."""
 
-LIVE_BLOCK_INTERVAL_MS = 750
-"""A round takes five blocks: slow enough to watch, and fast enough that a new node is soon paid."""
+LIVE_BLOCK_INTERVAL_MS = 400
+"""A round takes five blocks: slow enough to watch, and fast enough that a guest sees two tasks in two minutes."""
+
+LIVE_REGISTRATION_S = 15
+"""How long a new task waits for a node that has stopped at the end of the previous one."""
+
+FUNDED_TASKS = 10_000_000
+"""Repetitions that the admission pool can pay for: more than ten years."""
 
 
 def live_options() -> TestnetOptions:
-    """The testnet that `testnet up` creates: the demo's data, with a task that keeps running."""
-    options = TestnetOptions(validators=LIVE_VALIDATORS, rounds=LIVE_ROUNDS, is_live=True)
-    return with_demo_defaults(options, ())
+    """The testnet that `testnet up` creates: successive tasks on two planted groups of sites."""
+    return TestnetOptions(
+        validators=LIVE_VALIDATORS,
+        rounds=LIVE_ROUNDS,
+        alpha=0.0,
+        agreed={"times": {"registration": LIVE_REGISTRATION_S}},
+        is_live=True,
+        repeats=True,
+        has_planted_groups=True,
+    )
 
 
 def with_demo_defaults(options: TestnetOptions, given: Collection[str]) -> TestnetOptions:

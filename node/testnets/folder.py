@@ -103,6 +103,8 @@ class TestnetOptions:
         test_share: the proportion of an unsplit dataset that is test data, whatever `samples` is; 0 for the default.
         faulty: the number of nodes, the last ones, that send oversized updates; see `faulty_nodes`.
         is_live: whether it is meant to keep running: blocks are paced, and the models of old rounds are pruned.
+        repeats: whether a new task with the same settings follows each that ends.
+        has_planted_groups: whether the digits are divided as in `planted_groups`, instead of by `alpha` and `samples`.
     """
 
     validators: int = DEFAULTS.participants
@@ -149,6 +151,8 @@ class TestnetOptions:
     test_share: float = 0.0
     faulty: int = 0
     is_live: bool = False
+    repeats: bool = False
+    has_planted_groups: bool = False
 
     @property
     def nodes(self) -> int:
@@ -348,7 +352,8 @@ def _reserve(port: int) -> bool:
 def save_testnet(testnet: Testnet) -> None:
     """Write down what was asked for, and which nodes there are."""
     # These are omitted if unused, because earlier versions refuse unknown keys.
-    optional = ("encoder", "recipe", "python", "drafting", "node_config", "clients", "test_share", "faulty", "is_live")
+    optional = {"encoder", "recipe", "python", "drafting", "node_config", "clients", "test_share", "faulty", "is_live"}
+    optional |= {"repeats", "has_planted_groups"}
     options = {key: value for key, value in asdict(testnet.options).items() if value or key not in optional}
     content = {"options": options, "nodes": list(testnet.nodes)}
     path = testnet.directory / "testnet.json"

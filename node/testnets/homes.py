@@ -42,6 +42,7 @@ from bflnode.consensus.chain.specification import Deadlines
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, Hash
+from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.fl.aggregate import prototypes
 from bflnode.fl.data import partition
 from bflnode.fl.data.manifest import FIRST_VERSION, LATEST_VERSION, RecipeSpec
@@ -89,7 +90,7 @@ from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import TESTNET, Venue
 from bflnode.storage.blob_store import BlobStore
 
-from .demo import LIVE_BLOCK_INTERVAL_MS
+from .demo import FUNDED_TASKS, LIVE_BLOCK_INTERVAL_MS
 from .faulty_nodes import make_faulty
 from .folder import (
     PRIVATE_FOLDERS,
@@ -111,6 +112,7 @@ from .models import (
     start_with_dataset,
     with_model_settings,
 )
+from .planted_groups import plant_groups
 from .sites import make_of_sites
 from .task import checked_settings, effective_options, flag_spelling, has_chosen, task_settings
 
@@ -395,6 +397,9 @@ def _read_dataset(
 def _partition(
     whole: Shard, options: TestnetOptions, settings: TaskSettings
 ) -> tuple[tuple[Shard, ...], partition.HeldOut]:
+    if options.has_planted_groups:
+        planted, shared = plant_groups(whole, options.nodes, SPARE_SHARDS, options.seed)
+        return planted, partition.HeldOut(shared, shared, shared, whole)
     sizes = population.held_out_sizes(whole)
     if options.dataset in OWN_DATA:
         sizes |= {name: 0 for name, is_needed in _needed(settings, options.edition).items() if not is_needed}
@@ -452,6 +457,9 @@ def _make_genesis(
     proposes_blocks = rules_of(options.edition).has_proposing_tasks and settings.election == "cacc"
     escrow = specification.reward * specification.rounds
     task = GenesisTask(specification, requester.load_account(), escrow, terms, proposes_blocks)
+    beacon, pool = tagged_hash("first-beacon", options.seed.to_bytes(8, "big")), ADMISSION_POOL
+    if options.repeats:  # the pool pays for the successors, and gets the treasury's refunds
+        task, pool = replace(task, requester=treasury_account(beacon), repeats=True), pool + FUNDED_TASKS * escrow
     for _, content in inputs.files:
         blobs.put(content)
     _save_test_set(directory / "test.npz", data.test)
@@ -464,9 +472,9 @@ def _make_genesis(
         validators=tuple(Validator(account, STAKE) for account in validators),
         queue=(),
         admission_key=admission,
-        admission_pool=ADMISSION_POOL,
+        admission_pool=pool,
         tasks=(task,),
-        beacon=tagged_hash("first-beacon", options.seed.to_bytes(8, "big")),
+        beacon=beacon,
         edition=options.edition,
         members=tuple(accounts) if options.clients else (),
         has_fixed_validators=options.clients > 0,

@@ -1,0 +1,45 @@
+"""The data of the default testnet: two planted groups of sites, which differ by a feature shift.
+
+Shards alternate between upright and rotated digits. Labels are IID, and no two shards share a sample.
+"""
+
+from dataclasses import replace
+
+import numpy as np
+
+from bflnode.fl.data.samples import LabelledData, Shard
+
+GROUPS = ("upright", "rotated")
+
+NODE_SAMPLES = 64
+"""Training samples of a founding node: one batch. With 20, updates are too noisy to reveal groups of two."""
+
+GUEST_SAMPLES = 30
+"""Training samples of a spare shard: too few to learn well alone."""
+
+
+def group_of(shard: int) -> str:
+    """The group of a shard. The spare shards are numbered after the nodes'."""
+    return GROUPS[shard % len(GROUPS)]
+
+
+def plant_groups(whole: Shard, nodes: int, spares: int, seed: int) -> tuple[tuple[Shard, ...], LabelledData]:
+    """The shards, and a global test set with both groups. All other samples are divided equally as test data."""
+    pooled = _joined(whole.train, whole.test)
+    order = np.random.default_rng(seed).permutation(len(pooled))
+    *trains, rest = np.split(order, np.cumsum([NODE_SAMPLES] * nodes + [GUEST_SAMPLES] * spares))
+    *tests, shared = np.array_split(rest, len(trains) + 1)
+    shards = tuple(
+        replace(whole, train=_in_group(pooled.take(train), index), test=_in_group(pooled.take(test), index))
+        for index, (train, test) in enumerate(zip(trains, tests, strict=True))
+    )
+    return shards, _joined(pooled.take(shared[::2]), _in_group(pooled.take(shared[1::2]), 1))
+
+
+def _in_group(data: LabelledData, shard: int) -> LabelledData:
+    return replace(data, inputs=np.rot90(data.inputs, shard % len(GROUPS), axes=(2, 3)).copy())
+
+
+def _joined(first: LabelledData, second: LabelledData) -> LabelledData:
+    inputs, labels = np.concatenate([first.inputs, second.inputs]), np.concatenate([first.labels, second.labels])
+    return LabelledData(inputs, labels, first.class_names)

@@ -13,6 +13,7 @@ from typing import Literal, NotRequired, TypeAlias, TypedDict
 
 from .learning_types import JournalEntry, Json
 from .query_types import Query
+from .wait_types import Wait
 
 # The node
 
@@ -234,6 +235,7 @@ class Status(ChainStatus, PrivacyStatus):
     trainer: Trainer | None
     mempool: int
     network: Traffic | None
+    waits: NotRequired[list[Wait]]
 
 
 class FailingDuty(TypedDict):
@@ -374,6 +376,9 @@ class AccountTransaction(TransactionLine):
 
     height: int
     time_ms: int
+    amount: NotRequired[int]
+    task: NotRequired[str]
+    round: NotRequired[int]
 
 
 class AccountTransactions(TypedDict):

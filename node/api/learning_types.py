@@ -768,3 +768,5 @@ class Result(Model):
     """The global model of a published task after a learning round."""
 
     rounds: int
+    notes: NotRequired[list[str]]
+    """Those of the `cautions` that report no fault, such as a site that joined late."""

@@ -54,7 +54,7 @@ from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, pu
 from bflnode.node.privacy.outputs.final_scores import site_task
 from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
-from bflnode.node.state.journal import Journal, RoundEntry
+from bflnode.node.state.journal import Journal, RoundEntry, thinned
 from bflnode.node.state.participation import task_notes
 from bflnode.node.state.results import attendance_cautions
 from bflnode.node.state.served_task import last_successful_round, served_task, was_cancelled
@@ -408,10 +408,11 @@ class Inspector:
         """
         found = self.find_result(task, number)
         answer = inspection_models.model_json(self._sources.blobs, found.task, found.output.hex(), result_origin(found))
-        answer["cautions"] += attendance_cautions(self._state, found.task)
+        notes = attendance_cautions(self._state, found.task)
+        answer["cautions"] += notes
         if number == BEST:
             answer["cautions"] += best_cautions(self._state, found, self.account_id)
-        return {**answer, "round": found.round, "rounds": found.task.specification.rounds}
+        return {**answer, "round": found.round, "rounds": found.task.specification.rounds, "notes": notes}
 
     def find_result(self, task: str, number: str) -> ProvenResult:
         """The records behind `result`; raises `InspectionError`."""
@@ -737,6 +738,11 @@ class Inspector:
                 is_known = self._store.archives.has(Hash(bytes.fromhex(entry.task)))
                 line["settled_height"] = settled_height(self._state, entry) if is_known else None
         return lines
+
+    def learning_curve(self, task: str = "") -> list[learning_types.JournalEntry]:
+        """A bounded, evenly spaced sample of this node's journal over a whole task."""
+        entries = self._sources.journal.entries(task=self.resolve_task(task).id)
+        return [inspection_rounds.entry_json(entry) for entry in thinned(entries) if not self._awaits_release(entry)]
 
     def _awaits_release(self, entry: RoundEntry) -> bool:
         """Whether an entry is of a running round, between training and the release of its model."""

@@ -53,12 +53,12 @@ REASONS = {
         "or was too slow."
     ),
     Exclusion.NO_REVEAL: (
-        "The client sent a COMMIT but no valid REVEAL before the phase closed; that costs a reputation point."
+        "The client sent a COMMIT but no valid REVEAL before the phase closed; that costs a round point."
     ),
-    Exclusion.COPY: "The client revealed a copied model, not its own; that costs a reputation point.",
+    Exclusion.COPY: "The client revealed a copied model, not its own; that costs a round point.",
     Exclusion.UNAVAILABLE: (
         "The client revealed a model, but members with at most a third of the committee's stake could fetch it; "
-        "that costs a reputation point."
+        "that costs a round point."
     ),
     Exclusion.OVERSIZED: "Screening rejected the client's update as oversized.",
     Exclusion.DISAGREES: "Screening left out the client's update for its direction.",

@@ -24,7 +24,7 @@ from bflnode.node.task_profile import profile_of
 
 UNCHANGED = (
     "The client revealed its base model, or the same model as before. An unchanged model is aggregated and costs no "
-    "reputation, but earns nothing."
+    "round point, but earns nothing."
 )
 
 REPEATED_AS_COPY = (

@@ -7,6 +7,7 @@ COMMIT and REVEAL finds its model here; people read the accuracies here. A damag
 import json
 import logging
 import math
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields, replace
 from operator import attrgetter
 from pathlib import Path
@@ -85,6 +86,9 @@ class RoundEntry:
 
 EVALUATIONS = ("received", "post", "control")
 """Fields of an entry that say all that was measured of a model."""
+
+CURVE_POINTS = 128
+"""Older entries of a task that suffice for its learning curve: about one for every five pixels of a chart."""
 
 _EVALUATION = TypeAdapter(Evaluation)
 _REPORTED: TypeAdapter[dict[str, Metrics] | None] = TypeAdapter(dict[str, dict[str, FiniteFloat]] | None)
@@ -168,6 +172,22 @@ class Journal:
 
     def _path(self, task: str, number: int, attempt: int) -> Path:
         return self.directory / f"{task[:16]}-{number:06d}-{attempt}.json"
+
+
+def thinned(entries: Sequence[RoundEntry]) -> list[RoundEntry]:
+    """At most `CURVE_POINTS` evenly spaced entries with metrics, of one task's entries in order.
+
+    The spacing is a power of two, so thinning after every round keeps the same entries as thinning once at the end.
+    """
+    measured = [entry for entry in entries if entry.post_accuracy is not None or entry.reported or entry.comparison]
+    if not measured:
+        return []
+    first = measured[0].number
+    spacing = 1 << ((measured[-1].number - first) // CURVE_POINTS).bit_length()
+    kept: dict[int, RoundEntry] = {}
+    for entry in measured:
+        kept.setdefault((entry.number - first) // spacing, entry)
+    return list(kept.values())
 
 
 def _parse(data: bytes) -> RoundEntry:

@@ -7,7 +7,8 @@ state, so this may run at any time, again and again, and after a crash.
     kept by need   everything of the learning round that runs and of the last one settled: bases, revealed models of all
                    attempts, outputs, probes. A late joiner begins with such an output, and clients
                    look ahead from such a base. Of a contract whose models will be valued, those of all valued rounds
-    kept by age    everything of the last `keep_rounds` settled learning rounds of each task
+    kept by age    everything of the last `keep_rounds` settled learning rounds of each task, and a bounded sample of
+                   its older journal entries, for charts
     kept by doubt  what no learning round of the chain has named, while it is younger than the rounds that are kept: it
                    may be on its way into the chain
 
@@ -302,7 +303,7 @@ class Pruner:
             retention = look.retention(self.keep_rounds)
             removable = retention.removable(stored)
             retired = look.retire(retention, set(stored).difference(removable))
-        over = [entry for entry in look.entries if retention.is_over(entry)]
+        over = retention.removable_entries(look.entries)
         if not is_dry_run:
             for blob in removable:
                 step()

@@ -3,6 +3,7 @@
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import Enum, auto
+from itertools import groupby
 from typing import TypeAlias
 
 from bflnode.consensus.chain.task import Aggregation, RoundClient, SettledClient, Task
@@ -24,7 +25,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import StoredBlob
 
-from .journal import RoundEntry
+from .journal import RoundEntry, thinned
 from .results import best_outputs, final_outputs
 
 NEEDED_ROUNDS = 1
@@ -223,6 +224,16 @@ class Retention:
         for entry in entries:
             if not self.is_over(entry):
                 yield from (BlobId(bytes.fromhex(blob)) for blob in (entry.base, entry.model) if blob)
+
+    def removable_entries(self, entries: Iterable[RoundEntry]) -> list[RoundEntry]:
+        """The entries that are over, except for the learning curves of the tasks that are not forgotten."""
+        removable = []
+        for task, group in groupby(filter(self.is_over, entries), key=lambda entry: entry.task):
+            over = list(group)
+            curve = () if bytes.fromhex(task) in self._forgotten else thinned(over)
+            kept = {(entry.number, entry.attempt) for entry in curve}
+            removable += [entry for entry in over if (entry.number, entry.attempt) not in kept]
+        return removable
 
     def is_over(self, entry: RoundEntry) -> bool:
         """Whether a journal entry is of a learning round that isn't kept; one of another chain's task stays."""

@@ -11,9 +11,9 @@ def screening_text(found: LearningRound | SettledRound, update: ScreenedUpdate) 
     """What screening did to an update and why, as the end of a sentence about it; empty if it found nothing."""
     norm = "over " * (update.norm == MAX_NORM) + f"{update.norm / NORM_SCALE:.4g}"
     if update.is_oversized:
-        cost = "a reputation point"
+        cost = "a round point"
         if update.position not in penalised_positions(found):
-            cost = "no reputation, as fewer than two thirds of the updates were accepted"
+            cost = "no round point, as fewer than two thirds of the updates were accepted"
         return (
             f"was rejected as oversized: its L2 norm is {norm}, and the other sites' updates allow "
             f"{update.maximum / NORM_SCALE:.4g}; it earns nothing, and costs {cost}"
@@ -22,7 +22,7 @@ def screening_text(found: LearningRound | SettledRound, update: ScreenedUpdate) 
     if update.is_clipped:
         parts.append(f"was clipped from an L2 norm of {norm} to {update.limit / NORM_SCALE:.4g}, without a penalty")
     if objections := list(_objections(update)):
-        outcome = "was left out unpaid, but costs no reputation" if update.is_omitted else "was still aggregated"
+        outcome = "was left out unpaid, but costs no round point" if update.is_omitted else "was still aggregated"
         parts.append(f"{', and '.join(objections)}; it {outcome}")
     if update.has_outlying_statistics:
         direction = "larger" if update.variance_exponent > 0 else "smaller"

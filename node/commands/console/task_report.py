@@ -78,10 +78,10 @@ def render_task(
             *setting_facts(_shown_specification(answer), trains_locally=answer["trains_locally"]),
         ]
     )
-    rating = [] if answer["terms"] is None else ["score"]
+    rating = [] if answer["terms"] is None else ["reputation"]
     heading = epsilon_heading(answer["participants"])
     table(
-        ["participant", "samples", "reputation", *rating, "misses", "status", *heading],
+        ["participant", "samples", "round points", *rating, "misses", "status", *heading],
         [
             (
                 label(entry["account"]),

@@ -24,6 +24,7 @@ from bflnode.node.api.named_metrics import (
     stage_metrics,
     stage_values,
 )
+from bflnode.node.api.wait_types import wait_texts
 from bflnode.node.commands.console.addresses import change_address, request_dial_back, warn_of_lost_address
 from bflnode.node.commands.console.comparison import comparison_facts, print_comparison, print_rounds
 from bflnode.node.commands.console.event_files import event_files, tensorboard_option
@@ -424,6 +425,7 @@ def _render_status(answer: "chain_types.Status", home: "Home", label: Labels, ti
         ("head", answer["head"]),
         ("state root", answer["state_root"]),
         *(("learning round", label.in_text(text)) for text in _round_texts(answer)),
+        *(("waiting", text) for wait in answer.get("waits", ()) for text in wait_texts(wait, label)),
         *(("note", text) for text in answer.get("task_notes", ())),
         ("verification", answer["verification"]),
     ]

@@ -144,7 +144,7 @@ def test_oversized_updates_earn_nothing_and_three_expel_their_site(terms, caplog
         assert harness.participant(0).base == settled.aggregation.outputs[-1]
         assert health in (None, findings(harness, 0))
     assert findings(harness, 1) == []
-    assert "costs a reputation point" in " ".join(explained(harness, settled, 0)["explanation"])
+    assert "costs a round point" in " ".join(explained(harness, settled, 0)["explanation"])
     assert harness.refusal(harness.register(0, task=harness.task_id)) == (Rejection, Reason.BARRED)
     waiting, expelled = task_notes(harness.tree, harness.account(0))
     assert ("0 of 20 have registered" in waiting, "has expelled this node" in expelled) == (True, True)

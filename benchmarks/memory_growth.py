@@ -18,18 +18,20 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from unittest.mock import patch
 
 import click
 import tomlkit
 
+from bflnode.node.api.errors import UnreachableError
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.testnets.demo import live_options
 from bflnode.node.testnets.folder import TestnetOptions
 from bflnode.node.testnets.homes import make_testnet
+from bflnode.node.testnets.processes import log_tail
 
 POLL_S = 5.0
 REPORT_EVERY = 100
@@ -69,11 +71,11 @@ def disk_mb(folder: Path) -> float:
 
 
 def settled_rounds(home: Home) -> int:
-    """The settled rounds of all tasks; 0 while the node starts."""
-    if not home.address_file.exists():
-        return 0
-    with open_reader(home) as reader:
-        return sum(task["round"] - (task["status"] != "done") for task in reader.tasks())
+    """The settled rounds of all tasks; 0 while the node does not answer."""
+    if home.address_file.exists():
+        with suppress(UnreachableError), open_reader(home) as reader:
+            return sum(task["round"] - (task["status"] != "done") for task in reader.tasks())
+    return 0
 
 
 @contextmanager
@@ -113,7 +115,7 @@ def wait_for_round(home: Home, number: int, nodes: list[subprocess.Popen[bytes]]
     """Wait until a round has settled."""
     while settled_rounds(home) < number:
         if any(node.poll() is not None for node in nodes):
-            raise click.ClickException(f"a node stopped before round {number}")
+            raise click.ClickException("\n".join([f"a node stopped before round {number}", *log_tail(home, 40)]))
         time.sleep(POLL_S)
 
 

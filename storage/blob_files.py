@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from errno import ENOENT
 from pathlib import Path
@@ -87,6 +87,18 @@ class Download:
             finally:
                 os.close(descriptor)
         self._present.add(index)
+
+    def read_chunks(self, index: int, count: int) -> bytes | None:
+        """Consecutive chunks for a peer, verified again; None if one is missing or damaged, or the file has moved."""
+        wanted = range(index, min(index + count, len(self.manifest.chunks)))
+        if not wanted or not self._present.issuperset(wanted):
+            return None
+        with suppress(OSError, Rejection), self._partial.open("rb", buffering=0) as file:
+            data = os.pread(file.fileno(), count * CHUNK_BYTES, index * CHUNK_BYTES)
+            for position, chunk in enumerate(chunks_in(data), index):
+                self.manifest.verify_chunk(position, chunk)
+            return data
+        return None
 
     def finish(self, *, is_durable: bool = True) -> None:
         """Move the blob, of which nothing may be missing, into the store; `is_durable` is as in `BlobStore.put`.

@@ -3,6 +3,8 @@
 Not to accept is to refuse. What a person chooses to judge is said in `tasks.policy`.
 """
 
+from functools import partial
+
 import trio
 
 from bflnode.consensus.chain.specification import TaskSpecification
@@ -31,6 +33,7 @@ from bflnode.storage.blob_store import BlobStore
 from .context import Tools
 from .errors import CannotFulfilError, DatasetUnusableError
 from .models import approved_recipe, check_model, fetch_method, fetch_task_model
+from .waiting import sharing_of
 
 
 class Acceptance:
@@ -80,12 +83,13 @@ class Acceptance:
         specification = duty.specification
         requester = self._tools.peers.of_account(duty.requester)
         first = None if requester is None else requester.id
-        await self._tools.exchange.fetch(specification.initial_model, max_bytes=specification.model_bytes, first=first)
+        fetch = partial(self._tools.exchange.fetch, first=first, sharing=sharing_of(self._tools, duty.requester))
+        await fetch(specification.initial_model, max_bytes=specification.model_bytes)
         left_bytes = MAX_SAMPLE_FILES_BYTES
         files = further_files(specification, duty.terms)
         files.pop("manifest", None)  # it is here already, and has a limit of its own
         for blob in files.values():
-            await self._tools.exchange.fetch(blob, max_bytes=left_bytes, first=first)
+            await fetch(blob, max_bytes=left_bytes)
             left_bytes -= self._tools.blobs.size(blob)
             if left_bytes < 0:
                 raise ValueError(f"its {' and '.join(files)} have more than {MAX_SAMPLE_FILES_BYTES} bytes")

@@ -117,10 +117,12 @@ class _Progress:
     Attributes:
         live_from_s: an earlier end is no missed deadline, because the node may have been replaying old blocks.
         is_computing: whether its handler is running.
+        deadline_ms: the latest deadline that the state has given, which an extension of the phase moves.
     """
 
     live_from_s: float
     is_computing: bool = False
+    deadline_ms: float = 0
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     ended: trio.Event = field(default_factory=trio.Event)
 
@@ -255,6 +257,7 @@ class DutyRunner:
                     if duty not in self._running:
                         self._running[duty] = _Progress(trio.current_time() + (0 if self._is_current() else REPLAY_S))
                         nursery.start_soon(self._fulfil, duty, self._running[duty])
+                    self._running[duty].deadline_ms = getattr(duty, "deadline_ms", math.inf)
                 # Approvals arrive without a block.
                 with trio.move_on_after(DECISION_POLL_S if self._policy.reasons else math.inf):
                     await changed.wait()
@@ -275,7 +278,7 @@ class DutyRunner:
         for duty in self._running.keys() - set(owed):
             progress, obstacle = self._running.pop(duty), self._obstacles.pop(duty, None)
             if progress.is_computing and trio.current_time() >= progress.live_from_s and obstacle is None:
-                self._note_unfinished(duty)
+                self._note_unfinished(duty, progress.deadline_ms)
             # A duty that only waits for an earlier attempt's training has nothing to keep.
             if isinstance(duty, Train) and progress.is_computing and self._earlier_training(duty) is None:
                 self._overrunning[duty] = progress
@@ -288,9 +291,9 @@ class DutyRunner:
                 progress.scope.cancel()
         self.failures.expire(self._chain.tree, self._key.account, owed)
 
-    def _note_unfinished(self, duty: Duty) -> None:
+    def _note_unfinished(self, duty: Duty, extended_ms: float = 0) -> None:
         """Record a missed deadline. A vote that the quorum did not need ends earlier, and is no failure."""
-        is_overdue = self._time_ms() >= getattr(duty, "deadline_ms", math.inf)
+        is_overdue = self._time_ms() >= max(extended_ms, getattr(duty, "deadline_ms", math.inf))
         if not isinstance(duty, Train):
             if is_overdue:
                 _log.warning("%s did not finish before its deadline", type(duty).__name__)

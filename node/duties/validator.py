@@ -4,6 +4,7 @@ The task's `RoundScheme` says what is checked, computed and compared. This modul
 """
 
 import logging
+import math
 from collections.abc import Callable, Hashable
 from contextlib import suppress
 from dataclasses import replace
@@ -12,7 +13,6 @@ from pathlib import Path
 import trio
 
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.task import Aggregation
 from bflnode.consensus.chain.terms import update_bytes
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
@@ -29,7 +29,9 @@ from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.aggregation import round_clusters
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
+from bflnode.consensus.store.tables import round_of
 from bflnode.fl.models.task_model import manifest_bytes
+from bflnode.node.exception_groups import unwrapped_errors
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.owner.enrolment import registered_dataset, usable_datasets
@@ -57,11 +59,12 @@ from bflnode.storage.errors import MissingError, QuotaError
 from .context import Tools, Work, look_at_data
 from .models import approved_recipe, fetch_method, fetch_task_model, fetch_update_check
 from .precomputation import Computed, Precomputations
+from .waiting import Patience, fetch_in_time, last_vote_ms, sharing_of
 
 _log = logging.getLogger(__name__)
 
 CUT_OFF = 0.6
-"""Share of the time left to the deadline of AVAILABLE after which a member votes with what it has."""
+"""Share of the time left to the deadline after which a member waits only for downloads that can finish in time."""
 
 SHARE_FOR_BUNDLES = 0.5
 """Share of that time after which models are fetched one by one: silent peers may have taken it."""
@@ -70,8 +73,7 @@ PATIENCE_FLOOR_S = 2.0
 """Something is tried for at least this long, however near the deadline is."""
 
 QUIET_S = 10.0
-"""Once two thirds of the models are here, the rest is waited for until nothing has come for so long: a quarter of a
-megabyte for each of twenty members takes an uplink of 10 Mbit/s four seconds."""
+"""Once two thirds of the models are here, the rest is given up when no download has been on schedule for this long."""
 
 MAX_SOUND = 1024
 """Models known to be of their architecture: a member needs those of a round in three of its phases."""
@@ -121,54 +123,47 @@ class ValidatorWork(Work):
     async def fetch_and_vote(self, duty: FetchAndVote) -> Available:
         """Fetch the revealed models and say which are here and well-formed.
 
-        Waits for all of them, but no longer than a share of the phase; and once two thirds are judged, only while
-        something comes. A masked sum needs every vector, so then the whole share is used.
+        Waits while a download can finish within the phase and its extension. Other downloads get a share of the phase,
+        or less once two thirds are judged. A masked sum needs every vector, so then the whole share is used.
 
         Raises:
             CannotFulfilError: this version doesn't know the task's models.
         """
         check = await fetch_update_check(self._tools, duty.specification, duty.terms)
         may_give_up = not task_profile(duty.specification, duty.terms).needs_all_updates
-        left_s = self._share_of_time_left_s(duty.deadline_ms)
-        judged: set[int] = set()
+        with trio.move_on_after(SHARE_FOR_BUNDLES * self._share_of_time_left_s(duty.deadline_ms)):
+            await self._gather(duty, check)
         good: set[int] = set()
-        all_judged = trio.Event()
-        with trio.move_on_after(left_s):
-            with trio.move_on_after(SHARE_FOR_BUNDLES * left_s):
-                await self._gather(duty, check)
-            async with trio.open_nursery() as nursery:
 
-                async def fetch(offered: OfferedModel) -> None:
-                    if await self._fetch_model(offered, check):
-                        good.add(offered.index)
-                    judged.add(offered.index)
-                    if len(judged) == len(duty.models):
-                        all_judged.set()
+        async def fetch(position: int) -> None:
+            if await self._fetch_model(duty.models[position], check):
+                good.add(duty.models[position].index)
 
-                for offered in duty.models:
-                    nursery.start_soon(fetch, offered)
-                # Ticks are counted, not seconds: who was suspended or starved first hears what came meanwhile.
-                quiet_s, heard_s = 0.0, self._tools.exchange.heard_s
-                while len(judged) < len(duty.models):
-                    if 3 * len(judged) >= 2 * len(duty.models) and quiet_s > QUIET_S and may_give_up:
-                        nursery.cancel_scope.cancel()
-                    with trio.move_on_after(TICK_S):
-                        await all_judged.wait()
-                    is_quiet = heard_s == self._tools.exchange.heard_s
-                    quiet_s, heard_s = quiet_s + TICK_S if is_quiet else 0.0, self._tools.exchange.heard_s
+        enough = math.ceil(2 * len(duty.models) / 3) if may_give_up else len(duty.models)
+        patience = self._patience(duty, duty.specification.deadlines.available_ms, enough)
+        await fetch_in_time(self._tools.exchange, [offered.model for offered in duty.models], fetch, patience)
         if len(good) == len(duty.models):
             self.precomputations.start_early(duty.slot)
         return Available(duty.slot, bitmap(good, duty.clients))
 
+    def _patience(self, duty: FetchAndVote | AttestTo, phase_ms: int, enough: int) -> Patience:
+        tools = self._tools
+
+        def left_s() -> float:
+            current = None if tools.state is None else round_of(tools.state(), duty.slot.task)
+            return (last_vote_ms(current, duty.deadline_ms, phase_ms) - tools.time_ms()) / 1000
+
+        return Patience(left_s, PATIENCE_FLOOR_S, QUIET_S, self._share_of_time_left_s(duty.deadline_ms), enough, TICK_S)
+
     async def _fetch_model(self, offered: OfferedModel, check: UpdateCheck) -> bool:
         """Have a model in the store; whether it is a model of the task at all."""
         first = self._tools.peers.id_of(offered.account)
-
+        sharing = sharing_of(self._tools, offered.account, offered.size_bytes)
         while True:
             try:
                 # Whose it is has it on disk: nobody waits for ours.
                 await self._tools.exchange.fetch(
-                    offered.model, max_bytes=offered.size_bytes, first=first, is_durable=False
+                    offered.model, max_bytes=offered.size_bytes, first=first, is_durable=False, sharing=sharing
                 )
                 is_base = check.accepts_base and offered.model == offered.base
                 if not is_base and (offered.model, check.format_key) not in self._sound:
@@ -302,7 +297,7 @@ class ValidatorWork(Work):
             computed.discard()
         try:
             if aggregation.opening is not None:
-                await self._fetch_samples(aggregation, duty.deadline_ms)
+                await self._fetch_samples(duty)
             misjudged = await self._misjudged(duty, scheme, inputs, None if known is None else known.body.triangle)
         except (trio.TooSlowError, Rejection):
             return Fault.PROBE_UNAVAILABLE, set()
@@ -327,13 +322,21 @@ class ValidatorWork(Work):
         exempt = b"" if exemption is None else (await self._tools.trainer.run(exemption)).entries
         return {at for wrong in scheme.wrong_similarities(ours, claim, exempt) for at in (wrong.first, wrong.second)}
 
-    async def _fetch_samples(self, aggregation: Aggregation, deadline_ms: int) -> None:
+    async def _fetch_samples(self, duty: AttestTo) -> None:
+        """Fetch the aggregator's own probe; raises `trio.TooSlowError` if it cannot arrive within the phase."""
+        tools, aggregation = self._tools, duty.aggregation
         assert aggregation.opening is not None, "only an opened probe has samples"
-        peer = self._tools.peers.of_account(aggregation.aggregator)
-        with trio.fail_after(self._share_of_time_left_s(deadline_ms)):
-            await self._tools.exchange.fetch(
-                aggregation.opening.samples, max_bytes=MAX_SAMPLES_BYTES, first=peer.id if peer else None
-            )
+        samples, peer = aggregation.opening.samples, tools.peers.of_account(aggregation.aggregator)
+
+        async def fetch(_: int) -> None:
+            first, sharing = peer.id if peer else None, sharing_of(tools, aggregation.aggregator)
+            await tools.exchange.fetch(samples, max_bytes=MAX_SAMPLES_BYTES, first=first, sharing=sharing)
+
+        patience = self._patience(duty, duty.specification.deadlines.attest_ms, enough=1)
+        with unwrapped_errors():
+            await fetch_in_time(tools.exchange, [samples], fetch, patience)
+        if not tools.blobs.has(samples):
+            raise trio.TooSlowError
 
     def _share_of_time_left_s(self, deadline_ms: int) -> float:
         """How long to try until a deadline in header time."""

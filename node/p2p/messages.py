@@ -98,6 +98,9 @@ DIAL_BACK = "/bflnode/dial-back/1"
 PRESENCE = "/bflnode/presence/1"
 """A request for the connections of a member and of those that it has heard of. It came with version 8."""
 
+HOLDINGS = "/bflnode/holdings/1"
+"""Asks which chunks of a blob a peer has; see `sync.sharing`. It came with version 8."""
+
 MAX_LISTED_ACCOUNTS = MAX_VALIDATORS
 MAX_ACCOUNT_LIST_BYTES = 40 * MAX_LISTED_ACCOUNTS
 """An account takes 34 bytes; the rest is room for a blob id."""
@@ -143,6 +146,7 @@ RATES = {
     BLOCKS: Rate(16, 128),
     MANIFESTS: Rate(16, 256),
     CHUNKS: Rate(32, 1_024, for_members=Rate(512, 4_096)),
+    HOLDINGS: Rate(128, 512),
     BUNDLES: Rate(16, 128),
     SNAPSHOTS: Rate(0.5, 10),
     SNAPSHOTS_IN_PARTS: Rate(0.5, 10),

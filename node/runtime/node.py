@@ -42,6 +42,7 @@ from bflnode.node.duties.scoring import Scorer
 from bflnode.node.founding.continuation import link_previous_homes
 from bflnode.node.founding.founding_file import read_founding_file
 from bflnode.node.invitations.applicant import Applicant
+from bflnode.node.invitations.dial_back import DialBack
 from bflnode.node.invitations.reception import Reception
 from bflnode.node.invitations.stake_offers import accept_stake_offers
 from bflnode.node.keys.async_signing import KeyWatch, asked
@@ -50,11 +51,14 @@ from bflnode.node.p2p.discovery import BOOK_SAMPLE
 from bflnode.node.p2p.local_discovery import announce_locally
 from bflnode.node.p2p.messages import (
     DECISIONS,
+    DIAL_BACK,
     FINALS,
     FOLLOW,
+    HOLDINGS,
     JOIN,
     MAX_VERSION_LENGTH,
     OPTIONAL_REQUESTS,
+    PRESENCE,
     PUSHES,
     RATES,
     REQUESTS,
@@ -99,6 +103,7 @@ from bflnode.storage.signer_wal import SignerWal
 from bflnode.storage.snapshot_store import SnapshotStore
 
 from .health_monitor import Watch
+from .member_addresses import keep_member_addresses
 from .member_names import chain_names, founder_names, keep_names
 from .router import FollowerRouter
 from .standing_advice import advice
@@ -254,10 +259,16 @@ class Node:
         return {site for task in open_tasks(self.chain.tree) for site in awaited_sites(self.chain.tree, task)}
 
     def _make_router(self) -> FollowerRouter:
+        dial_back = DialBack(self.home, self.reception, self.network, self._network_config())
         return FollowerRouter(
             feed=self.feed,
             follower=self.follower,
-            services={DECISIONS: self.decisions.answer, JOIN: self.reception.answer},
+            services={
+                DECISIONS: self.decisions.answer,
+                JOIN: self.reception.answer,
+                PRESENCE: self.watch.presence.answer,
+                DIAL_BACK: dial_back.answer,
+            },
             access=self.access,
             relays=self.relays,
             forwarder=self._forwarder,
@@ -279,7 +290,17 @@ class Node:
             listen=(f"{host_part(p2p.host)}/tcp/{p2p.port}",),
             topics=(transactions_topic(chain_id), blocks_topic(chain_id)),
             pushes=(*PUSHES, FINALS),
-            requests=(*REQUESTS, *OPTIONAL_REQUESTS, FOLLOW, SNAPSHOTS_IN_PARTS, DECISIONS, JOIN),
+            requests=(
+                *REQUESTS,
+                *OPTIONAL_REQUESTS,
+                FOLLOW,
+                HOLDINGS,
+                SNAPSHOTS_IN_PARTS,
+                DECISIONS,
+                JOIN,
+                PRESENCE,
+                DIAL_BACK,
+            ),
             max_peers=p2p.max_peers,
             max_followers=p2p.follower_slots,
             reserved_peers=RESERVED_FOR_VALIDATORS,
@@ -433,6 +454,8 @@ class Node:
             nursery.start_soon(keep_names, self.home, self.chain)
             nursery.start_soon(fetch_archives, self.chain, self.network, self.peers)
             nursery.start_soon(fetch_queries, self.chain, self.exchange, self.key.account)
+            is_private = bool(self.configuration.p2p.private_key_file)
+            nursery.start_soon(keep_member_addresses, self.home, self.chain, self.peers, is_private)
             nursery.start_soon(self.peers.run)
             nursery.start_soon(self.relays.run)
             nursery.start_soon(self.access.run)

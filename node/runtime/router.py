@@ -26,6 +26,7 @@ from bflnode.node.p2p.messages import (
     FINALS,
     FOLLOW,
     HELLO,
+    HOLDINGS,
     LIGHT_CHAINS,
     LOCATE,
     MANIFESTS,
@@ -269,6 +270,7 @@ _FROM_MEMORY: Mapping[str, Callable[[Switchboard, bytes], bytes]] = {
     PENDING: lambda parts, _: parts.relay.pending(),
     UPGRADES: lambda parts, data: parts.relay.take_offer(data),
     BUNDLES: lambda parts, data: parts.exchange.bundles.answer(data),
+    HOLDINGS: lambda parts, data: parts.exchange.serve_holdings(data),
 }
 
 _FROM_DISK: Mapping[str, Callable[[Switchboard, bytes], bytes]] = {

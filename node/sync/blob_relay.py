@@ -5,9 +5,13 @@
 
 The relay verifies each chunk and stores none, so relaying cannot fill its disk. A failed search is not remembered: the
 holder may publish the blob a moment later, as with masked vectors, and `Exchange.fetch` tries again.
+
+A relay that shares the download serves its own chunks, and announces them. Any other relay keeps the last chunks in
+memory, so that the holder uploads them once for all requesters.
 """
 
 import logging
+import math
 import random
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -50,6 +54,15 @@ PROBE_RATE = Rate(per_s=8, burst=128, drops=True)
 MAX_ROUTES = 256
 """Located blobs that are remembered: the models of the largest learning round."""
 
+RELAY_TIMEOUT_S = 25.0
+"""A silent holder loses its route after this time, before the requester and the request handler give up."""
+
+MAX_CACHED_CHUNKS = 64
+"""Relayed chunks in memory: 16 MiB, or half a minute of an uplink of 4 Mbit/s."""
+
+CACHED_S = 60.0
+"""A chunk is served from memory for this long. Afterwards the holder decides again whether it serves the blob."""
+
 
 @dataclass(slots=True)
 class _Route:
@@ -78,6 +91,8 @@ class RelayingExchange(Exchange):
         self._searches: dict[BlobId, trio.Event] = {}
         self._probes = RateLimits({LOCATE: PROBE_RATE}, trio.current_time)
         self._paused_until_s: dict[PeerId, float] = {}
+        self._cached: dict[tuple[BlobId, int], tuple[float, bytes]] = {}
+        self._relaying: dict[tuple[BlobId, int], trio.Event] = {}
 
     async def _try_peers(self, blob: BlobId, max_bytes: int, first: PeerId | None, *, is_durable: bool = True) -> bool:
         if await super()._try_peers(blob, max_bytes, first, is_durable=is_durable):
@@ -122,6 +137,9 @@ class RelayingExchange(Exchange):
         others = [peer for peer, account in accounts.items() if account not in asked and self._has_account(account)]
         if not others:
             raise Rejection(Reason.UNSUPPORTED, fault="this node has no other peers")
+        shared = self._shared.get(blob)
+        if shared is not None and shared.author is not None and shared.author in others:
+            self._add_route(blob, shared.author, shared.download.manifest)  # a search would wait behind its chunks
         if blob in self._searches:
             await self._searches[blob].wait()
         elif blob not in self._routes:
@@ -131,13 +149,16 @@ class RelayingExchange(Exchange):
         self._routes[blob].requesters.add(accounts[sender])
         return b""
 
+    def _add_route(self, blob: BlobId, holder: PeerId, manifest: BlobManifest) -> None:
+        self._routes.setdefault(blob, _Route(holder, manifest))
+        if len(self._routes) > MAX_ROUTES:
+            del self._routes[next(iter(self._routes))]
+
     async def _search(self, blob: BlobId, peers: list[PeerId]) -> None:
         async def probe(peer: PeerId) -> None:
             with suppress(TransportError, Rejection):
                 manifest = await self._request_manifest(peer, blob, MAX_BLOB_BYTES)
-                self._routes.setdefault(blob, _Route(peer, manifest))
-                if len(self._routes) > MAX_ROUTES:
-                    del self._routes[next(iter(self._routes))]
+                self._add_route(blob, peer, manifest)
                 nursery.cancel_scope.cancel()
 
         self._searches[blob] = trio.Event()
@@ -168,8 +189,25 @@ class RelayingExchange(Exchange):
             return route.manifest.to_bytes()
         if request.index >= len(route.manifest.chunks):
             raise Rejection(Reason.LIMIT, chunk=request.index, chunks=len(route.manifest.chunks))
+        key = request.blob, request.index
+        while key in self._relaying:
+            await self._relaying[key].wait()
+        expiry_s, chunk = self._cached.get(key, (-math.inf, b""))
+        if trio.current_time() < expiry_s:
+            return chunk
+        self._relaying[key] = trio.Event()
         try:
-            chunk = await self._request_chunk(route.holder, request.blob, request.index)
+            chunk = await self._relay_chunk(route, request)
+        finally:
+            self._relaying.pop(key).set()
+        self._cached[key] = trio.current_time() + CACHED_S, chunk
+        if len(self._cached) > MAX_CACHED_CHUNKS:
+            del self._cached[next(iter(self._cached))]
+        return chunk
+
+    async def _relay_chunk(self, route: _Route, request: RangeRequest) -> bytes:
+        try:
+            chunk = await self._request_chunk(route.holder, request.blob, request.index, timeout_s=RELAY_TIMEOUT_S)
             route.manifest.verify_chunk(request.index, chunk)
         except (TransportError, Rejection) as error:
             if isinstance(error, Rejection):

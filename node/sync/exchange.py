@@ -6,28 +6,53 @@ store keeps the files; this module moves them.
 """
 
 import logging
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 
 import trio
 
-from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_CHUNKS, MAX_MANIFEST_BYTES, BlobManifest, manifest_of
+from bflnode.consensus.codec.bitmaps import bitmap
+from bflnode.consensus.codec.blob import (
+    CHUNK_BYTES,
+    MAX_CHUNKS,
+    MAX_MANIFEST_BYTES,
+    BlobManifest,
+    chunk_count,
+    manifest_of,
+)
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId
-from bflnode.node.p2p.messages import CHUNKS, MANIFESTS, ManifestRequest, RangeRequest
+from bflnode.node.p2p.messages import CHUNKS, HOLDINGS, MANIFESTS, ManifestRequest, RangeRequest
 from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportError
 from bflnode.storage.allocator import reuse_large_buffers
+from bflnode.storage.blob_files import Download
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import CorruptBlobError, MissingError
 
 from .bundles import Bundles
-from .scheduling import AdaptiveWindow, Slots
+from .scheduling import AdaptiveWindow, Progress, Slots
+from .sharing import MAX_HOLDINGS_BYTES, Holdings, Sharing, Swarm
 from .transfer import PATIENCE_S, SLOWEST_CHUNK_S, Outlets, Transfer
 
 _log = logging.getLogger(__name__)
 
 REQUEST_TIMEOUT_S = PATIENCE_S
-"""One chunk is 256 KiB: 25 kB/s is the slowest peer worth waiting for."""
+"""A request fails when its peer has sent no chunk for this long. The time behind earlier chunks does not count."""
+
+HOLDER_TIMEOUT_S = 30.0
+"""The same for the peer that sent the manifest, which may be the only source: 70 kbit/s for each validator."""
+
+MAX_REQUEST_S = 120.0
+"""The limit for one request, however many others its peer answers."""
+
+MAX_UNSHARED_CHUNKS = 8
+"""A blob is fetched in one round trip, without manifest or sharing, if its author uploads at most 2 MiB that way."""
+
+MAX_COUNTED_UPLOADS = 1024
+"""Blobs whose uploaded bytes are counted: the updates of the last rounds."""
 
 RETRY_DELAY_S = 0.25
 """Pause after all peers were asked in vain: a model may be on its way to one of them."""
@@ -42,6 +67,25 @@ MAX_UNSYNCED = 1024
 
 MAX_RECENT = 8
 """Chunks served last that are kept, of 256 KiB at most: when a model is new, all others ask for it at once."""
+
+
+@dataclass(slots=True)
+class _Wanted:
+    """A blob for which `fetch` is waiting, across its attempts."""
+
+    callers: int = 0
+    author: PeerId | None = None
+    sharing: Sharing | None = None
+    progress: Progress | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class _Shared:
+    """A running download whose verified chunks are served; `author` is set if that peer sent the manifest."""
+
+    download: Download
+    transfer: Transfer
+    author: PeerId | None
 
 
 class Exchange:
@@ -71,9 +115,19 @@ class Exchange:
         self._announced = trio.Event()
         self._recent: dict[bytes, bytes] = {}
         self._unsynced: dict[BlobId, None] = {}
+        self._wanted: dict[BlobId, _Wanted] = {}
+        self._shared: dict[BlobId, _Shared] = {}
+        self._timeouts: dict[PeerId, dict[trio.CancelScope, float]] = {}
+        self._uploaded: Counter[BlobId] = Counter()
 
     async def fetch(
-        self, blob: BlobId, *, max_bytes: int, first: PeerId | None = None, is_durable: bool = True
+        self,
+        blob: BlobId,
+        *,
+        max_bytes: int,
+        first: PeerId | None = None,
+        is_durable: bool = True,
+        sharing: Sharing | None = None,
     ) -> None:
         """Have a blob in the store, from any peer; waits as long as nobody has it, so callers cancel.
 
@@ -84,11 +138,36 @@ class Exchange:
             max_bytes: refuse a manifest of something larger.
             first: the peer to ask first, usually the one that made it.
             is_durable: as in `BlobStore.put`.
+            sharing: the nodes that fetch the blob too. `first` is then its author.
 
         Raises:
             Rejection: TOO_LARGE. The blob itself is, whoever has it: its id binds its size.
             StorageError: the disk is at fault.
         """
+        wanted = self._wanted.setdefault(blob, _Wanted())
+        wanted.callers += 1
+        if sharing is not None:
+            wanted.author, wanted.sharing = first, sharing
+        try:
+            await self._fetch(blob, max_bytes, first, is_durable=is_durable)
+        finally:
+            wanted.callers -= 1
+            if not wanted.callers:
+                del self._wanted[blob]
+
+    def is_fetching(self, blob: BlobId) -> bool:
+        """Whether a `fetch` is waiting for a blob."""
+        return blob in self._wanted
+
+    def progress(self, blob: BlobId) -> Progress | None:
+        """The progress of a running `fetch`; None until a peer has sent the manifest."""
+        return self._wanted[blob].progress if blob in self._wanted else None
+
+    def uploaded_bytes(self, blob: BlobId) -> int:
+        """The bytes of a recent blob that this node has served in chunks."""
+        return self._uploaded[blob]
+
+    async def _fetch(self, blob: BlobId, max_bytes: int, first: PeerId | None, *, is_durable: bool) -> None:
         while not self._blobs.has(blob):
             other = self._running.get(blob)
             if other is not None:
@@ -143,6 +222,8 @@ class Exchange:
             Rejection: TOO_LARGE.
             StorageError: the disk is at fault.
         """
+        if blob in self._shared and blob in self._running:  # a second transfer would ask the author for a whole copy
+            await self._running[blob].wait()
         if not self._blobs.has(blob):
             await self._try_peers(blob, max_bytes, None)
         return self._blobs.has(blob)  # this node may also have computed it meanwhile
@@ -153,6 +234,8 @@ class Exchange:
             peer = peers.pop(0)
             try:
                 if max_bytes <= CHUNK_BYTES and await self._fetch_whole(peer, blob, is_durable=is_durable):
+                    return True
+                if peer == first and await self._fetch_small(peer, blob, is_durable=is_durable):
                     return True
                 manifest = await self._request_manifest(peer, blob, max_bytes)
             except TransportError as error:
@@ -179,6 +262,31 @@ class Exchange:
         if len(chunk) < CHUNK_BYTES:
             raise Rejection(Reason.WRONG_HASH, blob=blob, size_bytes=len(chunk))
         return False
+
+    async def _fetch_small(self, author: PeerId, blob: BlobId, *, is_durable: bool) -> bool:
+        """Request all of a few chunks at once, if their number is known. After a failure, the manifest is needed."""
+        wanted = self._wanted.get(blob)
+        if wanted is None or wanted.sharing is None or wanted.progress is not None:
+            return False
+        count = chunk_count(wanted.sharing.size_bytes)
+        if count < 2 or count * wanted.sharing.fetchers > MAX_UNSHARED_CHUNKS:
+            return False
+        chunks, progress = [b""] * count, Progress(wanted.sharing.size_bytes)
+
+        async def request(index: int) -> None:
+            with suppress(TransportError):
+                chunks[index] = await self._request_chunk(author, blob, index)
+                wanted.progress = progress
+                progress.add(len(chunks[index]))
+
+        async with trio.open_nursery() as nursery:
+            for index in range(count):
+                nursery.start_soon(request, index)
+        data = b"".join(chunks)
+        if len(data) != progress.size_bytes or manifest_of([data]).id != blob:
+            return False
+        await trio.to_thread.run_sync(partial(self._blobs.put, data, is_durable=is_durable))
+        return True
 
     async def _request_manifest(self, peer: PeerId, blob: BlobId, max_bytes: int) -> BlobManifest:
         start_s = trio.current_time()
@@ -207,19 +315,53 @@ class Exchange:
         The first of `peers` sent the manifest.
         """
         download = await trio.to_thread.run_sync(self._blobs.begin_download, blob, manifest)
+        holder, wanted, swarm = peers[0], self._wanted.get(blob, _Wanted()), None
+        wanted.progress = wanted.progress or Progress(manifest.size)
+        wanted.progress.received_bytes = manifest.size - sum(map(manifest.chunk_size, download.missing()))
+        if wanted.sharing is not None:
+            request_holdings = partial(self._request_holdings, blob)
+            swarm = Swarm(wanted.sharing, len(manifest.chunks), request_holdings, self._is_uploading)
+            swarm.author = holder if holder == wanted.author else None
+
+        def timeout_s(peer: PeerId) -> float:
+            return HOLDER_TIMEOUT_S if peer == holder else REQUEST_TIMEOUT_S
+
         outlets = Outlets(
-            lambda peer, index: self._request_chunk(peer, blob, index),
+            lambda peer, index: self._request_chunk(peer, blob, index, timeout_s=timeout_s(peer)),
             self._network.punish,
             patience_s=REQUEST_TIMEOUT_S,
             slowest_chunk_s=SLOWEST_CHUNK_S,
             window=self._window,
-            holder=peers[0],
-            request_range=lambda peer, index, count: self._request_range(peer, blob, index, count),
+            holder=holder,
+            request_range=lambda peer, index, count: self._request_range(peer, blob, index, count, timeout_s(peer)),
+            swarm=swarm,
+            progress=wanted.progress,
         )
-        if not await Transfer(download, peers, outlets).run():
-            return False
-        await trio.to_thread.run_sync(partial(download.finish, is_durable=is_durable))
+        transfer = Transfer(download, peers, outlets)
+        if swarm is not None:
+            self._shared[blob] = _Shared(download, transfer, swarm.author)
+        try:
+            if not await transfer.run():
+                return False
+            await trio.to_thread.run_sync(partial(download.finish, is_durable=is_durable))
+        finally:
+            if swarm is not None:
+                self._shared.pop(blob, None)
         return True
+
+    def _is_uploading(self, peer: PeerId) -> bool:
+        return any(wanted.author == peer for wanted in self._wanted.values())
+
+    async def _request_holdings(self, blob: BlobId, peer: PeerId) -> Holdings:
+        request = ManifestRequest(blob).to_bytes()
+        response = await self._network.request(
+            peer, HOLDINGS, request, timeout_s=REQUEST_TIMEOUT_S, max_response_bytes=MAX_HOLDINGS_BYTES
+        )
+        try:
+            return Holdings.from_bytes(response, max_bytes=MAX_HOLDINGS_BYTES)
+        except Rejection as rejection:
+            self._network.punish(peer, f"holdings of blob {blob.hex()[:12]}: {rejection}")
+            raise TransportError(f"{peer} sent malformed holdings") from rejection
 
     def _window(self, peer: PeerId) -> AdaptiveWindow:
         if peer not in self._windows or self._windows[peer].is_expired:
@@ -227,23 +369,48 @@ class Exchange:
             self._windows[peer] = AdaptiveWindow()
         return self._windows[peer]
 
-    async def _request_range(self, peer: PeerId, blob: BlobId, index: int, count: int) -> bytes:
+    async def _request_range(self, peer: PeerId, blob: BlobId, index: int, count: int, timeout_s: float) -> bytes:
         """Consecutive chunks; only the first from a peer that does not know ranges."""
         try:
-            return await self._request_chunk(peer, blob, index, count)
+            return await self._request_chunk(peer, blob, index, count, timeout_s=timeout_s)
         except RemoteRefusal as refusal:
             if not refusal.reason.startswith(Reason.MALFORMED):
                 raise
         self._window(peer).serves_ranges = False
-        return await self._request_chunk(peer, blob, index)
+        return await self._request_chunk(peer, blob, index, timeout_s=timeout_s)
 
-    async def _request_chunk(self, peer: PeerId, blob: BlobId, index: int, count: int = 1) -> bytes:
-        request = RangeRequest(blob, index, count).to_bytes()
-        chunk = await self._network.request(
-            peer, CHUNKS, request, timeout_s=REQUEST_TIMEOUT_S, max_response_bytes=count * CHUNK_BYTES
-        )
-        self.heard_s = trio.current_time()
-        return chunk
+    async def _request_chunk(
+        self, peer: PeerId, blob: BlobId, index: int, count: int = 1, *, timeout_s: float | None = None
+    ) -> bytes:
+        """Request chunks. Each response restarts the time-outs of the requests that are queued at the same peer."""
+        request, timeout_s = RangeRequest(blob, index, count).to_bytes(), timeout_s or REQUEST_TIMEOUT_S
+        timeouts = self._timeouts.setdefault(peer, {})
+        with trio.move_on_after(timeout_s) as scope:
+            timeouts[scope] = timeout_s
+            try:
+                chunk = await self._network.request(
+                    peer, CHUNKS, request, timeout_s=MAX_REQUEST_S, max_response_bytes=count * CHUNK_BYTES
+                )
+            finally:
+                del timeouts[scope]
+                if not timeouts:
+                    del self._timeouts[peer]
+            self.heard_s = trio.current_time()
+            for queued, allowed_s in timeouts.items():
+                queued.deadline = self.heard_s + allowed_s
+            return chunk
+        raise TransportError(f"{peer} sent no chunk for {timeout_s:g} s")
+
+    def serve_holdings(self, data: bytes) -> bytes:
+        """Answer a HOLDINGS request; raises `Rejection` for a malformed one."""
+        blob = ManifestRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES).blob
+        if blob in self._shared:
+            return self._shared[blob].transfer.holdings().to_bytes()
+        try:
+            count = chunk_count(self._blobs.size(blob))
+        except MissingError:
+            count = 0
+        return Holdings(bitmap(set(range(count)), count), b"").to_bytes()
 
     def serve_manifest(self, data: bytes) -> bytes:
         """Answer a MANIFESTS request. May read the whole blob, so call it in a thread.
@@ -257,11 +424,16 @@ class Exchange:
 
     async def answer_chunk(self, data: bytes, threads: trio.CapacityLimiter, sender: PeerId | None = None) -> bytes:
         """Answer a CHUNKS request as `serve_chunk`. Each chunk of a range counts against the sender's rate limit."""
-        if data in self._recent:
-            return self._recent[data]
         request = RangeRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
         if sender is not None:
             await self._network.admit_more(sender, CHUNKS, request.count - 1)
+        chunk = self._recent.get(data) or await self._read_chunk(data, request, threads)
+        self._uploaded[request.blob] += len(chunk)
+        if len(self._uploaded) > MAX_COUNTED_UPLOADS:
+            del self._uploaded[next(iter(self._uploaded))]
+        return chunk
+
+    async def _read_chunk(self, data: bytes, request: RangeRequest, threads: trio.CapacityLimiter) -> bytes:
         ends = {request.index, request.index + request.count - 1}
         if all(self._blobs.is_cached(request.blob, index) for index in ends):  # a thread costs more than the copy
             chunk = self.serve_chunk(data)
@@ -281,6 +453,9 @@ class Exchange:
             StorageError: the disk is at fault.
         """
         request = RangeRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
+        shared = self._shared.get(request.blob)
+        if shared is not None and (chunks := shared.download.read_chunks(request.index, request.count)):
+            return chunks
         try:
             if request.index >= MAX_CHUNKS:  # its offset may be no valid file position; `read_chunk` checks the others
                 raise Rejection(Reason.LIMIT, chunk=request.index, chunks=len(self._manifest(request.blob).chunks))

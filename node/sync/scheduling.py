@@ -1,4 +1,4 @@
-"""Decides when a download may start, and how many chunks may be in flight from a peer.
+"""Decides when a download may start, and how many chunks may be in flight from a peer, and measures its progress.
 
 Each task has its own download slots, and gets an equal share of each peer's window, so that a small task does not wait
 behind a large one.
@@ -6,7 +6,7 @@ behind a large one.
 
 import math
 import random
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import AsyncIterator, Hashable
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
@@ -34,6 +34,45 @@ JITTER_S = 0.05
 IDLE_S = 60.0
 """After this time without requests, a link is measured again."""
 
+STALLED_S = 5.0
+"""When a task has started no download for this long, more may start: slow peers must not keep the others waiting."""
+
+STALLED_FACTOR = 4
+"""The multiple of its slots that such a task may use."""
+
+RATE_PERIOD_S = 30.0
+"""A download's rate is the mean over this time, which spans several chunks on any usable link."""
+
+
+class Progress:
+    """The bytes that a download has received, and its recent rate."""
+
+    def __init__(self, size_bytes: int, received_bytes: int = 0) -> None:
+        self.size_bytes = size_bytes
+        self.received_bytes = received_bytes
+        self._started_s = trio.current_time()
+        self._arrivals: deque[tuple[float, int]] = deque()
+
+    def add(self, size_bytes: int) -> None:
+        """Count a chunk that was missing."""
+        self.received_bytes += size_bytes
+        self._arrivals.append((trio.current_time(), size_bytes))
+
+    @property
+    def bytes_per_s(self) -> float:
+        """The mean rate over the last `RATE_PERIOD_S`."""
+        now_s = trio.current_time()
+        since_s = max(self._started_s, now_s - RATE_PERIOD_S)
+        while self._arrivals and self._arrivals[0][0] < since_s:
+            self._arrivals.popleft()
+        return sum(size_bytes for _, size_bytes in self._arrivals) / max(now_s - since_s, 1e-3)
+
+    @property
+    def remaining_s(self) -> float:
+        """The time that the rest takes at that rate; infinite if nothing arrives."""
+        rate = self.bytes_per_s
+        return (self.size_bytes - self.received_bytes) / rate if rate else math.inf
+
 
 class Slots:
     """Limits the parallel downloads of each task, and starts waiting ones in random order.
@@ -45,6 +84,7 @@ class Slots:
         self._per_task = per_task
         self._used: Counter[Hashable] = Counter()
         self._waiting: dict[Hashable, list[trio.Event]] = {}
+        self._granted_s: dict[Hashable, float] = {}
 
     @asynccontextmanager
     async def slot(self) -> AsyncIterator[None]:
@@ -54,7 +94,10 @@ class Slots:
         try:
             await trio.lowlevel.checkpoint()  # downloads that start together all take part in the draw
             self._grant(task)
-            await granted.wait()
+            while not granted.is_set():
+                with trio.move_on_after(STALLED_S):
+                    await granted.wait()
+                self._grant(task)
             yield
         finally:
             if granted.is_set():
@@ -65,11 +108,15 @@ class Slots:
 
     def _grant(self, task: Hashable) -> None:
         waiting = self._waiting.get(task, [])
-        while waiting and self._used[task] < self._per_task:
+        now_s = trio.current_time()
+        is_stalled = now_s >= self._granted_s.get(task, now_s) + STALLED_S
+        while waiting and self._used[task] < self._per_task * (STALLED_FACTOR if is_stalled else 1):
+            self._granted_s[task] = now_s
             self._used[task] += 1
             waiting.pop(random.randrange(len(waiting))).set()
         if not waiting and not self._used[task]:
             self._waiting.pop(task, None)
+            self._granted_s.pop(task, None)
             del self._used[task]
 
 
@@ -103,6 +150,11 @@ class Window:
         self._in_flight: Counter[Hashable] = Counter()
         self._waiting: list[Permit] = []
 
+    @property
+    def is_wide(self) -> bool:
+        """Whether the link has proved fast."""
+        return self.size > INITIAL_WINDOW
+
     async def acquire(self, chunks: int = 1) -> Permit:
         """Wait for room for up to this many chunks; the permit must be released."""
         permit = Permit(DOWNLOAD_TASK.get(), chunks=chunks)
@@ -129,7 +181,7 @@ class Window:
 
     def _range_chunks(self) -> int:
         """Ranges are for links that have proved fast, and leave room for a second request."""
-        if not self.serves_ranges or self.size <= INITIAL_WINDOW:
+        if not self.serves_ranges or not self.is_wide:
             return 1
         return min(MAX_RANGE_CHUNKS, int(self.size / 2))
 

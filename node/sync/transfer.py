@@ -5,22 +5,26 @@
             +----- refused, late, wrong ---+         the last ones are claimed twice, so that nobody holds up the end
 
 Chunks are checked by the manifest, whose hash is the blob's id. Memory holds the chunks in flight and no others.
-Which blobs are wanted, and from whom they might come, is `exchange`'s.
+Which blobs are wanted, and from whom they might come, is `exchange`'s. In a download that validators share, `sharing`
+orders the chunks, and each partner is a further source of the chunks that it announces.
 """
 
 import logging
-from collections.abc import Awaitable, Callable, Iterable
+import math
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import dataclass, field
 
 import trio
 
-from bflnode.consensus.codec.blob import CHUNK_BYTES
+from bflnode.consensus.codec.bitmaps import bitmap
+from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_CHUNKS
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.node.p2p.network import PeerId, TransportError
 from bflnode.storage.blob_files import Download, chunks_in
 from bflnode.storage.errors import StorageError
 
-from .scheduling import Permit, Window
+from .scheduling import Permit, Progress, Window
+from .sharing import FAILURE_REST_S, IDLE_POLL_S, POLL_S, Holdings, Partner, Swarm
 
 _log = logging.getLogger(__name__)
 
@@ -37,7 +41,8 @@ PATIENCE_S = 10.0
 """What a peer may take for its first chunks before its rate counts."""
 
 SLOWEST_CHUNK_S = 0.5
-"""A peer that takes longer for a chunk, on average, gives way to one that hasn't been asked yet: 500 kB/s."""
+"""A peer that takes longer for a chunk, on average, gives way to one that hasn't been asked yet: 500 kB/s. The holder
+is kept at any rate, and others are asked as well."""
 
 STEAL_AFTER_S = 1.0
 """When nothing else is left, a chunk is asked for a second time if its peer has sent nothing for this long."""
@@ -55,6 +60,8 @@ class Outlets:
         window: gives a peer's window, shared by all transfers; without it, each source has `CHUNKS_IN_FLIGHT`.
         holder: a peer that is known to have the blob, because it sent the manifest.
         request_range: like `request`, for a number of consecutive chunks. The answer may have fewer.
+        swarm: the partners of a shared download.
+        progress: counts the chunks that arrive.
     """
 
     request: Callable[[PeerId, int], Awaitable[bytes]]
@@ -64,6 +71,8 @@ class Outlets:
     window: Callable[[PeerId], Window] | None = None
     holder: PeerId | None = None
     request_range: Callable[[PeerId, int, int], Awaitable[bytes]] | None = None
+    swarm: Swarm | None = None
+    progress: Progress | None = None
 
 
 @dataclass(slots=True)
@@ -100,13 +109,29 @@ class Transfer:
 
     def __init__(self, download: Download, peers: Iterable[PeerId], outlets: Outlets) -> None:
         self._download = download
-        self._waiting = list(peers)
+        self._swarm = outlets.swarm
+        self._partners = self._swarm.partners if self._swarm else {}
+        self._author = self._swarm.author if self._swarm else None
         self._outlets = outlets
+        self._peers = list(peers)
+        self._waiting = [peer for peer in self._peers if self._needs_slot(peer)]
+        self._active: set[PeerId] = set()
+        self._barred: set[PeerId] = set()
+        self._slots = 0
+        self._arrived_s = trio.current_time()
         self._unclaimed = list(reversed(download.missing()))
         self._claims: dict[int, _Claim] = {}
         self._heard_s: dict[PeerId, float] = {}
         self._changed = trio.Event()
         self._failure: StorageError | None = None
+        self._reorder()
+
+    def holdings(self) -> Holdings:
+        """The announcement for this download's partners."""
+        count = len(self._download.manifest.chunks)
+        held = set(range(count)).difference(self._unclaimed, self._claims)
+        requested = {index for index, claim in self._claims.items() if self._outlets.holder in claim.peers}
+        return Holdings(bitmap(held, count), bitmap(requested, count))
 
     async def run(self) -> bool:
         """Fetch until all is there or no peer is left; what came is kept either way.
@@ -118,9 +143,18 @@ class Transfer:
             StorageError: the disk is at fault.
         """
         most = min(MAX_SOURCES, 1 + len(self._unclaimed) // CHUNKS_PER_SOURCE)
-        async with trio.open_nursery() as slots:
-            for _ in range(most):
-                slots.start_soon(self._use_slot, slots.cancel_scope)
+        async with trio.open_nursery() as nursery:
+            for _ in range(most if self._author is None else 1):  # a new blob is complete only at its author
+                self._add_slot(nursery)
+            nursery.start_soon(self._hedge, nursery)
+            nursery.start_soon(self._share)
+            while self._slots and not self._is_over:
+                await self._changed.wait()
+            # The author may have left after uploading its one copy.
+            with trio.move_on_after(self._outlets.patience_s):
+                while self._swarm and not self._is_over and self._swarm.offers_any([*self._unclaimed, *self._claims]):
+                    await self._wait()
+            nursery.cancel_scope.cancel()
         if self._failure is not None:
             raise self._failure
         return self._is_complete
@@ -129,21 +163,94 @@ class Transfer:
     def _is_complete(self) -> bool:
         return not self._unclaimed and not self._claims
 
-    async def _use_slot(self, whole: trio.CancelScope) -> None:
+    @property
+    def _is_over(self) -> bool:
+        return self._is_complete or self._failure is not None
+
+    def _needs_slot(self, peer: PeerId) -> bool:
+        """Whether a peer is asked without having announced its chunks."""
+        return peer == self._outlets.holder or peer not in self._partners or self._partners[peer].is_outdated
+
+    def _add_slot(self, nursery: trio.Nursery) -> None:
+        self._slots += 1
+        nursery.start_soon(self._use_slot)
+
+    async def _use_slot(self) -> None:
         """Ask one peer after the other until none is left."""
-        while self._waiting:
-            source = _Source(self._waiting.pop(0), trio.current_time())
-            async with trio.open_nursery() as nursery:
-                await self._dispatch(source, nursery)
-            if self._is_complete or self._failure is not None:
-                whole.cancel()
-                return
+        while self._waiting and not self._is_over:
+            peer = self._waiting.pop(0)
+            self._active.add(peer)
+            await self._use_source(peer)
+            self._active.discard(peer)
+        self._slots -= 1
+        self._tell()
+
+    async def _use_source(self, peer: PeerId) -> None:
+        swarm = self._swarm if peer == self._author else None
+        if swarm is not None:
+            swarm.author = peer
+        async with trio.open_nursery() as nursery:
+            await self._dispatch(_Source(peer, trio.current_time()), nursery)
+        if swarm is not None:
+            swarm.author = None
+
+    async def _hedge(self, nursery: trio.Nursery) -> None:
+        """While the download is slow, ask the other peers too: they may have got the blob since they were asked."""
+        outlets = self._outlets
+        while True:
+            missing = len(self._unclaimed) + len(self._claims)
+            await trio.sleep(outlets.patience_s)
+            arrived = missing - len(self._unclaimed) - len(self._claims)
+            if arrived * outlets.slowest_chunk_s >= outlets.patience_s:
+                continue
+            if arrived:  # silent peers are asked only once, so that the transfer ends
+                taken = {*self._waiting, *self._active, *self._barred}
+                self._waiting += [peer for peer in self._peers if peer not in taken and self._needs_slot(peer)]
+            if self._waiting and 0 < self._slots < MAX_SOURCES:
+                self._add_slot(nursery)
+
+    async def _share(self) -> None:
+        """Follow the partners' announcements, and fetch from them."""
+        if self._swarm is None:
+            return
+        if self._is_author_fast:
+            await trio.sleep(IDLE_POLL_S)
+        async with trio.open_nursery() as nursery:
+            for partner in self._partners.values():
+                nursery.start_soon(self._follow, self._swarm, partner)
+
+    async def _follow(self, swarm: Swarm, partner: Partner) -> None:
+        has_slot = self._needs_slot(partner.id)
+        async with trio.open_nursery() as nursery:
+            if not has_slot:
+                nursery.start_soon(self._use_partner, partner)
+            await swarm.poll(partner, self._reorder)
+            nursery.cancel_scope.cancel()
+        if not has_slot and partner.id not in (*self._waiting, *self._active, *self._barred):
+            self._waiting.append(partner.id)
+
+    async def _use_partner(self, partner: Partner) -> None:
+        while partner.id not in self._barred and not self._is_over:
+            await self._use_source(partner.id)
+            partner.rests_until_s = trio.current_time() + FAILURE_REST_S
+        partner.rests_until_s = math.inf
+
+    @property
+    def _is_author_fast(self) -> bool:
+        window = self._outlets.window
+        return self._author is not None and window is not None and window(self._author).is_wide
+
+    def _reorder(self) -> None:
+        if self._swarm is not None:
+            self._unclaimed.sort(key=self._swarm.priority, reverse=True)
+            self._tell()
 
     async def _dispatch(self, source: _Source, nursery: trio.Nursery) -> None:
         """Request chunks from a peer as its window allows, until all is there or the peer is dropped."""
         while not (self._is_complete or source.is_dropped):
             has_blob = source.chunks > 0 or source.id == self._outlets.holder
-            if self._next_chunk(source) is None or (not has_blob and source.requests >= CHUNKS_IN_FLIGHT):
+            trial_chunks = CHUNKS_IN_FLIGHT if self._swarm is None else 1
+            if self._next_chunk(source) is None or (not has_blob and source.requests >= trial_chunks):
                 await self._wait()
                 continue
             window = self._outlets.window(source.id) if self._outlets.window else source.window
@@ -166,6 +273,8 @@ class Transfer:
                 data = await self._outlets.request_range(source.id, claimed.start, len(claimed))
             else:
                 data = await self._outlets.request(source.id, claimed.start)
+            if self._swarm is not None:
+                self._swarm.note_response(source.id, trio.current_time() - permit.granted_s)
             chunks = chunks_in(data)
             if len(chunks) < len(claimed):
                 window.serves_ranges = False
@@ -176,9 +285,11 @@ class Transfer:
             source.is_dropped = True
         except Rejection as rejection:
             self._outlets.punish(source.id, f"blob {self._download.blob.hex()[:12]}: {rejection}")
+            self._barred.add(source.id)
             source.is_dropped = True
         except StorageError as error:
             self._failure = error
+            self._tell()
             source.is_dropped = True
         finally:
             window.release(permit, has_chunk=len(data) == permit.chunks * CHUNK_BYTES)
@@ -187,33 +298,71 @@ class Transfer:
         if source.is_dropped or self._is_complete:
             scope.cancel()
 
+    def _offered(self, source: _Source) -> Collection[int]:
+        """The chunks for which a peer may be asked now."""
+        everything = range(MAX_CHUNKS)
+        partner = self._partners.get(source.id)
+        if self._swarm is None or partner is None or partner.is_outdated:
+            return everything
+        if source.id != self._outlets.holder:
+            return partner.held if self._swarm.may_forward(partner) else ()
+        # A relay would fetch any other chunk from the author a second time.
+        is_stalled = trio.current_time() >= self._arrived_s + self._outlets.patience_s
+        return everything if is_stalled or (partner.was_polled and not partner.is_sharing) else partner.held
+
+    def _holds_back(self, source: _Source, index: int) -> bool:
+        """Whether the author is not asked for a chunk yet, because another validator may be fetching it."""
+        swarm = self._swarm
+        if swarm is None or source.id != self._author or not source.requests:
+            return False
+        if not source.chunks and not self._is_author_fast:
+            is_informed = all(partner.was_polled for partner in self._partners.values())
+            if not is_informed or index not in swarm.stripe:
+                return True
+        return swarm.spares_author(index)
+
     def _next_chunk(self, source: _Source) -> int | None:
         """The next chunk to ask a peer for: one that nobody was asked for, else one that somebody is late with."""
-        if self._unclaimed:
-            return self._unclaimed[-1]
-        now_s = trio.current_time()
+        offered = self._offered(source)
+        if not offered:
+            return None
+        index = next(filter(offered.__contains__, reversed(self._unclaimed)), None)
+        if index is not None:
+            return None if self._holds_back(source, index) else index
         late = [
             (claim.since_s, index)
             for index, claim in self._claims.items()
-            if len(claim.peers) == 1
-            and source.id not in claim.peers
-            and max(claim.since_s, self._heard_s.get(claim.peers[0], claim.since_s)) + STEAL_AFTER_S <= now_s
+            if index in offered and self._may_repeat(claim, source)
         ]
         return min(late)[1] if late else None
+
+    def _may_repeat(self, claim: _Claim, source: _Source) -> bool:
+        """Whether a chunk is so late that this peer is asked for it too."""
+        if source.id in claim.peers:
+            return False
+        now_s = trio.current_time()
+        if self._swarm is not None and source.id == self._author:  # however many partners sit on it
+            return now_s >= claim.since_s + max(STEAL_AFTER_S, self._swarm.latency_s)
+        heard_s = max(claim.since_s, self._heard_s.get(claim.peers[0], claim.since_s))
+        return len(claim.peers) == 1 and now_s >= heard_s + STEAL_AFTER_S
 
     def _claim(self, source: _Source, most: int) -> range:
         """Claim up to `most` consecutive chunks, or one that another peer is late with."""
         first = self._next_chunk(source)
         if first is None:
             return range(0)
-        if not self._unclaimed:
+        claimed = range(first, first + 1)
+        if first in self._claims:
             self._claims[first].peers.append(source.id)
-            return range(first, first + 1)
-        end = first
-        while end < first + most and self._unclaimed and self._unclaimed[-1] == end:
-            self._claims[self._unclaimed.pop()] = _Claim([source.id], trio.current_time())
-            end += 1
-        return range(first, end)
+            return claimed
+        offered, position = self._offered(source), self._unclaimed.index(first)
+        for index in reversed(self._unclaimed[max(0, position - most + 1) : position]):
+            if index not in offered or index not in (claimed.start - 1, claimed.stop):
+                break
+            claimed = range(min(index, claimed.start), max(index + 1, claimed.stop))
+        del self._unclaimed[position - len(claimed) + 1 : position + 1]
+        self._claims |= {index: _Claim([source.id], trio.current_time()) for index in claimed}
+        return claimed
 
     def _take(self, index: int, data: memoryview, source: _Source) -> None:
         """Check and write a chunk; another peer may have been quicker.
@@ -223,16 +372,19 @@ class Transfer:
             StorageError: the disk is at fault.
         """
         self._download.write_chunk(index, data)
-        self._claims.pop(index, None)
+        if self._claims.pop(index, None) and self._outlets.progress is not None:
+            self._outlets.progress.add(len(data))
         if self._download.is_superseded:
             self._claims.clear()
             self._unclaimed.clear()
         source.chunks += 1
-        self._heard_s[source.id] = trio.current_time()
+        self._arrived_s = self._heard_s[source.id] = trio.current_time()
         self._tell()
         allowed_s = self._outlets.patience_s + source.chunks * self._outlets.slowest_chunk_s
-        if self._waiting and trio.current_time() > source.started_s + allowed_s:
+        is_in_the_way = self._waiting and self._slots >= MAX_SOURCES and source.id in self._active
+        if is_in_the_way and source.id != self._outlets.holder and trio.current_time() > source.started_s + allowed_s:
             _log.info("%s is too slow: trying the next peer", source.id)
+            self._barred.add(source.id)
             source.is_dropped = True
 
     def _release(self, index: int, source: _Source) -> None:
@@ -244,6 +396,7 @@ class Transfer:
         if not claim.peers:
             del self._claims[index]
             self._unclaimed.append(index)
+            self._reorder()
             self._tell()
 
     def _tell(self) -> None:
@@ -252,5 +405,5 @@ class Transfer:
 
     async def _wait(self) -> None:
         """Wait until a chunk came or came back, or somebody may be late."""
-        with trio.move_on_after(STEAL_AFTER_S):
+        with trio.move_on_after(STEAL_AFTER_S if self._swarm is None else POLL_S):
             await self._changed.wait()

@@ -226,7 +226,7 @@ def _render_account(answer: "chain_types.Account", label: Labels) -> None:
 
 def _participation_text(task: "chain_types.Participation") -> str:
     samples = f"{task['samples']} samples, " if task["publishes_count"] else ""
-    return f"{samples}reputation {task['reputation']}"
+    return f"{samples}round points {task['reputation']}"
 
 
 @click.command(epilog=examples("bflnode queue", "bflnode queue --task study", "bflnode queue --json"))

@@ -201,3 +201,25 @@ def test_a_member_that_missed_a_change_of_validators_is_told_how_to_join(tmp_pat
     read(*export.replace("HOME", "4").split())
     read(*load.split(), "--home", "absent")
     read("join", "genesis.json", "--yes", "--home", "absent")
+
+
+def test_a_lost_follower_is_suspended_only_if_it_blocks_decisions(tmp_path: Path) -> None:
+    harness = Harness(specifications=(), actors=7, members=7, has_fixed_validators=True)
+    harness.block()
+    tip = Tip(harness.height, harness.blocks[-1].id, harness.now_ms, harness.tree.root)
+    accounts = [harness.account(actor) for actor in range(7)]
+    for lost, fault in ((accounts[5:], "need no new chain"), (accounts[3:], "leave it out of --lost")):
+        with pytest.raises(FoundingError, match=fault):
+            continued_genesis(harness.genesis, tip, harness.tree, accounts[:4], lost)
+
+    genesis = continued_genesis(harness.genesis, tip, harness.tree, accounts[:3], accounts[3:6])
+
+    assert (set(genesis.members), genesis.supply) == ({*accounts[:3], accounts[6]}, harness.genesis.supply)
+    assert parse_genesis(format_genesis(genesis)) == genesis
+    home_of(tmp_path / "follower", harness, 6)
+    check_continuation(Home(tmp_path / "follower"), Continuation(genesis, {}, {}))
+    with pytest.raises(FoundingError, match="does not follow"):
+        check_continuation(
+            Home(tmp_path / "follower"),
+            Continuation(replace(genesis, offers=tuple(replace(one, stake=TOKEN) for one in genesis.offers)), {}, {}),
+        )

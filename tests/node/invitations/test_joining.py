@@ -11,11 +11,12 @@ import trio
 
 from bflnode.consensus.chain.transaction import Action, ActionKind, Decide
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.store.membership import governance
+from bflnode.consensus.store.membership import governance, voting_members
 from bflnode.consensus.store.tables import ACCOUNTS, current_validators
 from bflnode.node.commands.operations.invitation import join_by_invitation
 from bflnode.node.commands.operations.new_home import JoinRequest
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.founding import first_member
 from bflnode.node.invitations.invitation import Invitation
 from bflnode.node.p2p import discovery
 from bflnode.node.p2p.messages import BLOCKS, CHUNKS, DECISIONS, FOLLOW, JOIN, MANIFESTS, PENDING, SNAPSHOTS
@@ -39,7 +40,9 @@ IDLE = {"training": {"enabled": False}}
 
 
 @pytest.fixture
-def founder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
+def founder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> Home:
+    """An indirect parameter selects the edition."""
+    monkeypatch.setattr(first_member, "LATEST_EDITION", getattr(request, "param", first_member.LATEST_EDITION))
     monkeypatch.chdir(tmp_path)
     ports = ("--port", free_ports(0, 1)[0], "--rpc-port", 0)
     founded = run("found", "--name", "north", "--address", "127.0.0.1", *ports, "--yes", "--home", "north")
@@ -80,6 +83,21 @@ async def until_decided(node: Node, number: int) -> None:
     await until(node, lambda: governance(node.chain.tree).decisions == number)
 
 
+async def until_voters(node: Node, count: int) -> None:
+    await until(node, lambda: len(voting_members(node.chain.tree)) == count)
+
+
+@pytest.mark.parametrize("port", [1, 11, 111, 1111, 11111])
+def test_an_invitation_is_found_in_a_quoted_mail(port: int) -> None:
+    invitation = Invitation((f"/ip4/127.0.0.1/tcp/{port}",), b"c" * 32, b"k" * 32, b"t" * 16)
+    text = invitation.to_text()
+    mail = f"Zoë wrote:\n> Paste the bfl1 text:\n> > {text[:70]}\r\n> > {text[70:]}\n> Kind regards\n"
+
+    assert Invitation.from_text(mail) == Invitation.from_text(f'"{text}"\n{mail}') == invitation
+    with pytest.raises(HomeError, match="several invitations"):
+        Invitation.from_text(mail + replace(invitation, token=bytes(16)).to_text())
+
+
 def test_text_survives_line_breaks_and_any_changed_or_missing_character_is_noticed() -> None:
     invitation = Invitation(("/ip4/127.0.0.1/tcp/1",), b"c" * 32, b"k" * 32, b"t" * 16)
     text = invitation.to_text()
@@ -97,7 +115,7 @@ async def test_unusable_invitations_are_refused_and_their_holder_gets_nothing(fo
     async with running([founder], **IDLE) as (north,):
         await command(north, "decision", "draft", "--grant", "north", 1, "--send")
         expired = await invite(north, "east", "--valid-hours", 1e-9)
-        replaced, valid = await invite(north, "south"), await invite(north, "south")
+        replaced, valid = await invite(north, "South"), await invite(north, "south")
         parsed = Invitation.from_text(valid)
         home = await join("south", valid)
         for text, words in (
@@ -131,6 +149,7 @@ async def test_unusable_invitations_are_refused_and_their_holder_gets_nothing(fo
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("founder", [6], indirect=True)
 async def test_simultaneous_requests_survive_a_restart_and_the_lapsed_one_is_drafted_again(founder: Home) -> None:
     async with running([founder], **IDLE) as (north,):
         homes = [await join(name, await invite(north, name, "--validator")) for name in ("south", "east")]
@@ -169,7 +188,7 @@ async def test_offers_need_a_voters_valid_signature_and_are_limited(
         await approve(north, codes(founder)["south"])
         monkeypatch.setattr(sent_decisions, "MAX_PER_SPONSOR", 1)
         async with running([home], **IDLE) as (south,):
-            await until_decided(south, 1)
+            await until_voters(north, 2)
 
             def grant(amount: int, number: int = 2) -> DecisionFile:
                 action = Action(ActionKind.GRANT, south.key.account, amount)
@@ -252,9 +271,10 @@ async def test_a_validator_that_lost_its_home_returns_by_one_invitation(founder:
         voters = [north]
         for name in ("east", "west"):
             voters += await others.enter_async_context(running([await admit(voters, name, "--validator")], **IDLE))
+            await until_voters(north, len(voters))
         for arguments, words in (
             (["East"], "bflnode invite east --replace"),
-            (["east", "--replace"], "no decision can pass"),
+            (["east", "--replace"], "--founders north,west --lost east"),
             (["north", "--replace"], "is this home"),
             (["nobody", "--replace"], "east, north, west"),
         ):
@@ -262,6 +282,8 @@ async def test_a_validator_that_lost_its_home_returns_by_one_invitation(founder:
         lost = await admit(voters, "St Mary's", "--validator")
         async with running([lost], **IDLE):
             await until(north, lambda: len(current_validators(north.chain.tree)) == 4)
+        draft = await command(north, "decision", "draft", "--remove-validator", "east", "-o", "three.json")
+        assert any("one outage can halt the chain" in effect for effect in draft["effects"])
         before = await command(north, "account", "St Mary's")
 
         home = await admit(voters, "st  mary's", "--replace")
@@ -292,3 +314,72 @@ async def test_failed_join_request_is_repeated_on_a_new_connection(
         await join("south", await invite(north, "south"))
     assert broken
     assert list(codes(founder)) == ["south"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("founder", [6, 7], indirect=True)
+async def test_one_approval_admits_several_sites(founder: Home) -> None:
+    async with running([founder], **IDLE) as (north,):
+        for name in ("south", "east", "west"):
+            await join(name, await invite(north, name))
+        whole = codes(founder)["south"].split()
+        listing = (await by_command(north, "decision", "list")).output
+        printed = listing.split("together: `bflnode ")[1].split()[:5]
+
+        answer = await command(north, *printed, *whole, "--yes")
+
+        is_old = north.chain.genesis.edition == 6
+        assert (answer["status"], len(voting_members(north.chain.tree))) == ("included", 4 if is_old else 1)
+        assert sorted(one["number"] for one in answer["decisions"]) == ([1] if is_old else [1, 2, 3])
+        assert str(answer).count("is NOT connected") == (3 if is_old else 0)
+        assert [one["state"] for one in await command(north, "invite")] == ["admitted"] * 3
+        assert (await command(north, *printed, "--yes"))["status"] == "included"
+
+
+@pytest.mark.slow
+async def test_an_abandoned_name_is_invited_again_and_admissions_keep_codes_and_signatures(founder: Home) -> None:
+    async with running([founder], **IDLE) as (north,):
+        await join("abandoned", await invite(north, "south"))
+        await approve(north, codes(founder)["south"])
+        home = await join("south", await invite(north, "south"))
+        own = codes(founder)[""]
+        await approve(north, own)
+        async with running([home], **IDLE) as (south,):
+            await until_voters(north, 2)
+            assert await approve(south, own) == "included"
+            assert "invite south --replace" in complaint(await by_command(north, "invite", "south"), 1)
+            for name in ("east", "west"):
+                await join(name, await invite(north, name))
+            first = codes(founder)
+            assert (await command(north, "decision", "approve", *first.values(), "--yes"))["status"] == "pending"
+            await eventually(lambda: codes(home) == first)
+
+            assert await approve(south, first["east"]) == "included"
+            [left] = (await command(south, "decision", "list"))["pending"]
+            assert (left["code"], left["signed_by"]) == (first["west"], ["north"])
+            assert await approve(south, first["west"]) == "included"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("role", [(), ("--validator",)])
+async def test_one_of_two_members_returns_twice_by_the_printed_continuation(founder: Home, role: tuple) -> None:
+    async def admit(folder: str, *options: str) -> tuple[int, int]:
+        home = await join(folder, await invite(north, "south", *options))
+        await approve(north, *codes(founder).values())
+        async with running([home], **IDLE) as (south,):
+            await until_voters(north, 2)
+            await until_voters(south, 2)
+            account = await command(south, "account", "south")
+        assert account["account"] == account_text(home.load_account())
+        return account["balance"], current_validators(north.chain.tree).stake_of(home.load_account())
+
+    async with running([founder], **IDLE) as (north,):
+        before = await admit("first", *role)
+        advice = complaint(await by_command(north, "invite", "south", "--replace"), 1)
+    signing = advice.split("runs `bflnode ")[1].split(" -o ")[0].split()
+    for name in ("second", "third"):
+        for line in ((*signing, "-o", f"{name}.consent"), ("join", f"{name}.consent")):
+            result = await trio.to_thread.run_sync(run, *line, "--yes", "--home", founder.root)
+            assert result.exit_code == 0, result.output
+        async with running([founder], **IDLE) as (north,):
+            assert await admit(name, "--replace") == before

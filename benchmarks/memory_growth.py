@@ -97,7 +97,7 @@ def follow_testnet(rounds: int) -> None:
     started = time.monotonic()
     with running(live_options()) as (homes, nodes):
         for number in range(REPORT_EVERY, rounds + 1, REPORT_EVERY):
-            wait_for_round(homes[0], number, nodes)
+            wait_for_round(homes, number, nodes)
             sample = {
                 "anonymous": [memory_mb(node.pid, "RssAnon") for node in nodes],
                 "workers": [sum(memory_mb(pid, "RssAnon") for pid in descendants(node.pid)) for node in nodes],
@@ -111,11 +111,12 @@ def follow_testnet(rounds: int) -> None:
         click.echo(f"{key}, growth over the second half: {' '.join(growth)}")
 
 
-def wait_for_round(home: Home, number: int, nodes: list[subprocess.Popen[bytes]]) -> None:
+def wait_for_round(homes: tuple[Home, ...], number: int, nodes: list[subprocess.Popen[bytes]]) -> None:
     """Wait until a round has settled."""
-    while settled_rounds(home) < number:
-        if any(node.poll() is not None for node in nodes):
-            raise click.ClickException("\n".join([f"a node stopped before round {number}", *log_tail(home, 40)]))
+    while settled_rounds(homes[0]) < number:
+        for home, node in zip(homes, nodes, strict=True):
+            if node.poll() is not None:
+                raise click.ClickException("\n".join([f"a node stopped before round {number}", *log_tail(home)]))
         time.sleep(POLL_S)
 
 
@@ -133,7 +134,7 @@ def main(rounds: int, testnet: bool) -> None:
     resident: dict[int, list[float]] = {}
     with running(options) as (homes, nodes):
         for number in range(REPORT_EVERY, rounds + 1, REPORT_EVERY):
-            wait_for_round(homes[0], number, nodes)
+            wait_for_round(homes, number, nodes)
             resident[number] = [memory_mb(node.pid, "VmRSS") for node in nodes]
             totals = " ".join(f"{size:.1f}" for size in resident[number])
             mapped = " ".join(f"{memory_mb(node.pid, 'RssFile'):.1f}" for node in nodes)

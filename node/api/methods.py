@@ -248,6 +248,10 @@ class Questions(Protocol):
         """What the node measured in each learning round, or in the last ones; by default of all tasks."""
         return self.call("journal", **_given(count=count, task=task))
 
+    def learning_curve(self, task: int | str = "") -> list[JournalEntry]:
+        """Up to 128 evenly spaced journal entries that span a task."""
+        return self.call("learning_curve", task=task)
+
     # Rewards
 
     def rewards(self, number: int | str = "latest", task: int | str = "") -> Rewards:

@@ -100,8 +100,10 @@ def chart(journal: Sequence[JournalEntry], metric: str = "accuracy") -> Chart | 
     def height(value: float) -> float:
         return round(8 + (HEIGHT - BOTTOM - 8) * (1 - (value - lowest) / (highest - lowest)), 1)
 
+    first, last = measured[0]["number"], measured[-1]["number"]
+
     def point(index: int, name: str, value: float) -> Point:
-        x = round(left + (WIDTH - left - 8) * index / (len(measured) - 1), 1)
+        x = round(left + (WIDTH - left - 8) * (measured[index]["number"] - first) / max(1, last - first), 1)
         text = f"{value:.1%}" if is_percentage else format_metric(metric, value)
         return Point(x, height(value), f"round {measured[index]['number']}, {name}: {text}")
 
@@ -119,7 +121,7 @@ def chart(journal: Sequence[JournalEntry], metric: str = "accuracy") -> Chart | 
     )
     ticks = tuple(Point(left, height(value), text) for value, text in axis.items())
     title = metric.capitalize() if metric in ("accuracy", "loss") else METRICS.get(metric, metric)
-    return Chart(lines, ticks, measured[0]["number"], measured[-1]["number"], left=left, title=title)
+    return Chart(lines, ticks, first, last, left=left, title=title)
 
 
 def _percentage_axis(lowest: float) -> dict[float, str]:

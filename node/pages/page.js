@@ -15,6 +15,13 @@ function replaceKeepingView(old, fresh) {
   fresh.querySelectorAll(selector).forEach((element, index) => Object.assign(element, views[index]));
 }
 
+// Screen readers announce every change of the banner, so an unchanged one stays.
+function showBanner(...notices) {
+  const banner = document.getElementById("banner");
+  const text = notices.map((notice) => notice.textContent).join("");
+  if (banner.textContent.trim() !== text) banner.replaceChildren(...notices);
+}
+
 async function follow() {
   const shown = document.querySelector("main");
   if (!shown.hasAttribute("data-follows")) return;
@@ -30,8 +37,11 @@ async function follow() {
     if (!page.querySelector("main")) throw new Error("a proxy answered in the node's place");
     replaceKeepingView(shown, page.querySelector("main"));
     document.querySelector("footer").replaceWith(page.querySelector("footer"));
+    showBanner(...page.querySelectorAll("#banner > *"));
     localTimes();
   } catch {
+    const textContent = "This page is out of date: its node does not answer.";
+    showBanner(Object.assign(document.createElement("p"), { className: "notice error", textContent }));
     document.querySelector("footer").textContent = "The node is not responding. Retrying.";
   }
 }

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
@@ -51,23 +52,64 @@ def tokens(amount: int | None) -> str:
     return f"{whole}.{decimals.rstrip('0')}" if decimals.strip("0") else whole
 
 
+@dataclass(frozen=True, slots=True)
+class _Accuracies:
+    """A round's test accuracies; `margin` is half the width of the 95 % confidence interval."""
+
+    federated: float
+    alone: float
+    samples: int | None = None
+    margin: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Gain:
+    """This site's result on the first page. `tone` is a CSS class, and empty unless the difference is clear."""
+
+    figure: str
+    detail: str
+    tone: str = ""
+
+
+def _last_accuracies(journal: Sequence[JournalEntry]) -> _Accuracies | None:
+    for entry in reversed(journal):
+        federated, alone, post = entry["post_accuracy"], entry["control_accuracy"], entry["post"]
+        if federated is None or alone is None:
+            continue
+        if post is None:
+            return _Accuracies(federated, alone)
+        evaluation = Evaluation(post["accuracy"], post["loss"], post["samples"], ())
+        return _Accuracies(federated, alone, post["samples"], margin([evaluation]))
+    return None
+
+
+def gain(journal: Sequence[JournalEntry]) -> Gain:
+    """The gain in accuracy over the local-only baseline; for other metrics, the value beside the baseline's."""
+    has_other_metrics = any(entry.get("comparison") or has_custom_metrics(entry) for entry in journal)
+    if not has_other_metrics and (last := _last_accuracies(journal)):
+        difference = last.federated - last.alone
+        figure, detail = f"{100 * difference:+.1f} points", f"{percent(last.federated)}, alone {percent(last.alone)}"
+        if abs(difference) < last.margin or not difference:
+            return Gain(figure, f"{detail}; may be chance")
+        return Gain(figure, detail, "good" if difference > 0 else "warn")
+    value, alone = _score_and_baseline(journal)
+    if not value:
+        return Gain("-", "no metrics to show")
+    return Gain(value, f"alone {alone}" if alone else "no local-only baseline")
+
+
 def worth(journal: Sequence[JournalEntry]) -> str:
     """What the last measured round says about joining; empty where nothing was measured."""
     if comparisons := [found for entry in journal if (found := entry.get("comparison"))]:
         return verdict(comparisons[-1])
     if recipe_entries := [entry for entry in journal if has_custom_metrics(entry)]:
         return _recipe_summary(recipe_entries)
-    known = [
-        (joined, alone, entry["post"])
-        for entry in journal
-        if (joined := entry["post_accuracy"]) is not None and (alone := entry["control_accuracy"]) is not None
-    ]
-    if not known:
+    if (last := _last_accuracies(journal)) is None:
         return ""
-    joined, alone, own = known[-1]
+    joined, alone = last.federated, last.alone
     compared = f"{percent(joined)} accuracy federated, {percent(alone)} local-only"
-    samples = "" if own is None else f", on {own['samples']} test samples"
-    if own is not None and abs(joined - alone) < margin([Evaluation(own["accuracy"], own["loss"], own["samples"], ())]):
+    samples = "" if last.samples is None else f", on {last.samples} test samples"
+    if abs(joined - alone) < last.margin:
         return f"No clear difference yet: {compared}{samples} (within the 95 % confidence interval)."
     if joined == alone:
         return f"No clear difference yet: {compared}{samples}."
@@ -88,19 +130,24 @@ def _recipe_summary(journal: Sequence[JournalEntry]) -> str:
 
 def score(journal: Sequence[JournalEntry]) -> str:
     """A task's main metric at this node, beside the local-only baseline; empty if nothing was measured."""
+    value, alone = _score_and_baseline(journal)
+    return f"{value} (alone {alone})" if alone else value
+
+
+def _score_and_baseline(journal: Sequence[JournalEntry]) -> tuple[str, str]:
     if comparisons := [found for entry in journal if (found := entry.get("comparison"))]:
         metric, scores = main_metrics(comparisons[-1])[0], named_scores(comparisons[-1])
         alone = scores.get("local-only baseline")
         text = f"{METRICS[metric]} {metric_text(scores.get('fine-tuned model', scores['global model']), metric)}"
-        return text if alone is None else f"{text} (alone {metric_text(alone, metric)})"
+        return text, "" if alone is None else metric_text(alone, metric)
     # The baseline of the last round may still be training.
     entries = [entry for entry in journal if stage_metrics(entry, "control")] or journal
     name = next(iter(metric_names(entries)), "")
     for entry in reversed(entries):
         if (value := stage_metrics(entry, "post").get(name)) is not None:
             text, baseline = f"{name} {format_metric(name, value)}", stage_metrics(entry, "control").get(name)
-            return text if baseline is None else f"{text} (alone {format_metric(name, baseline)})"
-    return ""
+            return text, "" if baseline is None else format_metric(name, baseline)
+    return "", ""
 
 
 def progress(task: TaskLine) -> str:

@@ -22,7 +22,7 @@ from jinja2 import DictLoader, Environment, StrictUndefined
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from bflnode.node.api import comparison_text, site_model_text
+from bflnode.node.api import comparison_text, member_types, site_model_text
 from bflnode.node.api.chain_types import QUEUE_ROLES
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import OPEN, JournalEntry, Task, TaskLine
@@ -32,9 +32,11 @@ from bflnode.node.api.named_metrics import (
     has_baseline_metrics,
     has_custom_metrics,
     metric_names,
+    stage_metrics,
     stage_values,
 )
 from bflnode.node.api.selection_types import selection_facts
+from bflnode.node.api.wait_types import wait_texts
 from bflnode.node.config.account_names import account_label, with_names
 from bflnode.node.reports import analysis_files
 from bflnode.node.reports.sections import report_sections
@@ -45,7 +47,7 @@ from .calibration import calibration_plot
 from .chart import chart, pooled_chart
 from .forms import USER
 from .links import linked_content
-from .mechanisms import member_rows, natural_order
+from .mechanisms import member_rows
 
 Call = Callable[[str, dict[str, Any]], Awaitable[Any]]
 """Asks the node by a method's name, as JSON-RPC does."""
@@ -76,7 +78,10 @@ LISTED = 25
 """Blocks, or rounds, on a page: a round of 64 clients takes 2 ms to read."""
 
 MEASURED_ROUNDS = 200
-"""Whose accuracy is shown."""
+"""The latest rounds of a chart, all of which it shows. Of earlier ones it has a sample."""
+
+FEATURED_CANDIDATES = 3
+"""Recent tasks in which the first page looks for a chart."""
 
 SHOWN_CHARTS = 4
 """Metrics of a recipe that get a chart; the table has all of them."""
@@ -123,7 +128,9 @@ class Pages:
             selection_facts=selection_facts, pooled_chart=pooled_chart, format_metric=format_metric
         )
         self._templates.globals.update(comparison_text=comparison_text, calibration_plot=calibration_plot)
-        self._templates.globals.update(site_model_text=site_model_text)
+        self._templates.globals.update(
+            site_model_text=site_model_text, member_text=member_types, name_of=self._name, wait_texts=wait_texts
+        )
         self._templates.globals.update(report_sections=report_sections, table_files=analysis_files.table_files)
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {
             "/": self._home,
@@ -227,14 +234,29 @@ class Pages:
     async def _home(self, _: Request) -> Context:
         tasks = await self._ask(Questions.tasks)
         recent = sorted(tasks, key=lambda task: (task["status"] not in OPEN, -task["number"]))[:SHOWN_TASKS]
-        found = await self._maybe(Questions.task)
+        found = await self._featured(tasks)
         return {
+            "roster": await self._ask(Questions.members),
             "health": await self._ask(Questions.health),
             "recent": recent,
             "has_more": len(tasks) > len(recent),
             "scores": await self._scores(recent),
-            **({"found": None} if found is None else await self._overview(found)),
+            **({"found": None, **await self._measured(None)} if found is None else await self._overview(found)),
         }
+
+    async def _featured(self, tasks: Sequence[TaskLine]) -> Task | None:
+        """The current task; while that has just begun, a recent one with a chart, or else with a settled round."""
+        current = await self._maybe(Questions.task)
+        if current is None or not current["has_model"]:
+            return current
+        others = [task for task in tasks if task["id"] != current["id"] and task["has_model"] and task["round"] > 1]
+        candidates: list[TaskLine] = [current, *sorted(others, key=lambda task: -task["number"])[:FEATURED_CANDIDATES]]
+        chosen = next((task for task in candidates if task["round"] > 1 or task["status"] == "done"), current)
+        for task in candidates:
+            if sum(bool(stage_metrics(entry, "post")) for entry in await self._journal(task, SHOWN_ROUNDS)) > 1:
+                chosen = task
+                break
+        return current if chosen is current else await self._maybe(lambda node: node.task(chosen["id"])) or current
 
     async def _overview(self, found: Task, before: int | None = None) -> Context:
         """A task's metrics at this node, its pictures and its last rounds."""
@@ -269,12 +291,17 @@ class Pages:
         plotted = custom[:SHOWN_CHARTS] or ["accuracy"]
         if compared and compared["comparison"]:
             plotted = list(comparison_text.main_metrics(compared["comparison"]))
-        charts = [chart(journal, name) for name in plotted]
+        curve = journal
+        if task is not None and journal and journal[0]["number"] > 1:
+            sample = await self._ask(lambda node: node.learning_curve(task["id"]))
+            curve = [*(entry for entry in sample if entry["number"] < journal[0]["number"]), *journal]
+        charts = [chart(curve, name) for name in plotted]
         return {
             "learned": task,
             "charts": [one for one in charts if one is not None],
             "custom_metrics": custom,
             "compared": compared,
+            "gain": shown.gain(journal),
             "worth": shown.worth(journal),
             "journal": journal[::-1],
         }
@@ -348,11 +375,9 @@ class Pages:
         return Response(files[name], headers=headers, media_type=analysis_files.MEDIA_TYPES[suffix])
 
     async def _members(self, _: Request) -> Context:
-        accounts, governance = await self._ask(Questions.accounts), await self._ask(Questions.decisions)
         return {
-            "accounts": sorted(accounts, key=lambda one: natural_order(self._name(one["account"]))),
-            "voters": {member["account"] for member in governance["members"] if member["votes"]},
-            "can_invite": governance["is_retired"],
+            "roster": await self._ask(Questions.members),
+            "can_invite": (await self._ask(Questions.decisions))["is_retired"],
             "validators": await self._ask(Questions.validators),
         }
 

@@ -55,6 +55,7 @@ INSPECTIONS: dict[str, Callable[..., Any]] = {
     "models": Inspector.models,
     "model": Inspector.model,
     "journal": Inspector.journal,
+    "learning_curve": Inspector.learning_curve,
     "commit": commit,
     "proof": proof,
 }

@@ -21,6 +21,7 @@ from bflnode.consensus.validators.staking import standing
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import ParameterError
 from bflnode.node.api.member_types import ONLINE, MemberLine, Members, Outage, Pending
+from bflnode.node.api.wait_types import STEPS, Wait, progress_text
 from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import account_label
 from bflnode.node.formatting import natural_order
@@ -129,14 +130,14 @@ def stored_members(inspector: Inspector) -> Members:
     return _members_json(lines, {**_outage_json(risk, (), text), "has_quorum": None}, is_running=False)
 
 
-def live_members(node: "Node", inspector: Inspector) -> Members:
+def live_members(node: "Node", inspector: Inspector, waits: Iterable[Wait]) -> Members:
     """The members as of the node's last `Presence.refresh`."""
     presence, state = node.watch.presence, node.chain.tree
     topology, validators = presence.topology, current_validators(state)
     peers = set(node.peers.accounts().values())
     # Every member dials the validators, so one that neither they nor this node's peers report is unreachable.
     has_gaps = any(account in peers or account in validators for account in topology.unreported)
-    lines = _member_lines(inspector, presence.sightings)
+    lines = _member_lines(inspector, presence.sightings, waits)
     for account, line in lines.items():
         if account == node.key.account:
             line["connection"] = "self"
@@ -162,15 +163,22 @@ def _members_json(lines: Mapping[AccountId, MemberLine], outage: Outage, *, is_r
     }
 
 
-def _member_lines(inspector: Inspector, sightings: Mapping[str, Sighting]) -> dict[AccountId, MemberLine]:
+def _member_lines(
+    inspector: Inspector, sightings: Mapping[str, Sighting], waits: Iterable[Wait] = ()
+) -> dict[AccountId, MemberLine]:
     """A line for each account but the treasury, with its connection still unknown."""
     state, treasury = inspector.sources.state, treasury_account(inspector.sources.store.genesis.beacon)
     validators, votes, away = current_validators(state), decision_votes(state), validators_away(state)
     names = {account: name for name, account in inspector.names().items()}
     sites = {entry.account for task in open_tasks(state) for _, entry in PARTICIPANTS.scan(state, task.id)}
-    pending: defaultdict[str, list[Pending]] = defaultdict(list)
-    for awaited, step in (*_arrivals(state), *_unsigned_decisions(inspector), *_task_steps(inspector)):
-        pending[awaited].append(step)
+    pending: defaultdict[str, dict[tuple[str, str], Pending]] = defaultdict(dict)
+    for awaited, step in (
+        *_arrivals(state),
+        *_unsigned_decisions(inspector),
+        *_task_steps(inspector),
+        *_round_steps(waits),
+    ):
+        pending[awaited][step["kind"], step["reference"]] = step  # a later step is more specific
     lines: dict[AccountId, MemberLine] = {}
     for key, record in ACCOUNTS.scan(state):
         account = AccountId(key)
@@ -191,7 +199,7 @@ def _member_lines(inspector: Inspector, sightings: Mapping[str, Sighting]) -> di
             "via": [],
             "last_seen_ms": None if seen is None else seen.time_ms,
             "version": None if seen is None else seen.version or None,
-            "pending": pending[text],
+            "pending": list(pending[text].values()),
         }
     lines.pop(treasury, None)
     return lines
@@ -219,14 +227,21 @@ def _task_steps(inspector: Inspector) -> Iterator[tuple[str, Pending]]:
     roster = Roster.of(state, sources.store.genesis, sources.home)
     for task in open_tasks(state):
         name, reference = task.specification.name, task.id.hex()
-        if task.status is TaskStatus.PROPOSED:
-            for account in _texts(set(current_validators(state).accounts).difference(task.accepted)):
-                yield account, {"kind": "task", "reference": reference, "text": f"accept task {name} as a validator"}
         if task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION):
             for account in roster.attendance(task)["awaited"]:
                 yield account, {"kind": "task", "reference": reference, "text": f"join or decline task {name}"}
+        if task.status is TaskStatus.PROPOSED:
+            for account in _texts(set(current_validators(state).accounts).difference(task.accepted)):
+                yield account, {"kind": "task", "reference": reference, "text": f"accept task {name} as a validator"}
         for account in _texts(awaited_sites(state, task)):
-            yield account, {"kind": "round", "reference": reference, "text": f"round {task.round} of {name}"}
+            yield account, {"kind": "round", "reference": reference, "text": f"{name}: take part in the round"}
+
+
+def _round_steps(waits: Iterable[Wait]) -> Iterator[tuple[str, Pending]]:
+    for wait in waits:
+        steps = {one["account"]: f"upload ({progress_text(one)})" for one in wait["downloads"]}
+        for account, step in (steps or dict.fromkeys(wait["awaited"], STEPS[wait["phase"]])).items():
+            yield account, {"kind": "round", "reference": wait["task"], "text": f"{wait['task_name']}: {step}"}
 
 
 def without_decisions(answer: Members) -> Members:

@@ -425,6 +425,7 @@ class HomeReader(Reader):
             "peers": 0,
             "syncing": False,
             "activity": [],
+            "waits": [],
             "trainer": None,
             "mempool": 0,
             "network": None,

@@ -7,7 +7,7 @@ what, and why, is in `queries.rewards`.
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
-from typing import cast
+from typing import TYPE_CHECKING, cast
 
 from bflnode.consensus.chain.screen_records import COSINE_SCALE, NORM_SCALE, ScreenedUpdate
 from bflnode.consensus.chain.task import (
@@ -32,12 +32,16 @@ from bflnode.node.api import learning_types
 from bflnode.node.api.chain_types import RoundProgress, RunningRoundLine
 from bflnode.node.api.named_metrics import STAGES, TRAINING
 from bflnode.node.api.task_kinds import analysis_key
+from bflnode.node.api.wait_types import Download, Wait
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.task_profile import profile_of
 
 from .rewards import REASONS, round_status
 from .sum_tasks import SPOILT, strategy_text
 from .task_remarks import UNCHANGED, round_remarks
+
+if TYPE_CHECKING:
+    from bflnode.node.duties.waiting import RoundWait
 
 LOST = {
     Exclusion.NO_COMMIT: "did not commit a model in time",
@@ -87,7 +91,20 @@ def all_running_json(state: StateReader) -> list[RunningRoundLine]:
     return [{**_progress(current, task), "task_name": task.specification.name} for current, task in running]
 
 
-def _task_of(state: StateReader, current: LearningRound) -> Task:
+def wait_json(state: StateReader, wait: "RoundWait") -> Wait:
+    """The members and downloads that a running round awaits."""
+    return {
+        "task": wait.slot.task.hex(),
+        "task_name": _task_of(state, wait).specification.name,
+        "round": wait.slot.number,
+        "phase": wait.phase.name.lower(),
+        "awaited": [account_text(account) for account in wait.awaited],
+        "downloads": [cast(Download, asdict(one) | {"account": account_text(one.account)}) for one in wait.updates],
+        "uploaded_bytes": wait.uploaded_bytes,
+    }
+
+
+def _task_of(state: StateReader, current: "LearningRound | RoundWait") -> Task:
     task = TASKS.get(state, current.slot.task)
     assert task is not None, "a learning round has a task"
     return task

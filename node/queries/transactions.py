@@ -1,6 +1,6 @@
 """Transactions as JSON-ready values."""
 
-from bflnode.consensus.chain.transaction import Transaction, Transfer
+from bflnode.consensus.chain.transaction import Bond, Slot, Transaction, Transfer, Unbond
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import AccountId
@@ -35,6 +35,15 @@ def transaction_details(transaction: Transaction) -> chain_types.TransactionDeta
     }
 
 
+def _account_line(transaction: Transaction, height: int, time_ms: int) -> chain_types.AccountTransaction:
+    line: chain_types.AccountTransaction = {**transaction_line(transaction), "height": height, "time_ms": time_ms}
+    if isinstance(transaction.body, Transfer | Bond | Unbond):
+        line["amount"] = transaction.body.amount
+    if isinstance(slot := getattr(transaction.body, "slot", None), Slot):
+        line["task"], line["round"] = slot.task.hex(), slot.number
+    return line
+
+
 def account_transactions(store: ChainStore, account: AccountId, before: int | None) -> chain_types.AccountTransactions:
     """What an account sent, and the transfers to it. A page ends with a whole block."""
     last = store.tip().height if before is None else min(before - 1, store.tip().height)
@@ -46,5 +55,5 @@ def account_transactions(store: ChainStore, account: AccountId, before: int | No
         for transaction in reversed(block.transactions):
             is_recipient = isinstance(transaction.body, Transfer) and transaction.body.to == account
             if is_recipient or transaction.sender == account:
-                found.append({**transaction_line(transaction), "height": height, "time_ms": block.header.time_ms})
+                found.append(_account_line(transaction, height, block.header.time_ms))
     return {"transactions": found, "before": None}

@@ -21,10 +21,12 @@ from bflnode.node.api import analysis_types, chain_types, learning_types
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import Json
 from bflnode.node.api.member_types import Members
+from bflnode.node.api.wait_types import Wait
 from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import Names
 from bflnode.node.config.settings import shard_path
 from bflnode.node.data.datasets import DataSets
+from bflnode.node.duties.waiting import round_waits
 from bflnode.node.formatting import SHORT_ID
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.owner.overview import privacy_status
@@ -36,6 +38,7 @@ from bflnode.node.queries.models import note_file, without_site_models
 from bflnode.node.queries.peers import ban_peer, live_members, network_information, unban_peer, without_decisions
 from bflnode.node.queries.proofs import collect, finish
 from bflnode.node.queries.references import digest
+from bflnode.node.queries.rounds import wait_json
 from bflnode.node.queries.transactions import transaction_details, transaction_line
 from bflnode.node.queries.upgrade import live_edition
 from bflnode.node.runtime.disk_use import disk_use
@@ -151,7 +154,7 @@ class RpcMethods:
         answer = await self.call(method, params)
         if method == "health":
             return self._health(is_owner=False)
-        if method == "journal":
+        if method in ("journal", "learning_curve"):
             return await self._shareable(answer)
         if method == "members":
             return without_decisions(answer)
@@ -244,12 +247,17 @@ class RpcMethods:
             "uptime_ms": now_ms() - node.started_ms,
             "peers": len(node.peers.all()),
             "syncing": node.synchroniser.is_syncing,
+            "waits": self._waits(),
             "activity": list(node.participant.activity),
             "trainer": cast(chain_types.Trainer, asdict(node.trainer.status())),
             "mempool": len(node.mempool),
             "network": cast(chain_types.Traffic, node.network.statistics()),
             **(privacy or privacy_status(node.participant.gate, node.participant.context())),
         }
+
+    def _waits(self) -> list[Wait]:
+        state = self._node.chain.tree
+        return [wait_json(state, wait) for wait in round_waits(state, self._node.exchange)]
 
     async def metrics(self, *, is_owner: bool = True) -> bytes:
         """All figures for Prometheus."""
@@ -299,7 +307,7 @@ class RpcMethods:
     async def members(self) -> Members:
         """The members table, after asking some peers for their connections."""
         await self._node.watch.presence.refresh()
-        return await self._in_turn(lambda: live_members(self._node, self._inspector))
+        return await self._in_turn(lambda: live_members(self._node, self._inspector, self._waits()))
 
     async def ban(self, target: str, seconds: int | None = None, reason: str = "") -> chain_types.Ban:
         """Ban a peer or an IP address, and end its connections."""

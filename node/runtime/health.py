@@ -23,7 +23,7 @@ NEARLY_FULL_BYTES = 128 * 1024**2
 
 USE_NTP = "synchronise the clock with NTP (`timedatectl status`)"
 
-OWN_ADDRESSES = "give each validator an address that the others can dial (`bflnode start --address HOST`)"
+OWN_ADDRESSES = "give each validator an address that the others can dial (restart it with `--address HOST`)"
 
 
 class Cause(StrEnum):
@@ -211,7 +211,7 @@ def _no_peers(facts: Facts) -> Finding | None:
         return None
     remedy = "check p2p.persistent_peers or give `bflnode start` a --peer"
     if left := [voter for voter in facts.others if voter.has_left]:
-        remedy = f"{_names(left)} disconnected, and `bflnode doctor` tests the addresses"
+        remedy = f"{_names(left)} disconnected. If a member has moved, run the `start --peer` command that it was shown"
     return Finding(Cause.NO_PEERS, "this node", "no peer is connected", remedy)
 
 

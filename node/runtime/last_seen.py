@@ -17,11 +17,10 @@ MAX_TIME_MS = 2**47
 
 @dataclass(frozen=True, slots=True)
 class Sighting:
-    """A member as it was last seen. `node_id` is empty unless it has been this node's peer."""
+    """A member as it was last seen."""
 
     time_ms: Annotated[int, Field(ge=0, le=MAX_TIME_MS)]
     version: str = ""
-    node_id: str = ""
 
 
 _SIGHTINGS = TypeAdapter(dict[str, Sighting])

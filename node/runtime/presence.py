@@ -194,12 +194,12 @@ class Presence:
         for account, neighbours in self.topology.links.items():
             before = self.sightings.get(account_text(account), Sighting(0))
             if peer := peers.get(account):
-                sighting, relays = Sighting(time_ms, peer.version, str(peer.id)), set[AccountId]()
+                sighting, relays = Sighting(time_ms, peer.version), set[AccountId]()
             else:
                 seen_s = max(self._reports[one].at_s for one in (account, *neighbours) if one in self._reports)
                 seen_ms = max(before.time_ms, time_ms - round(1000 * (now_s - seen_s)))
                 version = self._reports[account].version if account in self._reports else before.version
-                sighting, relays = Sighting(seen_ms, version, before.node_id), neighbours & peers.keys()
+                sighting, relays = Sighting(seen_ms, version), neighbours & peers.keys()
             self.sightings[account_text(account)] = sighting
             self.relays[account] = tuple(sorted(relays))
 

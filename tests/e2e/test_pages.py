@@ -148,6 +148,16 @@ def test_the_first_page_says_that_all_is_well(visit: Callable[..., Any], keep: C
     keep(page, "network")
 
 
+def test_a_phones_first_screen_has_the_chain_the_members_the_gain_and_the_chart(visit: Callable[..., Any]) -> None:
+    page = visit("node2", width=390, height=664)
+    chart = page.locator("svg.plot").bounding_box()
+
+    figures = ", ".join(page.locator(".tiles b").all_inner_texts())
+    assert re.fullmatch(r"Idle, \d of \d, \+\d+\.\d points", figures)
+    assert chart["y"] + chart["height"] < 664
+    assert page.locator("#banner").inner_text() == ""
+
+
 def test_a_node_with_few_data_is_told_that_taking_part_is_worth_it(
     visit: Callable[..., Any], keep: Callable[[Any, str], None]
 ) -> None:
@@ -226,7 +236,7 @@ def test_a_name_is_text_whatever_is_in_it(visit: Callable[..., Any], network: Ne
     page = visit()
     page.goto("/validators")
 
-    assert page.get_by_role("link", name=hostile, exact=True).count() == 2
+    assert page.get_by_role("link", name=hostile, exact=True).count() == 1
     assert page.locator("img").count() == 0
 
 

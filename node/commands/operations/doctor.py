@@ -79,13 +79,14 @@ def _ask_running(
 
 
 def _render(answer: dict[str, Any], home: "Home", network: "chain_types.Network | None") -> None:
-    from bflnode.node.config.account_names import account_label, known_names, with_names
+    from bflnode.node.config.account_names import known_names, with_names
+    from bflnode.node.p2p.address_book import read_member_nodes
 
     names = known_names(home)
     peers = network["peers"] if network else []
-    members = {
-        one["node_id"]: account_label(one["account"], names) for one in peers if one["account"] in names.values()
-    }
+    accounts = {str(peer): node.account for peer, node in read_member_nodes(home.address_book_file).items()}
+    accounts |= {one["node_id"]: one["account"] for one in peers}
+    members = {peer: name for peer, account in accounts.items() if (name := with_names(account, names)) in names}
 
     def shown(text: str) -> str:
         """Commands in backticks keep their ids, because a name may need quoting."""

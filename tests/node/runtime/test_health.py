@@ -77,10 +77,10 @@ def test_a_single_one_that_is_away_is_spoken_of_as_one() -> None:
     assert "its operator has to start it" in finding.remedy
 
 
-def test_a_node_that_sees_no_validator_looks_at_its_own_network_first() -> None:
+def test_a_node_that_sees_no_validator_looks_at_its_own_network_last() -> None:
     finding = only(with_others(LATE, away(30), away(30), away(30)))
     assert finding.whose.startswith("this machine, or the operators of")
-    assert finding.remedy.startswith("check this machine's network first")
+    assert finding.remedy.endswith("if all is well there, check this machine's network")
 
 
 def test_validators_that_are_there_and_do_not_vote_are_told_from_those_that_are_away() -> None:

@@ -22,6 +22,7 @@ from bflnode.storage.errors import StorageError
 from bflnode.storage.home_lock import find_holder, running_pid
 
 from .checks import THIS_NODE, Check, CheckResult, Patient, failed, ok, warning
+from .congestion import congestion_checks
 from .data_faults import data_faults, recipe_access
 from .devices import device_checks
 from .packages import torch_checks
@@ -43,6 +44,7 @@ def machine_checks(patient: Patient) -> list[Check]:
         _files_check(patient),
         *(warning("environment", THIS_NODE, text, advice) for text, advice in unknown_variables()),
         *_proxy_checks(patient.configuration),
+        *congestion_checks(),
         *_notification_checks(patient),
         _disk_check(patient.home),
         private_data_check(patient.home, patient.configuration),

@@ -1,0 +1,56 @@
+"""Peer connections use BBR where the kernel permits it, and `doctor` names the setting where it does not."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from bflnode.node.diagnosis import congestion
+from bflnode.node.diagnosis.checks import CheckResult
+from tests.partitions import namespaces
+
+CONNECT = """
+import subprocess, trio
+from tests.node.networks import networks
+
+async def main():
+    async with networks(2) as [(first, _), (second, _)]:
+        await first.dial(second.addresses[0])
+        subprocess.run(["ss", "-Hti", "state", "established"], check=True)
+
+trio.run(main)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("route", "expected"), [("reno", "bbr"), ("lock reno", "reno")])
+def test_both_ends_use_bbr_unless_the_kernel_refuses(route: str, expected: str) -> None:
+    try:
+        namespaces.require_permission()
+    except namespaces.NotPermitted as error:
+        pytest.skip(str(error))
+    if "bbr" not in (congestion.KERNEL_SETTINGS / "tcp_available_congestion_control").read_text().split():
+        pytest.skip("this kernel has not loaded BBR")
+    script = f'ip link set lo up && ip route replace local 127.0.0.1 dev lo congctl {route} && exec "$0" -c "$1"'
+    command = namespaces.unshare_command(["env", "PYTHONPATH=.", "sh", "-c", script, sys.executable, CONNECT])
+    words = subprocess.check_output(command, text=True, cwd=Path(__file__).parents[4]).split()
+    assert [word for word in words if word in ("bbr", "reno")] == [expected, expected]
+
+
+@pytest.mark.parametrize(
+    ("default", "allowed", "verdict", "text"),
+    [
+        ("cubic", "reno cubic", CheckResult.WARNING, 'sysctl net.ipv4.tcp_allowed_congestion_control="reno cubic bbr"'),
+        ("cubic", "reno cubic bbr", CheckResult.OK, "TCP uses bbr"),
+        ("dctcp", "reno dctcp bbr", CheckResult.OK, "TCP uses dctcp"),
+    ],
+)
+def test_doctor_names_the_setting_that_permits_bbr(tmp_path, monkeypatch, default, allowed, verdict, text) -> None:
+    monkeypatch.setattr(congestion, "KERNEL_SETTINGS", tmp_path)
+    assert list(congestion.congestion_checks()) == []
+    (tmp_path / "tcp_congestion_control").write_text(f"{default}\n")
+    (tmp_path / "tcp_allowed_congestion_control").write_text(f"{allowed}\n")
+    [check] = congestion.congestion_checks()
+    assert check.verdict is verdict
+    assert text in check.text + check.advice

@@ -15,17 +15,19 @@ A round lasts from the moment at which the first site receives its model to that
 round, which warms up, and the last are not timed. The sides take turns, and each repeat gives one ratio of medians.
 
 With --mbit, each site and NVFlare's server is a network namespace with a link of that rate in each direction. Rounds
-are then long, and --rounds 2 saves time by timing the first one, with its warm-up.
+are then long, and --rounds 2 saves time by timing the first one, with its warm-up. With --delay-ms too, the links are
+those of `wide_area`. Both sides then have the same congestion control, unless it is `cubic`, which bflnode replaces.
 """
 
 import json
+import os
 import shutil
 import signal
 import statistics
 import tempfile
 from collections.abc import Sequence
 from contextlib import ExitStack
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from itertools import pairwise, product
 from pathlib import Path
@@ -36,7 +38,7 @@ import click
 from tests.partitions.namespaces import Machine, is_inside
 
 from .deployment.bflnode_side import prepare_testnet, run_bflnode, run_on_hosts
-from .deployment.links import limited_hosts
+from .deployment.links import CONGESTION, Links, distant_hosts, limited_hosts
 from .deployment.nvflare_side import run_nvflare
 from .deployment.timeline import read_lines
 
@@ -124,6 +126,9 @@ def show(results: list[Measured]) -> None:
 @click.option("--rounds", type=click.IntRange(2), default=5, show_default=True, help="Rounds, with untimed ones.")
 @click.option("--repeats", type=click.IntRange(1), default=5, show_default=True, help="Runs of each side.")
 @click.option("--mbit", type=click.IntRange(1), help="Limit each host's link to this many Mbit/s.")
+@click.option("--delay-ms", type=click.IntRange(1), help="Round-trip time of the links; needs --mbit.")
+@click.option("--loss-percent", type=click.FloatRange(0, 100), help="Packet loss; needs --delay-ms.")
+@click.option("--congestion", type=click.Choice(list(CONGESTION)), help="Needs --delay-ms; default: bbr.")
 @click.option("--keep", type=click.Path(path_type=Path), help="Keep testnets and logs below this new folder.")
 def main(
     *,
@@ -134,7 +139,11 @@ def main(
     repeats: int,
     mbit: int | None,
     keep: Path | None,
+    **distance: Any,
 ) -> None:
+    given = {key: value for key, value in distance.items() if value is not None}
+    if given and not (mbit and "delay_ms" in given):
+        raise click.UsageError("wide-area links need both --mbit and --delay-ms")
     if not is_inside():
         raise click.ClickException("NVFlare listens on all interfaces: run this in a new namespace, with `unshare -rn`")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -142,10 +151,15 @@ def main(
     for repeat, model in product(range(repeats), models):
         with ExitStack() as stack:
             root = keep or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bflnode-bench-")))
-            hosts = stack.enter_context(limited_hosts(SITES + 1, mbit)) if mbit else ()
+            hosts: Sequence[Machine] = ()
+            if mbit and given:
+                links = replace(Links(mbit, congestion="bbr"), **given)
+                hosts = stack.enter_context(distant_hosts(SITES + 1, links, repeat))
+            elif mbit:
+                hosts = stack.enter_context(limited_hosts(SITES + 1, mbit))
             folder = root.absolute() / f"{model}-{repeat}"
             for one in compare(model, list(sides), rounds, python.absolute(), folder, hosts):
-                click.echo(json.dumps(asdict(one)), err=True)
+                click.echo(json.dumps({**asdict(one), "load": round(os.getloadavg()[1], 1)}), err=True)
                 results.append(one)
     show(results)
 

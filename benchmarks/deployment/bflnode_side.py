@@ -14,6 +14,7 @@ import click
 import tomli_w
 
 from benchmarks.network import read_rounds
+from bflnode.node.config.home import write_seed
 from bflnode.node.tasks.task_file import nest
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import Testnet, TestnetOptions
@@ -67,13 +68,15 @@ def run_bflnode(testnet: Testnet, model_file: Path) -> list[float]:
 
 
 def run_on_hosts(testnet: Testnet, hosts: Sequence[Machine], is_done: Callable[[], bool]) -> None:
-    """Run each node on its own host until `is_done`."""
+    """Run each node on its own host until `is_done`, with a pre-shared key as in an invited network."""
     peers: list[str] = []
+    key_file = testnet.directory / "network.key"
+    write_seed(key_file, os.urandom(32))
     with ExitStack() as stack:
         running = []
         for home, host in zip(testnet.homes, hosts, strict=True):
             settings = tomllib.loads(home.configuration_file.read_text())
-            settings["p2p"] |= {"host": host.address, "persistent_peers": peers}
+            settings["p2p"] |= {"host": host.address, "persistent_peers": peers, "private_key_file": str(key_file)}
             home.configuration_file.write_text(tomli_w.dumps(settings))
             peers.append(peer_address(home, settings["p2p"]["port"], host.address))
             command = host.command(sys.executable, "-P", "-m", "bflnode.node.cli", "start", "--home", str(home.root))

@@ -235,6 +235,9 @@ class Rules:
     has_repeating_tasks: bool = False
     """A testnet's genesis task can start again whenever it ends. An upgrade does not add such a task."""
 
+    compresses_large_models: bool = False
+    """New tasks with a large model that bflnode trains default to 8-bit updates. Blocks are checked as before."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -319,6 +322,7 @@ _SEVENTH = replace(
     votes_on_arrival=True,
     keeps_admissions_valid=True,
     has_repeating_tasks=True,
+    compresses_large_models=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

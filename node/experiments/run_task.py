@@ -7,7 +7,7 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.train.settings import OPTION_KEYS, PLAIN, REGULARISED, SiteTraining, TrainingOptions, baseline_options
-from bflnode.node.tasks.assembly import with_default_steps
+from bflnode.node.tasks.assembly import with_default_compression, with_default_steps
 from bflnode.node.tasks.builder import adapts_clusters
 from bflnode.node.tasks.conflicts import check_settings
 from bflnode.node.tasks.task_file import DEFAULTS, MICRO, STANDARD_TASK, TaskSettings, Training
@@ -43,6 +43,8 @@ def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSet
     check_settings(settings)
     rules = rules_of(experiment.edition)
     settings = settings.with_adaptive_clusters(is_supported=rules.adapts_clusters)
+    settings = settings.with_automatic_compression(is_supported=rules.compresses_large_models)
+    settings = with_default_compression(settings, model.size_bytes)
     # Older ledgers omit that default from the terms, and stored runs must keep their heads.
     return with_default_steps(settings, rules) if rules.keeps_minimum_steps else settings
 

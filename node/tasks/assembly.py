@@ -34,6 +34,9 @@ from .sums import resolve_method, with_sum_terms
 from .task_file import DEFAULT_MIN_STEPS, STANDARD_TASK, TaskSettings, Training
 from .venues import Venue
 
+LARGE_MODEL_BYTES = 10**7
+"""Larger models default to compressed updates. A smaller one crosses a link of 100 Mbit/s in under a second."""
+
 
 def resolve_settings(
     settings: TaskSettings, venue: Venue, rules: Rules, spell: Spelling = toml_spelling
@@ -55,6 +58,7 @@ def resolve_settings(
     settings = resolve_method(settings, rules.has_sums, spell, has_class_means=rules.has_class_means)
     check_for_venue(settings, venue, spell)
     settings = settings.with_adaptive_clusters(is_supported=rules.adapts_clusters)
+    settings = settings.with_automatic_compression(is_supported=rules.compresses_large_models)
     return with_used_columns(with_default_steps(settings, rules))
 
 
@@ -70,6 +74,15 @@ def with_default_steps(settings: TaskSettings, rules: Rules) -> TaskSettings:
     if is_chosen or not (is_regularised and has_terms and trains_on_images_with_prior(settings)):
         return settings
     return settings.model_copy(update={"min_steps": DEFAULT_MIN_STEPS}).with_default("min_steps")
+
+
+def with_default_compression(settings: TaskSettings, model_bytes: int) -> TaskSettings:
+    """Give a large model 8-bit updates. A recipe's own loop stays exact, so that it gives its framework's results."""
+    is_trained_here = settings.trains_locally and not (settings.has_own_loop or settings.evaluate)
+    is_possible = settings.probe_mode == "public" and not settings.needs_all_updates
+    if not (settings.may_compress and is_trained_here and is_possible and model_bytes > LARGE_MODEL_BYTES):
+        return settings
+    return settings.model_copy(update={"compression": "int8"}).with_default("compression")
 
 
 def lost_steps_warning(resolved: TaskSettings, rules: Rules) -> str:
@@ -105,6 +118,7 @@ def task_inputs(
         sealed: the validation set, sealed with `key`.
         key: None without contribution evaluation.
     """
+    settings = with_default_compression(settings, model.size_bytes)
     schema, manifest = b"" if settings.columns is None else settings.columns.to_bytes(), manifest_bytes(model)
     plan = b"" if (planned := plan_of(settings)) is None else planned.to_bytes()
     contents = tuple(filter(None, (initial, probe, sealed, schema, plan, manifest)))
@@ -132,6 +146,7 @@ def assemble(settings: TaskSettings, inputs: TaskInputs, venue: Venue) -> tuple[
     Raises:
         OrderError: the method cannot run with this model, or the chain would reject the task.
     """
+    settings = with_default_compression(settings, inputs.model_bytes)
     if settings.needs_code_approval:  # its models may take minutes to transfer and aggregate, even on one machine
         venue = replace(venue, deadlines=STANDARD_TASK.deadlines, valuation_deadlines={})
     specification = build_specification(settings, inputs, venue.deadlines, venue.validators)

@@ -333,7 +333,8 @@ class TaskSettings(Section):
     depth: Annotated[int, Field(ge=1, le=MAX_DEPTH)] | None = None
     """The levels of splits in each boosted tree."""
     compression: Literal["none", "int8"] = "none"
-    """With int8, clients send 8-bit differences from their base model, a quarter of its size."""
+    """With int8, clients send 8-bit differences from their base model, a quarter of its size. That is the
+    default for unmasked models over 10 MB that bflnode trains."""
 
     select: Annotated[Text, Field(max_length=MAX_METRIC_NAME)] = ""
     """The test metric that sites report for each global model, and by which the best model is chosen."""
@@ -445,6 +446,7 @@ class TaskSettings(Section):
 
     _has_random_intercepts: bool = PrivateAttr(False)
     _may_adapt_clusters: bool = PrivateAttr(False)
+    _may_compress: bool = PrivateAttr(False)
 
     _module: ModuleSpec | None = PrivateAttr(None)
     _is_described: bool = PrivateAttr(False)
@@ -504,6 +506,17 @@ class TaskSettings(Section):
     def may_adapt_clusters(self) -> bool:
         """Whether neither the user nor the chain's edition fixes the number of clusters."""
         return self._may_adapt_clusters and self.clusters is None
+
+    def with_automatic_compression(self, *, is_supported: bool) -> Self:
+        """The same settings for a chain on which large models do, or do not, default to compressed updates."""
+        copy = self.model_copy()
+        copy._may_compress = is_supported
+        return copy
+
+    @property
+    def may_compress(self) -> bool:
+        """Whether neither the user nor the chain's edition fixes the compression."""
+        return self._may_compress and not self.is_given("compression")
 
     @property
     def min_cohort(self) -> int:

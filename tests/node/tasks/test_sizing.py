@@ -107,7 +107,7 @@ def test_faster_links_keep_the_deadline_that_the_chain_requires():
 
 def test_a_founding_task_takes_the_link_rates(tmp_path):
     text = NETWORK.replace("mlp/1x2x2/2", "resnet18/1x8x8/2")
-    agreed = agreement(tmp_path, f"links.client_mbit = 10\n{text}")
+    agreed = agreement(tmp_path, f'links.client_mbit = 10\ncompression = "none"\n{text}')
     members = [member(agreed.hash, name) for name in ("north", "south", "east")]
     task = found(agreed, members).genesis.tasks[0].specification
     assert task.deadlines.available_ms == 2 * task.clients_max * task.model_bytes // 1000

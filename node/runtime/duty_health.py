@@ -122,6 +122,8 @@ def account_findings(
     elif ACCOUNTS.get(state, account) is None:
         text = "this node's account is not open, so it cannot train or vote"
         remedy = "ask a member to run `bflnode decision draft --add-member`"
+        if not genesis.has_admission_key:
+            remedy = "ask a member for `bflnode invite NAME`, with --replace if you are a member and lost your home"
         is_refused = any(NOT_A_MEMBER in reason for reason in refusals)
         obstacle = admission_obstacle(genesis, state)
         if is_refused:

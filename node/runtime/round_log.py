@@ -1,11 +1,15 @@
-"""Logs one line per settled learning round: this node's metric, cluster and pay, and the aggregator."""
+"""Logs one line per settled learning round: this node's metric, cluster and pay, and the aggregator.
+
+A testnet's repeating task also gets lines with the local-only baseline, the clusters and the reputation score.
+"""
 
 import logging
 from collections.abc import Callable, Mapping
 
-from bflnode.consensus.chain.task import Exclusion, SettledRound
+from bflnode.consensus.chain.task import Exclusion, SettledRound, Task
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
+from bflnode.consensus.economy.reputation import POINT, advanced, earned, present_entry
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.store.tables import SETTLED, TASKS, settled_key
@@ -20,6 +24,9 @@ from .screening_health import MAX_LOGGED_ROUNDS
 
 ROUND_LOGGER = logging.getLogger(__name__)
 """A node in the foreground prints this logger's messages on standard output."""
+
+SUMMARY_ROUNDS = 5
+"""Rounds between two summaries of a repeating task. Clusters have formed by the first."""
 
 _REASONS = {
     Exclusion.NO_COMMIT: "no update in time",
@@ -55,6 +62,29 @@ class RoundLog:
                 if settled is not None and settled.settled_header_ms >= self._started_ms:
                     outcome = self._outcome(settled, has_clusters=profile_of(task).has_clusters)
                     ROUND_LOGGER.info("%s round %d: %s", printable(task.specification.name), number, printable(outcome))
+                    if task.repeats:
+                        self._log_progress(state, task, settled)
+
+    def _log_progress(self, state: StateReader, task: Task, settled: SettledRound) -> None:
+        if settled.slot.number % SUMMARY_ROUNDS == 0 and settled.aggregation is not None:
+            ROUND_LOGGER.info("  %sclusters %s", self._baseline_text(task), printable(self._clusters_text(settled)))
+        if settled.slot.number == task.specification.rounds:
+            entry = present_entry(state, task.requester, self._account)
+            points, advance = earned(entry) / POINT, advanced(entry) / POINT
+            text = "task %d has ended: reputation score %.2f (%g earned, %.2f advance for newcomers)"
+            ROUND_LOGGER.info(text, task.number, points + advance, points, advance)
+
+    def _baseline_text(self, task: Task) -> str:
+        """The latest accuracy of the baseline, which may be some rounds behind."""
+        accuracies = [one.control_accuracy for one in self._journal.entries(task=task.id)]
+        latest = next((one for one in reversed(accuracies) if one is not None), None)
+        return "" if latest is None else f"local-only accuracy {format_metric('accuracy', latest)}; "
+
+    def _clusters_text(self, settled: SettledRound) -> str:
+        clusters: dict[int, list[str]] = {}
+        for client in (settled.clients[position] for position in settled.included):
+            clusters.setdefault(client.cluster, []).append(account_label(account_text(client.account), self._names()))
+        return " and ".join(f"[{' '.join(sorted(names))}]" for _, names in sorted(clusters.items()))
 
     def _outcome(self, settled: SettledRound, *, has_clusters: bool) -> str:
         if settled.aggregation is None:

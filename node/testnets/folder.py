@@ -18,7 +18,8 @@ from typing import Any
 
 from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
 from bflnode.fl.support.text_file import read_text
-from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.default_home import DEFAULT_TESTNET, LAST_TESTNET
+from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.memory import memory_limits
 from bflnode.node.config.settings import PeerToPeer
 from bflnode.node.tasks.builder import default_minimum
@@ -225,8 +226,24 @@ class Testnet:
         return tuple(Home(self.directory / name) for name in self.nodes)
 
 
-def load_testnet(directory: Path) -> Testnet:
-    """Read what is in a testnet's folder.
+def remember_testnet(testnet: Testnet) -> None:
+    """Record the default testnet's folder. It only serves advice, so a read-only home directory is no error."""
+    with suppress(OSError, HomeError):
+        link = expanded(LAST_TESTNET)
+        if link.is_symlink():
+            link.unlink()
+        link.symlink_to(testnet.directory)
+
+
+def _last_testnet() -> Path | None:
+    with suppress(OSError, HomeError):
+        folder = expanded(LAST_TESTNET).readlink()
+        return folder if (folder / "testnet.json").is_file() else None
+    return None
+
+
+def load_testnet(directory: Path, command: str = "") -> Testnet:
+    """Read a testnet's folder. An error advises `command` if the default testnet is in another folder.
 
     Raises:
         HomeError: it is none.
@@ -237,6 +254,12 @@ def load_testnet(directory: Path) -> Testnet:
         options = TestnetOptions(**{"edition": FIRST_EDITION, **content["options"]})
         return Testnet(directory.absolute(), options, tuple(content["nodes"]))
     except OSError as error:
+        is_default_absent = directory == Path(DEFAULT_TESTNET) and isinstance(error, FileNotFoundError)
+        if command and is_default_absent and (last := _last_testnet()):
+            raise HomeError(
+                "this folder has no testnet: for the one that you started last, run "
+                f"`bflnode {command} {shlex.quote(str(last))}`"
+            ) from error
         raise HomeError(
             f"{directory} is not a testnet ({path}: {error.strerror}): "
             f"make one with `bflnode testnet init -o {shlex.quote(str(directory))}`, or start the default testnet "

@@ -1,4 +1,4 @@
-"""Guests: nodes that join a testnet from a home outside its folder. The testnet neither starts nor stops them.
+"""Guests: nodes that join a testnet with `start --join`. The testnet neither starts nor stops them.
 
 DIR/guests/NAME holds the path of each guest's home, so that it learns the names of later nodes.
 """
@@ -15,7 +15,8 @@ from pathlib import Path
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.node.config.account_names import Names, namesakes
-from bflnode.node.config.home import HomeError, read_genesis, read_seed
+from bflnode.node.config.home import Home, HomeError, read_genesis, read_seed
+from bflnode.node.config.settings import load_configuration
 from bflnode.node.data.datasets import FOLDER, TABLE
 from bflnode.node.founding.first_member import check_member_name
 from bflnode.node.founding.home_setup import HomeSetup
@@ -27,6 +28,7 @@ from bflnode.storage.errors import disk_errors
 from .folder import Testnet, load_testnet
 from .homes import peer_addresses, share_names, spare_shard
 from .models import approve_recipe
+from .planted_groups import GUEST_SAMPLES, founders_in, group_of
 
 
 def setup_from_testnet(testnet: Testnet) -> HomeSetup:
@@ -75,8 +77,22 @@ def add_guest(testnet: Testnet, wanted: NewHome, progress: Progress = silent) ->
         share_names(testnet)
         if spare is not None:
             spare.unlink()
+            if testnet.options.has_planted_groups:
+                shard = testnet.options.nodes + int(spare.stem.removeprefix("shard"))
+                _group_file(done.home).write_text(group_of(shard), "ascii")
             approve_recipe(done.home, testnet.options, len(setup.names), len(setup.names) + 1)
         return done
+
+
+def planted_guest_text(testnet: Testnet, home: Home) -> str:
+    """The data and group of a new guest that has taken a spare shard."""
+    name, group = load_configuration(home).name, _group_file(home).read_text("ascii")
+    peers = " and ".join(founders_in(group, testnet.options.nodes))
+    return f"{name} joins the group of {peers}, with {GUEST_SAMPLES} {group} digits of its own."
+
+
+def _group_file(home: Home) -> Path:
+    return home.shard.with_name("planted-group")
 
 
 def _with_own_data(testnet: Testnet, wanted: NewHome, progress: Progress) -> Initialised:

@@ -6,6 +6,7 @@
     DIR/node0 … node{N-1}       homes (see `home`)
     DIR/spare/shard0.npz …      data for nodes that come later
     DIR/guests/                 the paths of homes that joined from outside (see `guests`)
+    DIR/default-guest           the home of a guest that joined without --home
     DIR/test.npz                the global test set
     DIR/blobs/                  files of the task, to give to newcomers: samples only where its rules need some
     DIR/run/                    socket and log of the launcher (see `processes`)
@@ -257,6 +258,8 @@ def share_names(testnet: Testnet) -> None:
     """Give each node and guest the names of all."""
     homes = testnet.guests | dict(zip(testnet.nodes, testnet.homes, strict=True))
     names = {name: account_text(home.load_account()) for name, home in homes.items()}
+    if testnet.options.repeats:
+        names["treasury"] = account_text(testnet.homes[0].load_genesis().tasks[0].requester)
     for home in homes.values():
         add_names(home, names)
 

@@ -1,11 +1,12 @@
 """The data of the default testnet: two planted groups of sites, which differ by a feature shift.
 
-Shards alternate between upright and rotated digits. Labels are IID, and no two shards share a sample.
+Shards alternate between upright and rotated digits. Classes are balanced, and no two shards share a sample.
 """
 
 from dataclasses import replace
 
 import numpy as np
+from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import LabelledData, Shard
 
@@ -23,10 +24,15 @@ def group_of(shard: int) -> str:
     return GROUPS[shard % len(GROUPS)]
 
 
+def founders_in(group: str, nodes: int) -> list[str]:
+    """The names of a group's founding nodes."""
+    return [f"node{index}" for index in range(nodes) if group_of(index) == group]
+
+
 def plant_groups(whole: Shard, nodes: int, spares: int, seed: int) -> tuple[tuple[Shard, ...], LabelledData]:
     """The shards, and a global test set with both groups. All other samples are divided equally as test data."""
     pooled = _joined(whole.train, whole.test)
-    order = np.random.default_rng(seed).permutation(len(pooled))
+    order = _balanced_order(pooled, seed)
     *trains, rest = np.split(order, np.cumsum([NODE_SAMPLES] * nodes + [GUEST_SAMPLES] * spares))
     *tests, shared = np.array_split(rest, len(trains) + 1)
     shards = tuple(
@@ -34,6 +40,14 @@ def plant_groups(whole: Shard, nodes: int, spares: int, seed: int) -> tuple[tupl
         for index, (train, test) in enumerate(zip(trains, tests, strict=True))
     )
     return shards, _joined(pooled.take(shared[::2]), _in_group(pooled.take(shared[1::2]), 1))
+
+
+def _balanced_order(data: LabelledData, seed: int) -> NDArray[np.intp]:
+    """A random order in which the classes take turns. A site that lacks a class would never predict it."""
+    generator, turns = np.random.default_rng(seed), np.empty(len(data), dtype=np.int64)
+    for label, count in enumerate(data.histogram()):
+        turns[data.labels == label] = generator.permutation(count)
+    return np.lexsort((data.labels, turns))
 
 
 def _in_group(data: LabelledData, shard: int) -> LabelledData:

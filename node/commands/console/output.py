@@ -155,9 +155,9 @@ def paragraph(text: str) -> None:
     click.echo(_wrapped("", printable(text)))
 
 
-def _wrapped(label: str, text: str) -> str:
+def _wrapped(label: str, text: str, stream: TextIO | None = None) -> str:
     """A text after a label, with a hanging indent. A long id or path loses indent instead of being split."""
-    width = terminal_width(sys.stdout)
+    width = terminal_width(stream or sys.stdout)
     if width is None:
         return label + text
     lines = [label]
@@ -170,5 +170,10 @@ def _wrapped(label: str, text: str) -> str:
 
 
 def notify(line: str) -> None:
-    """Print an operation's progress on standard error."""
-    click.echo(line, err=True)
+    """Print an operation's progress on standard error, wrapped in a terminal."""
+    click.echo(wrap_lines(line, sys.stderr), err=True)
+
+
+def wrap_lines(text: str, stream: TextIO) -> str:
+    """The text with long lines broken between words, if the stream is a terminal."""
+    return "\n".join(_wrapped("", line, stream) for line in text.split("\n"))

@@ -8,7 +8,7 @@ import click
 
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import CommandError, Function, examples, local_options, reading
-from bflnode.node.commands.console.output import emit, facts, printable
+from bflnode.node.commands.console.output import emit, facts, notify, printable
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.stewardship.descriptions import policy_facts as policy_facts
 
@@ -170,7 +170,7 @@ def chosen_fields(given: dict[str, Any]) -> set[str]:
 def print_warnings(warnings: list[str]) -> None:
     """Write each warning to standard error."""
     for text in warnings:
-        click.echo(printable(with_home(f"warning: {text}")), err=True)
+        notify(printable(with_home(f"warning: {text}")))
 
 
 def _account(home: "Home", text: str, option: str) -> str:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.commands.console.guest_link import release_link
 from bflnode.node.commands.console.options import CommandError, Function, OwnPath
 from bflnode.node.commands.console.output import emit, facts, notify, printable, reading_bar
 from bflnode.node.commands.datasets.data_policy import print_warnings
@@ -68,7 +69,7 @@ def found_as_first_member(given: Mapping[str, Any], as_json: bool) -> None:
         raise click.UsageError("give --name with your organisation's name, such as --name north.")
     if as_json and given["start"]:
         raise click.UsageError("--start prints no JSON: leave it out, and run `bflnode start --background` next.")
-    home = Home(expanded(given["home"] or DEFAULT_HOME))
+    home = Home(release_link(expanded(given["home"] or DEFAULT_HOME)))
     if not home.genesis_file.exists():
         emit(_found(home, request), as_json, lambda answer: _show(home, answer))
     elif given["start"] and _was_founded_by(home, request.name):

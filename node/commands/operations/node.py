@@ -45,7 +45,7 @@ from bflnode.node.commands.console.output import emit, facts, paragraph, printab
 from bflnode.node.formatting import duration, moment, percent, short
 
 from .new_home import JoinRequest, flag, warn_of_safeguards
-from .start_join import data_options, join_network, join_options
+from .start_join import RoundFormatter, announce_guest, data_options, home_for_joining, join_network, join_options
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types
@@ -158,6 +158,8 @@ def start(
         if not home.genesis_file.exists() and not home.network_file.exists():
             click.echo(FIRST_STEPS)
         home.require()
+    else:
+        home = home_for_joining(home, join)
     running = find_running(home, to_ask=False) if home.genesis_file.exists() else None
     if running is not None:
         another = "" if join is None else "; to join with another node, add --home NEW-FOLDER"
@@ -185,7 +187,8 @@ def start(
     if join is not None or sys.stdout.isatty():
         flags = _show_rounds(home) | flags
     try:
-        run_until_stopped(home, flags, _announce)
+        is_guest = join is not None and any(task.repeats for task in home.load_genesis().tasks)
+        run_until_stopped(home, flags, announce_guest if is_guest else _announce)
     except TransportError as error:
         raise CommandError(str(error)) from error
     if join is not None:
@@ -251,7 +254,9 @@ def _show_rounds(home: "Home") -> dict[str, Any]:
     from bflnode.node.config.settings import load_configuration
     from bflnode.node.runtime.round_log import ROUND_LOGGER
 
-    ROUND_LOGGER.addHandler(logging.StreamHandler(sys.stdout))
+    handler = logging.StreamHandler(sys.stdout)
+    handler.setFormatter(RoundFormatter())
+    ROUND_LOGGER.addHandler(handler)
     ROUND_LOGGER.setLevel(logging.INFO)
     ROUND_LOGGER.propagate = False
     return {} if "log_level" in load_configuration(home).model_fields_set else {"log_level": "warning"}

@@ -1,25 +1,30 @@
 """`start --join`: makes the home of a node that joins a local testnet, or a consortium by invitation."""
 
+import logging
 import os
 import shlex
+import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+from click.core import ParameterSource
 
 from bflnode.node.commands.console.advice import with_home
+from bflnode.node.commands.console.guest_link import default_home, link_guest, linked_guest, release_link
 from bflnode.node.commands.console.options import CommandError, Function, asking
-from bflnode.node.commands.console.output import notify, reading_bar
+from bflnode.node.commands.console.output import notify, paragraph, reading_bar, wrap_lines
 from bflnode.node.commands.datasets.data_source import source_options
 from bflnode.node.commands.datasets.data_tables import offer_options
-from bflnode.node.config.default_home import DEFAULT_TESTNET
+from bflnode.node.config.default_home import DEFAULT_GUEST, DEFAULT_TESTNET
 
 from .invitation import join_by_invitation
 from .new_home import JoinRequest, describe_home, host_only, note_existing_home, show_home, show_home_terms
 
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home
+    from bflnode.node.daemon import Started
 
 MAX_REPLAYED_BLOCKS = 300
 """A guest executes this many blocks in seconds. It joins a longer live chain by state sync."""
@@ -40,12 +45,13 @@ _OPTIONS = (
     click.option(
         "--address",
         callback=host_only,
-        help="With --join: IP address or host name at which peers reach this node; omit it for outbound only.",
+        help="IP address or host name at which peers dial this node, or none for outbound connections only. A "
+        "validator should have one. It is stored, with --host and --port: give it again when it changes.",
     ),
     click.option(
         "--host",
         callback=host_only,
-        help="With --join: address to listen on (default 127.0.0.1, or all interfaces with --address).",
+        help="With --join or --address: interface to listen on (default 127.0.0.1, or all with --address).",
     ),
     click.option("--yes", is_flag=True, help="With --join: accept the network's terms without a prompt."),
 )
@@ -66,12 +72,47 @@ def data_options(function: Function) -> Function:
     return classes(source_options(offer_options(function)))
 
 
+class RoundFormatter(logging.Formatter):
+    """Wraps the round lines of a node in a terminal."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        """The message alone."""
+        return wrap_lines(record.getMessage(), sys.stdout)
+
+
+def announce_guest(started: "Started") -> None:
+    """The default testnet's guest needs no ids or addresses; `bflnode status` has them."""
+    paragraph(f"node {started.name} is up (process {os.getpid()}), RPC {started.rpc}")
+
+
+def home_for_joining(home: "Home", target: str) -> "Home":
+    """Without `--home`, a guest lives in its testnet's folder, and a consortium's member takes the default home."""
+    from bflnode.node.config.home import Home
+
+    if not _may_link_default_home():
+        return home
+    folder = _testnet_folder(target)
+    return Home(release_link(default_home()) if folder is None else folder.resolve() / DEFAULT_GUEST)
+
+
+def _may_link_default_home() -> bool:
+    """Whether the command names no home, and the default home is absent or a link to a guest."""
+    context = click.get_current_context(silent=True)
+    if context is None or context.get_parameter_source("home") is not ParameterSource.DEFAULT:
+        return False
+    return linked_guest(default_home()) is not None or not os.path.lexists(default_home())
+
+
+def _testnet_folder(target: str) -> Path | None:
+    """None for an invitation. Unlike pathlib, os.path tolerates one that is too long for a file name."""
+    folder = os.path.expanduser(target)  # noqa: PTH111
+    return Path(folder) if os.path.isdir(folder) or Path(folder).name == DEFAULT_TESTNET else None  # noqa: PTH112
+
+
 def join_network(home: "Home", request: JoinRequest) -> None:
     """Make the home, or check that an existing one belongs to the network. The caller then starts the node."""
-    # Unlike pathlib, os.path tolerates an invitation that is too long for a file name.
-    folder = os.path.expanduser(request.target)  # noqa: PTH111
-    if os.path.isdir(folder) or Path(folder).name == DEFAULT_TESTNET:  # noqa: PTH112
-        _join_testnet(home, request, Path(folder))
+    if (folder := _testnet_folder(request.target)) is not None:
+        _join_testnet(home, request, folder)
     else:
         join_by_invitation(home, request)
 
@@ -79,11 +120,11 @@ def join_network(home: "Home", request: JoinRequest) -> None:
 def _join_testnet(home: "Home", request: JoinRequest, folder: Path) -> None:
     from bflnode.node.config.home import read_genesis
     from bflnode.node.testnets.folder import free_ports, load_testnet
-    from bflnode.node.testnets.guests import add_guest
+    from bflnode.node.testnets.guests import add_guest, planted_guest_text
     from bflnode.node.testnets.processes import status_of
     from bflnode.storage.home_lock import running_pid
 
-    testnet = load_testnet(folder)
+    testnet = load_testnet(folder, "start --join")
     running = (status_of(one) for one in testnet.homes if running_pid(one.root) is not None)
     name, status = next(((node.name, node.status) for node in running if node.status), ("", None))
     if status is None:
@@ -98,19 +139,24 @@ def _join_testnet(home: "Home", request: JoinRequest, folder: Path) -> None:
         )
         with reading_bar() as progress:
             done = add_guest(testnet, wanted, progress)
-        show_home_terms(home)
-        show_home(done)
+        if testnet.options.has_planted_groups and request.data is None and not done.warnings:
+            paragraph(planted_guest_text(testnet, home))
+        else:
+            show_home_terms(home)
+            show_home(done)
     elif home.load_genesis().chain_id == read_genesis(testnet.genesis_file).chain_id:
         note_existing_home(home, request)
     else:
         raise CommandError(
             f"{home.root} belongs to another network, or to an earlier testnet: add --home NEW-FOLDER to this command"
         )
+    if _may_link_default_home():
+        link_guest(home.root)
     if testnet.options.is_live and status["height"] > MAX_REPLAYED_BLOCKS and not home.chain.exists():
         _start_from_snapshot(home, testnet.home(name))
-    if status["round"] is None and status["settled_rounds"]:
+    if status["round"] is None and status["settled_rounds"] and not testnet.options.repeats:
         notify(with_home("No learning round is running: see `bflnode task list`, and `bflnode task publish --help`."))
-    notify(with_home("In another terminal, try `bflnode rounds`, `bflnode reward explain` and `bflnode queue`."))
+    notify(with_home("In another terminal, try `bflnode page`, `bflnode rounds` and `bflnode queue`."))
 
 
 def _start_from_snapshot(home: "Home", peer: "Home") -> None:
@@ -121,4 +167,4 @@ def _start_from_snapshot(home: "Home", peer: "Home") -> None:
             return
         snapshot = client.create_snapshot()
     change_settings(home, {"sync": {"state_sync": f"{snapshot['height']}:{snapshot['block']}"}})
-    notify(f"The node starts from a snapshot of block {snapshot['height']}; the testnet's nodes have all blocks.")
+    notify(f"The node starts from a snapshot of block {snapshot['height']}.")

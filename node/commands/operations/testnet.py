@@ -12,7 +12,7 @@ import click
 
 from bflnode.node.commands.console.option_groups import GroupedCommand, OptionGroups
 from bflnode.node.commands.console.options import VERIFICATION_FAILED, CommandError, OwnPath, examples, json_option
-from bflnode.node.commands.console.output import emit, facts, reading_bar, table
+from bflnode.node.commands.console.output import emit, facts, paragraph, reading_bar, table
 from bflnode.node.config.default_home import DEFAULT_TESTNET
 
 if TYPE_CHECKING:
@@ -79,7 +79,8 @@ def _complaining(task_file: Path | None = None) -> Iterator[None]:
 def _load(directory: Path) -> "Testnet":
     from bflnode.node.testnets.folder import load_testnet
 
-    return load_testnet(directory)
+    context = click.get_current_context()
+    return load_testnet(directory, "" if context.params.get("name") else f"testnet {context.command.name}")
 
 
 _directory = click.argument("directory", metavar="[DIR]", type=OwnPath(), default=DEFAULT_TESTNET)
@@ -145,17 +146,26 @@ def init(output: Path, compose: bool, **values: Any) -> None:
 def up(directory: Path, name: str | None) -> None:
     """Start all nodes, or node NAME, in the background.
 
-    DIR is ./testnet by default. If that is absent, this creates it: four nodes that keep training on handwritten
-    digits, with a round every few seconds. `bflnode testnet init` creates other testnets.
+    DIR is ./testnet by default. If that is absent, this creates it: four nodes in two planted groups, which run
+    successive tasks on handwritten digits until you stop them. `bflnode testnet init` creates other testnets.
 
     Returns once the nodes respond to RPC requests.
     """
     from bflnode.node.testnets import processes
+    from bflnode.node.testnets.folder import remember_testnet
 
+    is_default = directory == Path(DEFAULT_TESTNET)
+    is_new = is_default and name is None and not (directory / "testnet.json").exists()
     with _complaining():
-        if directory == Path(DEFAULT_TESTNET) and name is None and not (directory / "testnet.json").exists():
+        if is_new:
             _make_live(directory)
-        found = processes.up(_load(directory), _names(name))
+        loaded = _load(directory)
+        if is_default:
+            remember_testnet(loaded)
+        found = processes.up(loaded, _names(name))
+    if is_new:
+        click.echo(f"next: bflnode start --join {directory}, or in a browser {found[0].rpc}/")
+        return
     table(("node", "pid", "rpc", "height"), ((node.name, node.pid, node.rpc, _height(node)) for node in found))
     quoted = shlex.quote(str(directory))
     click.echo(f"next: bflnode testnet status {quoted}, or in a browser {found[0].rpc}/")
@@ -166,13 +176,28 @@ def up(directory: Path, name: str | None) -> None:
             ("  stop it", f"bflnode testnet down {quoted}"),
         ]
     )
+    _show_end(loaded, found[0])
+
+
+def _show_end(loaded: "Testnet", node: "NodeStatus") -> None:
+    """Say that a testnet's tasks have ended, or when a live testnet's only task will."""
+    from bflnode.node.queries.reader import open_reader
+
+    with open_reader(loaded.home(node.name)) as reader:
+        tasks = reader.tasks()
+    anew = "To start anew, stop the testnet, delete its folder and create it again."
+    if tasks and all(task["status"] in ("done", "cancelled") for task in tasks):
+        paragraph(f"All tasks have ended; `bflnode task publish` adds one. {anew}")
+    elif loaded.options.is_live and not loaded.options.repeats:
+        paragraph(f"Its task ends after {loaded.options.rounds:,} rounds. {anew}")
 
 
 def _make_live(directory: Path) -> None:
     from bflnode.node.config.home import HomeError
-    from bflnode.node.testnets.demo import live_options
+    from bflnode.node.testnets.demo import LIVE_DISK_MB_PER_HOUR, live_options
     from bflnode.node.testnets.folder import require_unused
     from bflnode.node.testnets.homes import make_testnet
+    from bflnode.node.testnets.planted_groups import GROUPS, founders_in
 
     try:
         require_unused(directory.absolute())
@@ -180,7 +205,11 @@ def _make_live(directory: Path) -> None:
         cause = str(error).rpartition(": ")[0]  # its advice is for `testnet init -o`
         raise CommandError(f"{cause}: run this command in another folder") from error
     made = make_testnet(directory, live_options())
-    click.echo(f"made {directory}: {len(made.nodes)} nodes that keep training on the task {made.options.dataset}")
+    nodes, options = len(made.nodes), made.options
+    groups = (f"{' and '.join(founders_in(group, nodes))} have {group} digits" for group in GROUPS)
+    paragraph(f"made {directory}: {nodes} nodes that restart the task {options.dataset} every {options.rounds} rounds")
+    facts(zip(("planted groups:", ""), groups, strict=True))
+    paragraph(f"It runs until `bflnode testnet down`, and grows by about {LIVE_DISK_MB_PER_HOUR} MB per hour.")
 
 
 def _height(node: "NodeStatus") -> object:
@@ -208,7 +237,7 @@ def down(directory: Path, name: str | None) -> None:
         click.echo(f"{name or 'every node'} was stopped already")
     for guest, home in loaded.guests.items() if name is None else ():
         if running_pid(home.root) is not None:
-            click.echo(f"{guest} still runs: stop it with `bflnode stop --home {shlex.quote(str(home.root))}`")
+            paragraph(f"{guest} still runs: stop it with `bflnode stop --home {shlex.quote(str(home.root))}`")
 
 
 @testnet.command(epilog=examples("bflnode testnet status net", "bflnode testnet status net --json"))

@@ -218,8 +218,9 @@ def _chosen_dataset(gate: Gate, context: Context, task: TaskView, choices: Choic
         if name not in gate.store.names():
             raise PolicyError(f"there is no dataset {name!r}: `bflnode data list` shows them")
         return name
-    if task.takes_part:
-        raise PolicyError("this node is registered for the task: give the registered dataset with --data NAME")
+    if task.takes_part and len(gate.store.names()) > 1:
+        known = ", ".join(gate.store.names())
+        raise PolicyError(f"this node is registered for the task: give its dataset with --data NAME, one of {known}")
     try:
         names = usable_datasets(gate, context, task, choices.consent, named=choices.named)
     except PolicyError:

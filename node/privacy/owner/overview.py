@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from math import floor
 
+from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING
 from bflnode.consensus.chain.terms import NO_BLOB, manifest_id, selection_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.economy.payment import net_round_pay
@@ -98,7 +99,9 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
         needs_consent = profile.needs_code_approval or profile.needs_exact_consent or bool(selection_of(task.terms))
         has_prerequisite = has_manifest or needs_consent or not profile.has_model
         may_wait = needs_decision or (has_prerequisite and decision is not Event.REJECTED)
-        if task.refusal or not (may_wait and task.is_open and task.participant is None):
+        if decision is not Event.REJECTED and _awaits_resumption(gate, task):
+            needs_decision = True
+        elif task.refusal or not (may_wait and task.is_open and task.participant is None):
             continue
         with suppress(UnknownArchitecture):
             found = candidates(gate, context, task)
@@ -109,6 +112,14 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
             elif not found and (needs_decision or needs_consent or has_manifest or not profile.has_model):
                 pending.append(offer(gate, context, task, "", missing_dataset_text(gate.store.home, task)))
     return pending
+
+
+def _awaits_resumption(gate: Gate, task: TaskView) -> bool:
+    """Whether a lost home took part in a task, did not leave it by choice, and this home has not approved it."""
+    if task.participant is None or not task.is_open:
+        return False
+    may_return = task.participant.misses >= MISSES_BEFORE_LEAVING and not task.refusal
+    return (task.takes_part or may_return) and needs_new_approval(gate.store, task)
 
 
 def _has_filters(gate: Gate, task: TaskView) -> bool:

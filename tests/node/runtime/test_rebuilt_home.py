@@ -92,6 +92,11 @@ async def test_a_rebuilt_home_does_not_run_a_task_that_the_lost_one_rejected(fou
             later = await publish(north, "later")
             await until(south, lambda: takes_part(south, later))
             await eventually(lambda: "may have been rejected" in south.participant.reason_against(rejected))
+            assert {one["name"] for one in (await command(south, "status"))["pending_tasks"]} == {
+                "rejected",
+                "approved",
+            }
+            await command(south, "task", "approve", "approved", "--yes")
             assert [one["name"] for one in (await command(south, "status"))["pending_tasks"]] == ["rejected"]
             assert (takes_part(south, rejected), is_on_hold(home)) == (False, False)
 

@@ -30,7 +30,7 @@ from bflnode.consensus.store.state_proof import MAX_PROOF_BYTES, StateProof, pro
 from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, AgreementStatus, RoundStatus, Step, Tally
 from bflnode.fl.tensors.compression import DecodedModel, compress, update_format
 from bflnode.fl.tensors.weights import InvalidWeights, Tensor, parse, read_table, serialize, table_of
-from bflnode.node.invitations.invitation import JoinMessage, JoinStep, JoinTerms, Role
+from bflnode.node.invitations.invitation import DialBackRequest, JoinMessage, JoinStep, JoinTerms, Role
 from bflnode.node.p2p.about import chain_fault, genesis_digests, version_fault
 from bflnode.node.p2p.messages import (
     MAX_ABOUT_BYTES,
@@ -322,6 +322,11 @@ def wire_targets() -> dict[str, Target]:
         "manifest-request": of_record(ManifestRequest, (ManifestRequest(manifests()[0].id),), 256),
         "account-list": of_record(AccountList, (AccountList((bytes(32),)),), MAX_ACCOUNT_LIST_BYTES),
         "locate-request": of_record(LocateRequest, (LocateRequest(bytes(32), (bytes(32),)),), MAX_ACCOUNT_LIST_BYTES),
+        "dial-back": of_record(
+            DialBackRequest,
+            (DialBackRequest(JoinMessage(JoinStep.APPLY, bytes(32), bytes(32), bytes(64), 0), "192.0.2.7", 26656),),
+            512,
+        ),
         "join-request": of_record(JoinMessage, (JoinMessage(JoinStep.APPLY, bytes(32), bytes(32), bytes(64), 0),), 256),
         "join-terms": of_record(JoinTerms, (JoinTerms(ROLE, bytes(32), True, ((bytes(32), ROLE),)),)),
         "decision-offer": of_record(DecisionOffer, (DecisionOffer(Decide(2, 9, ROLE.actions(b"a" * 32)), 1, True),)),

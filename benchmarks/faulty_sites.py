@@ -6,6 +6,7 @@
 
 FOLDER has mnist.npz and usps.npz, with `x` (samples, 1, height, width; from 0 to 1) and `y`. Each run is a default task
 on a ledger: ten rounds, 200 images of 8x8 pixels per site (`cnn`: 16x16), alpha 0.5. Runs in OUTPUT are reused.
+`--datasets stroke` reads FOLDER/stroke/ist.csv (see `tabular_data`), and skips the cases that need images.
 
 result    Accuracy on 1,200 ordinary images, in percent.
 change    Against the case's reference with the same seed: mean and standard deviation, in points.
@@ -24,7 +25,7 @@ from statistics import fmean, stdev
 from typing import Any
 
 from benchmarks.default_method import FLIPPED, ROUNDS, SCALED, Result, Schedule, finished_run
-from benchmarks.odd_sites import TWO_CLASSES, Sites
+from benchmarks.odd_sites import STROKE, TWO_CLASSES, Sites
 from benchmarks.result_tables import table
 from bflnode.consensus.chain.edition import LATEST_EDITION
 
@@ -137,12 +138,16 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("output", type=Path)
     parser.add_argument("--data", type=Path, required=True, metavar="FOLDER")
-    parser.add_argument("--datasets", nargs="+", default=["mnist", "usps"], choices=["mnist", "usps", TWO_CLASSES])
+    parser.add_argument(
+        "--datasets", nargs="+", default=["mnist", "usps"], choices=["mnist", "usps", TWO_CLASSES, STROKE]
+    )
     parser.add_argument("--cases", nargs="+", default=list(CASES), choices=CASES, metavar="CASE")
     parser.add_argument("--sites", nargs="+", type=int, default=[4, 10])
     parser.add_argument("--seeds", nargs="+", type=int, default=[1, 2, 3])
     parser.add_argument("--edition", type=int, default=LATEST_EDITION)
     options = parser.parse_args(arguments)
+    if STROKE in options.datasets:
+        options.cases = [name for name in options.cases if CASES[name].model == "mlp" and name != "rotated"]
     logging.getLogger("bflnode.node.experiments.label_check").setLevel(logging.ERROR)
     header = ("case", "sites", "result", "change", "pay", "odd left out", "others left out", "warned", "barred")
     print(table(header, [case_row(options, name, count) for name, count in product(options.cases, options.sites)]))

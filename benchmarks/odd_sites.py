@@ -7,11 +7,15 @@ from pathlib import Path
 import numpy as np
 import torch
 
+from benchmarks import tabular_data
 from bflnode.fl.data.samples import LabelledData, Shard, as_float
 from bflnode.fl.simulation.population import Population, PopulationOptions, load_data, population_of_sites
 
 TWO_CLASSES = "two-classes"
 """T-shirts and pullovers of Fashion-MNIST."""
+
+STROKE = "stroke"
+"""The outcome at six months in the International Stroke Trial: a table, whose rows stand in for images."""
 
 OTHER_SCANNER = {"mnist": "usps", "usps": "mnist"}
 SITE_IMAGES, TINY_SITE_IMAGES, SITE_TEST_IMAGES, TEST_IMAGES = 200, 12, 50, 1_200
@@ -19,6 +23,10 @@ SITE_IMAGES, TINY_SITE_IMAGES, SITE_TEST_IMAGES, TEST_IMAGES = 200, 12, 50, 1_20
 
 @cache
 def images(folder: Path, name: str, side: int) -> LabelledData:
+    if name == STROKE:
+        _, countries = tabular_data.load(folder, tabular_data.SOURCES["stroke-countries"])
+        inputs = np.concatenate([country.inputs for country in countries])
+        return LabelledData(inputs, np.concatenate([country.labels for country in countries]), countries[0].class_names)
     if name == TWO_CLASSES:
         fashion = load_data("fashion-mnist", None).train
         chosen = np.flatnonzero(np.isin(fashion.labels, (0, 2)))
@@ -90,7 +98,7 @@ class Sites:
             case "rotated":
                 return replace(data, inputs=np.rot90(data.inputs, axes=(2, 3)).copy())
             case "scanner" if self.dataset not in OTHER_SCANNER:
-                return replace(data, inputs=0.2 + 0.6 * np.sqrt(data.inputs))
+                return replace(data, inputs=0.2 + 0.6 * np.sign(data.inputs) * np.sqrt(np.abs(data.inputs)))
             case "shuffled":
                 return replace(data, labels=generator.permutation(data.labels))
             case "order":

@@ -49,15 +49,17 @@ class SiteContext(Record):
     expected_sum: AgreementSum = 0
     """The sum of the median agreements of the rounds in `agreement_sum`."""
     has_trivial_labels: bool = False
-    """The client trains with a label prior on a single class, so its update is close to zero."""
+    """The task uses label priors and the client has a single class, so its update is unlike the others."""
     label_report: Annotated[int, Between(0, 255)] = 0
     """The site's result of the label check. It comes from the REVEAL, so it is 0 in the state."""
     sketch: Sketch = b""
     """The reference sketch: of the last accepted update, or without `accepted_rounds` of the last tested one."""
     accepted_rounds: Unsigned = 0
-    """The number of tested updates that were accepted; see `rounds.opposition`."""
+    """The number of tested updates that were accepted since any confirmed opposition; see `rounds.opposition`."""
     is_opposed: bool = False
     """The last tested update was opposed."""
+    is_confirmed: bool = False
+    """That episode of opposition is confirmed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +109,8 @@ class ScreenedUpdate(Record):
     """The update points against the others, or against its site's earlier updates. It then also `disagrees`."""
     variance_exponent: VarianceExponent = 0
     sketch: Sketch = b""
+    is_confirmed: bool = False
+    """The update is opposed, in an episode that is confirmed; see `rounds.opposition`."""
 
     @property
     def has_outlying_statistics(self) -> bool:

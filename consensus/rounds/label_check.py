@@ -20,7 +20,7 @@ CONFUSED = 0x10
 """The bit of a report that says that two classes are ranked backwards. The lower bits are the grade plus 1."""
 
 MIN_REPORTS = 3
-"""The fewest reports with a majority against a mistaken site."""
+"""The fewest reports whose median grade a mistaken site cannot set."""
 
 LEARNED_GRADE = 3
 """Below this median grade, the model has learned too little to judge anybody's labels."""
@@ -67,7 +67,9 @@ def label_report(revealed: Revealed | None) -> int:
 def failing(reports: Sequence[int]) -> list[bool]:
     """Whether each of a round's sites fails the check. A site without a report passes."""
     grades = [grade_of(report) for report in reports if report != NO_REPORT]
-    if len(grades) < MIN_REPORTS or (typical := median_low(grades)) < LEARNED_GRADE:
+    if len(grades) < MIN_REPORTS:
+        return _failing_among_few(reports)
+    if (typical := median_low(grades)) < LEARNED_GRADE:
         return [False] * len(reports)
     expected = typical if typical >= CLEAR_GRADE else 0
     failures = [
@@ -75,6 +77,12 @@ def failing(reports: Sequence[int]) -> list[bool]:
         for report in reports
     ]
     return [False] * len(reports) if _is_subpopulation(sum(failures), len(grades)) else failures
+
+
+def _failing_among_few(reports: Sequence[int]) -> list[bool]:
+    """A confused site fails if another clearly passes: the silent sites in both joint models are the majority."""
+    has_clear_pass = any(not report & CONFUSED and grade_of(report) >= CLEAR_GRADE for report in reports)
+    return [has_clear_pass and bool(report & CONFUSED) for report in reports]
 
 
 def _is_subpopulation(failures: int, reports: int) -> bool:

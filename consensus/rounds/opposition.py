@@ -1,17 +1,22 @@
-"""Finds opposed updates, such as sign flips, from the sketches of a round's updates. Start at `opposed`.
+"""Finds opposed updates, such as sign flips, from the sketches of a round's updates. Start at `mark_opposed`.
 
 Once a task converges, honest updates cancel, so an unusual site points against the others for good. A negative cosine
 is therefore evidence only while a site is new, or together with a reversal of the site's own direction.
+For the same reason, a flipped update looks ordinary after convergence. A further update that is long and strongly
+opposed therefore *confirms* an episode, which then lasts until the site turns or clearly agrees with the others.
 All arithmetic is on integers, and cosines are in units of 1e-4.
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 from math import isqrt
 from statistics import median_high, median_low
 
 import numpy as np
 
 from bflnode.consensus.chain.screen_records import COSINE_SCALE, ScreenedUpdate, SiteContext
+
+from .label_check import CONFUSED
 
 MIN_COMPARED = 3
 """Two other updates are the fewest that can agree with each other."""
@@ -29,10 +34,13 @@ REVERSED, STEADY = -2_500, 2_500
 """Cosines of an update and its site's reference sketch."""
 
 ALIGNED = 2_500
-"""An update with this median cosine to the others is never opposed."""
+"""An update with this median cosine to the others is not opposed, unless its episode is confirmed."""
+
+CLEARLY_ALIGNED = 4_500
+"""The others' median agreement that can confirm an episode, and the median cosine that ends a confirmed one."""
 
 REALIGNED = 1_000
-"""This one ends an episode of a site that was accepted before: momentum can overshoot, and reverse an honest site."""
+"""The cosine that ends an episode of a site that was accepted before: momentum can reverse an honest site."""
 
 LEARNING = 500
 """The mean cosine of all pairs below which a task counts as converged."""
@@ -54,35 +62,58 @@ def is_learning(sketches: Sequence[bytes]) -> bool:
     return sum(pairs) >= LEARNING * len(pairs)
 
 
-def opposed(sites: Sequence[SiteContext], tested: Sequence[ScreenedUpdate], updates: int) -> list[bool]:
-    """Whether each tested update is opposed. `updates` also counts the round's updates that are not tested."""
-    sketches, agreements = [one.sketch for one in tested], [one.agreement for one in tested]
-    turns = [_turn(site, sketch) for site, sketch in zip(sites, sketches, strict=True)]
-    continuing = [_continues(site, turn) for site, turn in zip(sites, turns, strict=True)]
-    if len(sites) < MIN_COMPARED:
-        return continuing
-    beginning = [False] * len(sites)
-    for index, (site, turn, row) in enumerate(zip(sites, turns, cosines(sketches), strict=True)):
+def mark_opposed(sites: Sequence[SiteContext], tested: Sequence[ScreenedUpdate], updates: int) -> list[ScreenedUpdate]:
+    """The tested updates with their verdicts. `updates` also counts the round's updates that are not tested."""
+    turns = [_turn(site, update.sketch) for site, update in zip(sites, tested, strict=True)]
+    continuing = {index for index, site in enumerate(sites) if _continues(site, turns[index])}
+    confirmed = {index for index in continuing if sites[index].is_confirmed}
+    beginning = set()
+    rows = cosines([update.sketch for update in tested]) if len(sites) >= MIN_COMPARED else []
+    for index, row in enumerate(rows):
+        site, update = sites[index], tested[index]
         others = [other for other in range(len(sites)) if other != index]
         alignment = median_high(row[other] for other in others)
-        is_aligned = alignment >= (REALIGNED if site.is_opposed and site.accepted_rounds else ALIGNED)
-        if is_aligned or _is_ordinary(tested[index], [tested[other] for other in others]):
-            continuing[index] = False
+        peers = [tested[other] for other in others]
+        if index in confirmed:
+            is_cleared = alignment >= CLEARLY_ALIGNED and update.norm <= update.limit
+        else:
+            is_cleared = _is_aligned(site, update, alignment, peers)
+        if is_cleared:
+            continuing.discard(index)
             continue
-        others_agree = median_low(agreements[other] for other in others) >= AGREEING
-        is_against = agreements[index] <= OPPOSED_TO_ALL or alignment <= OPPOSED_TO_MOST
-        others_are_steady = median_low(turns[other] for other in others) >= STEADY
-        has_reversed = site.accepted_rounds > 0 and turn <= REVERSED and others_are_steady
-        beginning[index] = has_reversed or (site.accepted_rounds < NEW_ROUNDS and others_agree and is_against)
-    if 3 * sum(beginning) >= updates:  # so many are a group with other data, which clustering serves
-        return continuing
-    return [begins or continues for begins, continues in zip(beginning, continuing, strict=True)]
+        usual_agreement = median_low(peer.agreement for peer in peers)
+        is_against = update.agreement <= OPPOSED_TO_ALL or alignment <= OPPOSED_TO_MOST
+        starts_against = is_against and site.accepted_rounds < NEW_ROUNDS and usual_agreement >= AGREEING
+        has_reversed = turns[index] <= REVERSED and median_low(turns[other] for other in others) >= STEADY
+        if starts_against or (has_reversed and site.accepted_rounds):
+            beginning.add(index)
+        if alignment <= OPPOSED_TO_MOST and usual_agreement >= CLEARLY_ALIGNED and _is_long(update, peers):
+            confirmed.add(index)
+    if 3 * len(beginning) >= updates:  # so many are a group with other data, which clustering serves
+        beginning.clear()
+    # Corrected labels need not turn an update, so their episode is left to the label check.
+    confirmed = {index for index in confirmed & continuing if not sites[index].label_report & CONFUSED}
+    marked = list(tested)
+    for index in beginning | continuing:
+        marked[index] = replace(tested[index], is_opposed=True, disagrees=True, is_confirmed=index in confirmed)
+    return marked
+
+
+def _is_aligned(site: SiteContext, update: ScreenedUpdate, alignment: int, others: Sequence[ScreenedUpdate]) -> bool:
+    """Agreement alone is not enough, because a flipped update can resemble those of single-class sites."""
+    threshold = REALIGNED if site.is_opposed and site.accepted_rounds else ALIGNED
+    return alignment >= threshold or (alignment > OPPOSED_TO_MOST and _is_ordinary(update, others))
 
 
 def _is_ordinary(update: ScreenedUpdate, others: Sequence[ScreenedUpdate]) -> bool:
     """Whether an update has a usual norm and agreement. Under label skew, honest updates are close to orthogonal."""
     agrees = update.agreement > 0 and 3 * update.agreement >= median_low(other.agreement for other in others)
-    return agrees and update.norm <= 2 * median_high(other.norm for other in others)
+    return agrees and not _is_long(update, others)
+
+
+def _is_long(update: ScreenedUpdate, others: Sequence[ScreenedUpdate]) -> bool:
+    """A flipped update is long, because it also reverses the momentum."""
+    return update.norm > 2 * median_high(other.norm for other in others)
 
 
 def _turn(site: SiteContext, sketch: bytes) -> int:

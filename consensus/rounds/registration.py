@@ -104,7 +104,9 @@ def register(work: Workspace, sender: AccountId, body: TaskRegister) -> None:
         accepted_rounds=0 if known is None else known.accepted_rounds,
     )
     if known is not None and is_same:  # other data may give updates another direction
-        participant = replace(participant, sketch=known.sketch, is_opposed=known.is_opposed)
+        participant = replace(
+            participant, sketch=known.sketch, is_opposed=known.is_opposed, is_confirmed=known.is_confirmed
+        )
     PARTICIPANTS.put(work.view, key, participant)
     work.put_task(replace(task, clients=task.clients + 1))
 

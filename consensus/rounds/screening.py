@@ -8,7 +8,6 @@ the round is settled, so a false measurement that the committee refuses harms no
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from fractions import Fraction
-from itertools import compress
 from statistics import median_high, median_low
 
 from bflnode.consensus.chain.screen_records import (
@@ -29,7 +28,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import Workspace
 
 from .label_check import failing, label_report
-from .opposition import AGREEING, is_learning, opposed
+from .opposition import AGREEING, is_learning, mark_opposed
 from .sums import previous_round
 
 MIN_SITES = 3
@@ -130,8 +129,8 @@ def _tested(context: ScreenContext, updates: Iterable[ScreenedUpdate]) -> dict[i
 def _test_opposition(context: ScreenContext, updates: list[ScreenedUpdate]) -> list[ScreenedUpdate]:
     tested = _tested(context, updates)
     sites = [site for site in context.sites if site.position in tested]
-    found = set(compress(tested, opposed(sites, list(tested.values()), len(updates))))
-    return [replace(one, is_opposed=True, disagrees=True) if one.position in found else one for one in updates]
+    marked = {update.position: update for update in mark_opposed(sites, list(tested.values()), len(updates))}
+    return [marked.get(update.position, update) for update in updates]
 
 
 def _test_agreement(context: ScreenContext, updates: list[ScreenedUpdate]) -> list[ScreenedUpdate]:
@@ -172,6 +171,7 @@ def opening_context(reader: StateReader, task: Task, participants: Sequence[Part
             sketch=participant.sketch,
             accepted_rounds=participant.accepted_rounds,
             is_opposed=participant.is_opposed,
+            is_confirmed=participant.is_confirmed,
         )
         for position, participant in enumerate(participants)
     )
@@ -261,12 +261,15 @@ def penalised_positions(found: LearningRound | SettledRound) -> frozenset[int]:
 
 def _with_direction(participant: Participant, update: ScreenedUpdate) -> Participant:
     """The participant with the history that `opposition` needs, after a tested update."""
-    rounds = participant.accepted_rounds
+    rounds = 0 if update.is_confirmed else participant.accepted_rounds
+    marked = replace(
+        participant, accepted_rounds=rounds, is_opposed=update.is_opposed, is_confirmed=update.is_confirmed
+    )
     if update.is_opposed:
-        return replace(participant, sketch=participant.sketch if rounds else update.sketch, is_opposed=True)
+        return marked if rounds else replace(marked, sketch=update.sketch)
     if update.is_accepted:
-        return replace(participant, sketch=update.sketch, accepted_rounds=rounds + 1, is_opposed=False)
-    return replace(participant, sketch=b"", is_opposed=False)  # so correcting the mistake is no reversal
+        return replace(marked, sketch=update.sketch, accepted_rounds=rounds + 1)
+    return replace(marked, sketch=b"")  # so correcting the mistake is no reversal
 
 
 def record_history(work: Workspace, current: LearningRound, task: Task) -> Task:

@@ -20,6 +20,9 @@ MIN_SAMPLES, MIN_PER_CLASS = 50, 5
 MIN_PRECISION = 200
 """The inverse variance that the mean AUC needs unless classes are confused: a standard error of 0.07."""
 
+CLEAR_Z = 3
+"""A less precise mean AUC counts from this z-score. With two classes, many sites have few samples of one."""
+
 BACKWARDS_AUC, BACKWARDS_Z = 0.25, -4
 """A pair is ranked backwards below both. By chance, one pair in 30,000 has such a z-score."""
 
@@ -68,9 +71,13 @@ def rank_classes(logits: NDArray[np.float64], labels: NDArray[np.int64]) -> Labe
         precisions.append(precision)
         if auc < BACKWARDS_AUC and z_score < BACKWARDS_Z:
             backwards.append((z_score, (first, second)))
-    if sum(precisions) < MIN_PRECISION and not backwards:
+    if not aucs:
         return LabelCheck()
-    return LabelCheck(float(np.average(aucs, weights=precisions)), tuple(pair for _, pair in sorted(backwards)))
+    mean = float(np.average(aucs, weights=precisions))
+    is_clear = (mean - 0.5) * sum(precisions) ** 0.5 >= CLEAR_Z
+    if sum(precisions) < MIN_PRECISION and not (backwards or is_clear):
+        return LabelCheck()
+    return LabelCheck(mean, tuple(pair for _, pair in sorted(backwards)))
 
 
 def confusion_text(confused: Sequence[tuple[int, int]], names: Sequence[str]) -> str:

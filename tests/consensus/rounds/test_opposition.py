@@ -12,6 +12,7 @@ from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.chain.terms import NO_BLOB, terms_in_force, unsupported_term
 from bflnode.consensus.chain.transaction import screened_body
 from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.rounds.label_check import encode_report
 from bflnode.consensus.rounds.screening import context_for, judge
 from bflnode.fl.aggregate.screen import measure_fully
 from bflnode.node.runtime.screening_health import ScreeningLog
@@ -32,6 +33,13 @@ CONVERGED = np.array([[-1, 1, 0, 0, 0], [1, -1, 2, -1, -1], [1, -1, -1, 2, -1], 
 """Three sites agree with each other, and pull against the first."""
 
 FLIPPED = LEARNING * [[-1], [1], [1], [1]]
+
+LONG_FLIP = np.vstack([[-4, -2, 0, 0, 0], LEARNING[1:] * [2, 1, 1, 1, 1] / 1.5])
+OVERSHOOT = LONG_FLIP * [[1], [-1], [-1], [-1]]
+"""The other sites take back a step that was too long, and so agree with the flip."""
+
+FADED_FLIP = np.vstack([[-0.3, -1, 0, 0, 0], -LEARNING[1:]])
+"""This update would be ordinary, were it not for the earlier ones."""
 
 
 def measured(updates):
@@ -56,6 +64,11 @@ HISTORIES = {
     "a flip from the start, corrected": ([FLIPPED] * 3 + [LEARNING], "OOO."),
     "a late flip, corrected": ([LEARNING] * 2 + [FLIPPED] * 2 + [LEARNING], "..OO."),
     "a flip while no sites agree": ([np.eye(4)] * 2 + [np.diag([-1, 1, 1, 1])] * 2, "..OO"),
+    "a confirmed flip, corrected": ([FLIPPED, LONG_FLIP, OVERSHOOT, FADED_FLIP, LEARNING], "OOOO."),
+    "a confirmed late flip": ([LEARNING] * 2 + [LONG_FLIP] * 2 + [OVERSHOOT, FADED_FLIP], "..OOOO"),
+    "a confirmed episode ends with clear agreement": ([FLIPPED, LONG_FLIP, -LEARNING * [2, 1, 1, 1, 1]], "OO."),
+    "one round confirms nothing": ([LONG_FLIP, FADED_FLIP], "O."),
+    "a usual norm confirms nothing": ([FLIPPED, FLIPPED, FADED_FLIP], "OO."),
     "convergence": ([LEARNING] * 2 + [CONVERGED] * 4, "......"),
     "a skewed site overshoots": ([np.eye(4)] * 2 + [np.hstack([np.diag([-1, 1, 1, 1]), np.full((4, 1), 0.2)])], "..."),
     "all overshoot": ([np.eye(4)] * 2 + [-np.eye(4)], "..."),
@@ -88,6 +101,21 @@ def test_first_round_verdicts_of_both_editions(updates, is_trivial, old, new):
     for edition, expected in ((6, old), (7, new)):
         context = ScreenContext(sites, screens_mistakes=terms_in_force(TERMS, rules_of(edition)).screens_mistakes)
         assert letters(judge(context, *measured(updates))) == expected
+
+
+def test_resembling_a_single_class_site_does_not_excuse_a_flip():
+    sites = tuple(SiteContext(at, 9, NO_BLOB, has_trivial_labels=at == 1) for at in range(4))
+    updates = np.array([[-1, 1], [0, 1], [1, 0], [1, 0]])
+    assert letters(judge(ScreenContext(sites, screens_mistakes=True), *measured(updates))) == "O..."
+
+
+def test_confused_classes_confirm_no_episode():
+    found, others = measured(LONG_FLIP), [SiteContext(at, 9, NO_BLOB) for at in (1, 2, 3)]
+    for is_confused in (False, True):
+        report = encode_report(0.5, is_confused=is_confused)
+        site = SiteContext(0, 9, NO_BLOB, label_report=report, sketch=found.sketches[0], is_opposed=True)
+        verdict, *_ = judge(ScreenContext((site, *others), screens_mistakes=True), *found)
+        assert (verdict.is_opposed, verdict.is_confirmed) == (True, not is_confused)
 
 
 def test_registering_again_keeps_the_direction_of_the_same_data():

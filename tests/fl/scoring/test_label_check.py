@@ -22,9 +22,10 @@ def test_the_auc_of_two_classes_is_scikit_learns_also_with_ties():
     assert rank_classes(logits, labels).auc == pytest.approx(roc_auc_score(labels, logits[:, 3] - logits[:, 2]))
 
 
-def test_a_rare_second_class_gives_no_result_unless_it_is_swapped():
+def test_a_rare_second_class_gives_no_result_unless_it_is_swapped_or_clearly_right():
     assert rank_classes(LOGITS[80:], 5 - LABELS[80:]).confused == ((2, 3),)
-    assert rank_classes(LOGITS[85:], LABELS[85:]) == LabelCheck()
+    assert rank_classes(LOGITS[85:], LABELS[85:]).auc > 0.9
+    assert rank_classes(LOGITS[:55], LABELS[85:]) == LabelCheck()
 
 
 @pytest.mark.parametrize(

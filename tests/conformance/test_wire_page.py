@@ -54,6 +54,7 @@ def test_the_page_names_exactly_the_protocols_that_there_are() -> None:
         messages.FOLLOW,
         messages.DECISIONS,
         messages.JOIN,
+        messages.HOLDINGS,
         messages.PRESENCE,
         messages.DIAL_BACK,
         messages.FINALS,

@@ -26,7 +26,7 @@ SPARE_VALUATION_MS = 86_400_000
 """Cap on the evaluation deadline when it is sized for clients that may not join: an offline centre uses all of it."""
 
 MARGIN = 2
-"""A deadline is this multiple of the estimated time. Validators vote after 60 % of AVAILABLE at the latest."""
+"""A deadline is this multiple of the estimated time. Validators up to 0.5.0 vote after 60 % of AVAILABLE."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +109,7 @@ class Footprint:
     """A validator's traffic and disk use for one task.
 
     Attributes:
-        download_bytes: per round, at a validator that is no client. A client uploads one update to each validator.
+        download_bytes: per round, at a validator that is no client. A client uploads up to one copy per validator.
         disk_bytes: the most that the task's models take in the blob store at any time.
         kept_rounds: the rounds whose models are stored then, including the running one.
     """

@@ -238,6 +238,12 @@ class Rules:
     compresses_large_models: bool = False
     """New tasks with a large model that bflnode trains default to 8-bit updates. Blocks are checked as before."""
 
+    waits_for_downloads: bool = False
+    """COMMIT gives a missing site the time to download the model at 4 Mbit/s. Else a slow link can leave it out."""
+
+    keeps_unchanged_rounds: bool = False
+    """Registering again keeps the count of a client's unchanged models. Else those rounds then count as work."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -323,6 +329,8 @@ _SEVENTH = replace(
     keeps_admissions_valid=True,
     has_repeating_tasks=True,
     compresses_large_models=True,
+    waits_for_downloads=True,
+    keeps_unchanged_rounds=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

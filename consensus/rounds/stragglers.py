@@ -14,6 +14,12 @@ from bflnode.consensus.store.workspace import EventKind, Workspace
 
 from .copies import find_copies
 
+SLOW_LINK_BYTES_PER_MS = 400
+"""Payload of a link of 4 Mbit/s."""
+
+MAX_DOWNLOAD_MS = 120_000
+"""The most that a dead client's download adds to a round. Tasks with larger models state their links."""
+
 
 def step_ms(work: Workspace, current: LearningRound) -> int:
     """How far this block moves the round's clock."""
@@ -88,7 +94,7 @@ def shorten(work: Workspace, current: LearningRound) -> None:
         return
     end_ms = current.clock_ms + _grace_ms(work, current)
     if work.rules.waits_by_heads:
-        end_ms = max(end_ms, _awaited_until_ms(work, current))
+        end_ms = max(end_ms, _awaited_until_ms(work, current), current.clock_ms + _download_ms(work, current))
         if end_ms >= current.deadline_ms:
             return
     work.put_round(replace(current, is_in_grace=True, deadline_ms=min(current.deadline_ms, end_ms)))
@@ -102,6 +108,15 @@ def _grace_ms(work: Workspace, current: LearningRound) -> int:
     elapsed_ms = current.clock_ms - current.opened_ms
     grace_ms = max(deadlines.grace_floor_ms, elapsed_ms * deadlines.grace_permille // 1000)
     return max(grace_ms, _leeway_ms(work)) if work.rules.waits_by_heads else grace_ms
+
+
+def _download_ms(work: Workspace, current: LearningRound) -> int:
+    """The time for a slow download of the round's model. A client's last pace may not include any download."""
+    if not work.rules.waits_for_downloads or current.phase is not Phase.COMMIT:
+        return 0
+    if not any(client.is_candidate and client.committed is None and client.patience_ms for client in current.clients):
+        return 0
+    return min(MAX_DOWNLOAD_MS, work.task(current.slot.task).specification.model_bytes // SLOW_LINK_BYTES_PER_MS)
 
 
 def _awaited_until_ms(work: Workspace, current: LearningRound) -> int:

@@ -57,6 +57,20 @@ def test_a_claim_of_any_number_of_samples_ends_no_phase(liars: tuple[int, ...]) 
     assert [excluded(harness, number) for number in (1, 2)] == [[], []]
 
 
+@pytest.mark.parametrize(
+    ("edition", "megabytes", "seconds", "left_out"), [(6, 45, 100, [3]), (7, 45, 100, []), (7, 500, 140, [3])]
+)
+def test_a_client_gets_time_to_download_the_model_on_a_slow_link(
+    edition: int, megabytes: int, seconds: int, left_out: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.consensus.harness.MODEL_BYTES", megabytes * 10**6)
+    harness = Harness(replace(network(4, model_bytes=megabytes * 10**6).setup, edition=edition))
+    harness.register_all()
+    learn(harness, [4] * 4, rounds=1)
+    learn(harness, [4, 4, 4, seconds], rounds=1)
+    assert excluded(harness, 2) == left_out
+
+
 def test_first_edition_ends_the_phase_of_all_by_one_claim() -> None:
     harness = network(4)
     assert harness.genesis.edition > 1

@@ -93,7 +93,7 @@ def chart(journal: Sequence[JournalEntry], metric: str = "accuracy") -> Chart | 
         drawn = (_GLOBAL, ("post_accuracy", "fine-tuned model", "network"), LINES[1])
     values = [value for entry in measured for field, _, _ in drawn if (value := value_of(entry, field)) is not None]
     is_percentage = metric == "accuracy" and 0 <= min(values) <= max(values) <= 1
-    axis = _percentage_axis(min(values)) if is_percentage else value_axis(min(values), max(values))
+    axis = _percentage_axis(min(values), max(values)) if is_percentage else value_axis(min(values), max(values))
     lowest, highest = min(axis), max(axis)
     left = max(LEFT, 8 + _CHARACTER_WIDTH * max(map(len, axis.values())))
 
@@ -124,10 +124,12 @@ def chart(journal: Sequence[JournalEntry], metric: str = "accuracy") -> Chart | 
     return Chart(lines, ticks, first, last, left=left, title=title)
 
 
-def _percentage_axis(lowest: float) -> dict[float, str]:
-    """Ticks up to 100 %, with their labels."""
+def _percentage_axis(lowest: float, highest: float) -> dict[float, str]:
+    """Ticks at whole tenths that enclose a range, with their labels."""
     step = 1 if lowest >= HALF else 2
-    return {tenth / 10: f"{tenth / 10:.0%}" for tenth in range(min(int(lowest * 10) // step * step, 9), 11, step)}
+    first = min(int(lowest * 10) // step * step, 9)
+    last = min((int(highest * 10) // step + 1) * step, 10)
+    return {tenth / 10: f"{tenth / 10:.0%}" for tenth in range(first, last + 1, step)}
 
 
 def value_axis(lowest: float, highest: float) -> dict[float, str]:

@@ -252,11 +252,14 @@ class Pages:
         others = [task for task in tasks if task["id"] != current["id"] and task["has_model"] and task["round"] > 1]
         candidates: list[TaskLine] = [current, *sorted(others, key=lambda task: -task["number"])[:FEATURED_CANDIDATES]]
         chosen = next((task for task in candidates if task["round"] > 1 or task["status"] == "done"), current)
-        for task in candidates:
-            if sum(bool(stage_metrics(entry, "post")) for entry in await self._journal(task, SHOWN_ROUNDS)) > 1:
-                chosen = task
-                break
+        chosen = await self._first_with_chart(candidates) or chosen
         return current if chosen is current else await self._maybe(lambda node: node.task(chosen["id"])) or current
+
+    async def _first_with_chart(self, tasks: Sequence[TaskLine]) -> TaskLine | None:
+        for task in tasks:
+            if sum(bool(stage_metrics(entry, "post")) for entry in await self._journal(task, SHOWN_ROUNDS)) > 1:
+                return task
+        return None
 
     async def _overview(self, found: Task, before: int | None = None) -> Context:
         """A task's metrics at this node, its pictures and its last rounds."""
@@ -311,14 +314,17 @@ class Pages:
         tasks = {task["id"]: task for task in await self._ask(Questions.tasks)}
         own_tasks = [tasks[one["task"]] for one in reversed(account["tasks"])][:SHOWN_TASKS]
         last = now["accuracy"]["task"] if now["accuracy"] else ""
+        learned = tasks.get(last)
+        if learned is not None and learned["status"] in OPEN:
+            learned = await self._first_with_chart([learned, *own_tasks[:FEATURED_CANDIDATES]]) or learned
         return {
-            **await self._measured(tasks.get(last)),
+            **await self._measured(learned),
             "status": now,
             "account": account,
             "own_tasks": own_tasks,
             "scores": await self._scores(own_tasks),
             "validator": await self._ask(Questions.validator),
-            "reward": await self._maybe(lambda node: node.reward(task=last)),
+            "reward": await self._maybe(lambda node: node.reward(task=learned["id"] if learned else "")),
             "model": await self._maybe(Questions.model),
         }
 
@@ -351,7 +357,7 @@ class Pages:
     async def _tasks(self, _: Request) -> Context:
         own, tasks = await self._ask(Questions.account), await self._ask(Questions.tasks)
         joined = {one["task"] for one in own["tasks"]}
-        return {"joined": joined, "scores": await self._scores(tasks), **shown.ranked(tasks)}
+        return {"joined": joined, "scores": await self._scores(tasks), **shown.ranked(tasks[::-1])}
 
     async def _task(self, request: Request) -> Context:
         found = await self._ask(lambda node: node.task(request.path_params["task"]))

@@ -60,16 +60,21 @@ def topology_of(own: AccountId, reports: Mapping[AccountId, Report], lost_s: Map
         lost_s: when former peers of this node disconnected. Older reports do not show that those still run.
     """
     links: dict[AccountId, set[AccountId]] = {own: set()}
-    for account, report in reports.items():
+    reporters = [own]  # only those that are reached: a departed member's last report must not keep it online
+    while reporters:
+        account = reporters.pop()
+        report = reports[account]
         for peer in report.peers - {account}:
             other = reports.get(peer)
             is_denied = other is not None and other.at_s >= report.at_s and account not in other.peers
             is_outdated = any(end in lost_s and report.at_s < lost_s[end] for end in (account, peer))
-            if not (is_denied or is_outdated):
-                links.setdefault(account, set()).add(peer)
-                links.setdefault(peer, set()).add(account)
-    reached = {own}.union(*_spread(links, own, set(links)))
-    return Topology({account: links[account] for account in reached}, frozenset(reached - reports.keys()))
+            if is_denied or is_outdated:
+                continue
+            if peer not in links and other is not None:
+                reporters.append(peer)
+            links[account].add(peer)
+            links.setdefault(peer, set()).add(account)
+    return Topology(links, frozenset(links.keys() - reports.keys()))
 
 
 def outage_risk(topology: Topology, validators: ValidatorSet, away: frozenset[AccountId] = frozenset()) -> OutageRisk:

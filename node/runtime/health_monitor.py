@@ -16,7 +16,7 @@ from typing import Protocol
 import trio
 
 from bflnode.consensus.chain.genesis import Parameters
-from bflnode.consensus.codec.keys import AccountKey
+from bflnode.consensus.codec.keys import AccountKey, account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.tables import current_validators
 from bflnode.node.bft.driver import AgreementDriver
@@ -337,6 +337,14 @@ class Watch:
             self._due_s = (height, now_s)
         return 0.0 if self._due_s is None else now_s - self._due_s[1]
 
+    def _last_seen_s(self, account: AccountId, now_s: float) -> float | None:
+        """The later of a validator's last consensus message and its last sighting."""
+        heard_s = self._node.agreement.heard_s.get(account)
+        if (sighting := self.presence.sightings.get(account_text(account))) is None:
+            return heard_s
+        seen_s = now_s - max(0, now_ms() - sighting.time_ms) / 1000
+        return seen_s if heard_s is None else max(seen_s, heard_s)
+
     def _others(self, now_s: float) -> tuple[Voter, ...]:
         """The other validators."""
         node, agreement = self._node, self._node.agreement
@@ -351,7 +359,7 @@ class Watch:
             account, peer = validator.account, speakers.get(validator.account)
             if account == node.key.account:
                 continue
-            heard_s = now_s if peer is not None else agreement.heard_s.get(account)
+            heard_s = now_s if peer is not None else self._last_seen_s(account, now_s)
             relays = self.presence.relays.get(account, ()) if peer is None else ()
             is_cut_off = len(relays) == 1 and relays[0] not in speakers
             found.append(

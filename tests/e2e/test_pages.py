@@ -158,14 +158,11 @@ def test_a_phones_first_screen_has_the_chain_the_members_the_gain_and_the_chart(
     assert page.locator("#banner").inner_text() == ""
 
 
-def test_a_node_with_few_data_is_told_that_taking_part_is_worth_it(
-    visit: Callable[..., Any], keep: Callable[[Any, str], None]
-) -> None:
+def test_a_node_with_few_data_is_told_that_taking_part_is_worth_it(visit: Callable[..., Any]) -> None:
     page = visit("node2", width=960, height=900)
     page.get_by_role("link", name="This node").click()
 
     assert page.locator("h1").inner_text().startswith("Federated learning is better: ")
-    keep(page, "worth")
 
 
 def test_a_round_says_why_a_node_got_nothing(visit: Callable[..., Any]) -> None:

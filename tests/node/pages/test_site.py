@@ -225,7 +225,7 @@ def test_accuracies_are_drawn_with_lines_that_fit_them() -> None:
     found = chart([entry(1, 0.25, 0.5), entry(2, 0.75, None)])
     assert found is not None
     assert [len(line.points) for line in found.lines] == [2, 1]
-    assert [tick.text for tick in found.ticks] == ["20%", "40%", "60%", "80%", "100%"]
+    assert [tick.text for tick in found.ticks] == ["20%", "40%", "60%", "80%"]
 
 
 def test_tokens_are_shown_without_idle_decimals() -> None:

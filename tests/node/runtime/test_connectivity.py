@@ -44,6 +44,10 @@ def test_a_newer_report_removes_a_distant_member():
     assert topology_of(B, known, {}).links == {A: {B, C}, B: {A}, C: {A}}
 
 
+def test_a_members_own_old_report_does_not_keep_it_online_behind_a_silent_peer():
+    assert topology_of(B, reports(STAR, silent=[A]), {}).links == {A: {B}, B: {A}}
+
+
 @given(st.sets(st.sampled_from(list(combinations(NODES, 2))), min_size=5), st.tuples(*[st.integers(2, 3)] * 5))
 def test_critical_members_are_those_in_every_connected_quorum(edges, stakes):
     validators = ValidatorSet(tuple(map(Validator, NODES, stakes)))

@@ -4,9 +4,11 @@ import json
 
 import pytest
 import trio
+from starlette.requests import Request
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.p2p.discovery import Discovery
+from bflnode.node.pages.site import Pages
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime import presence
 from bflnode.node.runtime.health import Cause
@@ -61,6 +63,10 @@ async def test_a_star_names_its_hub_before_and_after_the_halt(tmp_path, monkeypa
         said = (await by_command(node, "health")).stdout
         assert "start north again" in said
         assert "this machine's network" not in said
+        for path, page in Pages(RpcMethods(node, "").call).routes().items():
+            if path in ("/", "/me", "/members", "/blocks", "/tasks"):
+                request = Request({"type": "http", "path": path, "query_string": b""})
+                assert b"The chain has halted" in (await page(request)).body
         table = await table_once(node, lambda outage: outage["has_quorum"] is False)
         assert connections(table) == [("self", []), *[("unreachable", [])] * 3]
 

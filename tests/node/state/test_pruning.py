@@ -30,7 +30,7 @@ from bflnode.consensus.store.task_tables import MAX_REMEMBERED_TASKS
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.state import retention as retention_rules
 from bflnode.node.state.chain import Chain
-from bflnode.node.state.journal import Journal, RoundEntry
+from bflnode.node.state.journal import CURVE_POINTS, Journal, RoundEntry, thinned
 from bflnode.node.state.pruning import DOUBT_MS, Pruned, Pruner, Retention, Step, no_step
 from bflnode.storage.blob_store import Quota, StoredBlob
 from bflnode.storage.errors import QuotaError
@@ -357,6 +357,22 @@ def test_a_dry_run_removes_nothing_and_says_what_would_go(learning: LearningChai
     assert (learning.blobs.list(), len(journal.entries()), dry.entries) == (before, 1, 1)
     assert pruner_of(learning, 1).prune() == dry
     assert Journal(journal.directory).entries() == ()
+
+
+def test_the_metrics_of_a_pruned_round_stay_for_the_learning_curve(learning: LearningChain) -> None:
+    journal = Journal(learning.home / "rounds")
+    for _, settled in SETTLED.scan(learning.store.load_state()):
+        journal.update(settled.slot, post_accuracy=0.5)
+    assert pruner_of(learning, 1).prune().blobs
+    assert [entry.number for entry in Journal(journal.directory).entries()] == [1, 2, 3]
+
+
+def test_a_curve_of_ten_thousand_rounds_stays_bounded_and_evenly_spaced() -> None:
+    kept: list[RoundEntry] = []
+    for number in range(7, 10_001):
+        kept = thinned([*kept, RoundEntry("", number, 0, post_accuracy=0.5)])
+        assert len(kept) <= CURVE_POINTS
+    assert [entry.number for entry in kept] == list(range(7, 10_001, 128))
 
 
 def test_everything_is_kept_by_default_zero_and_on_a_chain_without_blocks(tmp_path: Path) -> None:

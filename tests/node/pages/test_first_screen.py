@@ -1,0 +1,31 @@
+"""The first page's gain and chart."""
+
+import json
+
+from bflnode.node.pages.shown import Gain, gain
+from tests.consensus.economy.contract_harness import ordered
+from tests.node.stored_homes import home_of
+
+from .test_site import entry, visitor
+
+
+def test_a_gain_is_coloured_only_outside_the_confidence_interval():
+    assert gain([entry(1, 0.8, 0.7, 500), entry(2, 0.9, None)]) == Gain("+10.0 points", "80.0 %, alone 70.0 %", "good")
+    assert gain([entry(1, 0.7, 0.8, 500)]) == Gain("-10.0 points", "70.0 %, alone 80.0 %", "warn")
+    assert gain([entry(1, 0.8, 0.7, 10)]) == Gain("+10.0 points", "80.0 %, alone 70.0 %; may be chance")
+
+
+def test_the_chart_spans_a_long_task_with_a_bounded_number_of_points(tmp_path):
+    harness = ordered()
+    home = home_of(tmp_path, harness)
+    home.rounds.mkdir(exist_ok=True)
+    for number in range(1, 601):
+        content = {"task": harness.task_id.hex(), "number": number, "attempt": 0, "post_accuracy": 0.5}
+        (home.rounds / f"{number}.json").write_text(json.dumps(content))
+
+    with visitor(home) as browser:
+        page = browser.get("/").text
+
+    assert ">round 1</text>" in page
+    assert ">600</text>" in page
+    assert page.count("<circle") < 300

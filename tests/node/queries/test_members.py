@@ -1,0 +1,53 @@
+"""The steps that await each member."""
+
+from bflnode.consensus.chain.task import Phase
+from bflnode.consensus.chain.transaction import Action, ActionKind
+from bflnode.consensus.codec.keys import account_text
+from bflnode.node.api.wait_types import wait_texts
+from bflnode.node.config.home import Home
+from bflnode.node.duties.waiting import RoundWait, UpdateTransfer
+from bflnode.node.queries.peers import without_decisions
+from bflnode.node.queries.reader import connect
+from bflnode.node.queries.rounds import wait_json
+from bflnode.node.state.decision_file import DecisionFile
+from bflnode.node.stewardship.pending_decisions import store_decision
+from tests.consensus.deciding import decision, grant, member, new_actor
+from tests.consensus.economy.contract_harness import accept, network, ordered, publish
+
+from .test_attendance import named_home
+
+
+def pending(table):
+    return {line["name"]: [step["kind"] for step in line["pending"]] for line in table["members"] if line["name"]}
+
+
+def test_a_stopped_node_lists_arrivals_unsigned_decisions_and_unanswered_tasks(tmp_path):
+    harness = network()
+    harness.registers = False
+    newcomer = new_actor(harness)
+    offer = Action(ActionKind.OFFER_STAKE, harness.account(newcomer), member(harness, newcomer, 10).amount)
+    harness.block(decision(harness, member(harness, newcomer), offer))
+    publish(harness)
+    accept(harness, 0, 1, 2, 3)
+    harness.block(harness.register(0, task=harness.task_id))
+    draft = DecisionFile(harness.genesis.chain_id, decision(harness, grant(harness, 0, 1), by=(0, 1)).body)
+
+    with connect(named_home(tmp_path, harness)) as reader:
+        store_decision(Home(tmp_path), reader.decisions(), draft)
+        table = reader.members()
+
+    public = {"north": [], "east": ["task"], "south": ["task"], "west": ["task"], "site4": ["arrival", "task"]}
+    assert pending(table) == public | {"south": ["decision", "task"], "west": ["decision", "task"]}
+    assert pending(without_decisions(table)) == public
+
+
+def test_a_round_awaits_the_uploading_site_and_not_the_validators():
+    harness = ordered()
+    site = harness.account(1)
+    update = UpdateTransfer(site, 8 * 2**20, 2 * 2**20, 500_000, 13)
+    wait = wait_json(harness.tree, RoundWait(harness.slot, Phase.AVAILABLE, (harness.account(0),), (update,), 0))
+
+    assert wait_texts(wait, {account_text(site): "south"}.get) == [
+        "Round 1 of order waits for south to upload",
+        "Update of south: 2.0 MiB of 8.0 MiB, 4.00 Mbit/s, 13.0 s left",
+    ]

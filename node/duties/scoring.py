@@ -23,6 +23,7 @@ from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.api.site_model_types import PERSONALISED
 from bflnode.node.data.datasets import summary
+from bflnode.node.privacy.datasets.rebuilt_home import load_origin
 from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
 from bflnode.node.privacy.outputs.personal_models import latest_model, personal_memory
 from bflnode.node.state.chain import Chain
@@ -137,6 +138,8 @@ class Scorer:
         is_scored = is_of_table(task.terms) or task_profile(task.specification, task.terms).scores_after_round
         if not is_scored or self._unscored(task, last) is None:
             return
+        if await trio.to_thread.run_sync(self._has_lost_dataset, task):
+            return
         job, has_backlog = await trio.to_thread.run_sync(self._job, task, self._remembered(task))
         if not sum((await trio.to_thread.run_sync(summary, Path(job.shard_path))).histogram):
             return  # an empty view, which must not show as a problem in the node's status
@@ -147,6 +150,11 @@ class Scorer:
                 await self._record(task, job, settled, model)
             elif settled and settled.aggregation and self._tools.blobs.has(settled.aggregation.outputs[-1]):
                 await self._record(task, job, settled, settled.aggregation.outputs[-1])
+
+    def _has_lost_dataset(self, task: Task) -> bool:
+        """Whether this is a rebuilt home, whose owner has not chosen the task's dataset yet."""
+        origin = load_origin(self._gate.store.home)
+        return origin is not None and origin.is_rebuilt and self._gate.ledger.binding(task.id.hex()) is None
 
     def _unscored(self, task: Task, number: int) -> SettledRound | None:
         settled = SETTLED.get(self._chain.tree, settled_key(task.id, number))

@@ -108,7 +108,9 @@ class StewardActions:
         with _explaining_timeout():
             height = submit(self._reader, transaction, BLOCK_WAIT_S)["height"]
         steps = "".join(f" Next step: {step}." for step in decisions.next_steps(self._home, file))
-        return f"Decision {file.decision.number} was applied in block {height}.{steps}"
+        applied = decisions.applied_as(self._reader.decisions(), file)
+        number = file.decision.number if applied is None else applied["number"]
+        return f"Decision {number} was applied in block {height}.{steps}"
 
     def discard(self, file: DecisionFile, _: Fields) -> str:
         """Remove a decision from this node's list."""

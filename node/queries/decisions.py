@@ -38,7 +38,15 @@ from bflnode.node.api import decision_types
 from bflnode.node.api.errors import ParameterError
 from bflnode.node.formatting import listed, percent, short
 from bflnode.node.runtime.member_names import chain_names
-from bflnode.node.state.decision_file import FAULT_TOLERANT, FEW_VOTERS, code_of, describe, outage_warning, token_count
+from bflnode.node.state.decision_file import (
+    FAULT_TOLERANT,
+    FEW_VALIDATORS,
+    FEW_VOTERS,
+    code_of,
+    describe,
+    outage_warning,
+    token_count,
+)
 
 from .inspector import Inspector
 
@@ -127,7 +135,11 @@ def _obstacle(work: Workspace, body: Decide) -> str | None:
     votes, approvers = decision_votes(work.view), {approval.account for approval in body.approvals}
     weight, total = tally(votes, approvers)
     if not is_quorum(weight, total):
-        missing = listed([short(account.hex()) for account in votes if account not in approvers])
+        replaced = {action.account for action in body.actions if action.kind is ActionKind.REPLACE_KEY}
+        asked = [account for account in votes if account not in replaced]  # a replaced key may be lost
+        if not is_quorum(*tally(votes, asked)):
+            asked = list(votes)
+        missing = listed([short(account.hex()) for account in asked if account not in approvers])
         is_by_stake = voting_members(work.view) is None
         have = f"{percent(weight / total)} of the stake has" if is_by_stake else f"{weight} of {total} members have"
         return f"{have} approved, and more than two thirds must: ask {missing}"
@@ -149,11 +161,12 @@ def _effects(work: Workspace, body: Decide) -> Iterator[str]:
         elif ACCOUNTS.get(work.view, action.account) is not None:
             balance, stake = work.balance(action.account), stake_of(work.view, action.account).bonded
             yield f"Today {who} has {token_count(balance)} and a stake of {token_count(stake)}."
-        if action.kind is ActionKind.OFFER_STAKE and len(current_validators(work.view)) + 1 < FAULT_TOLERANT:
-            yield f"WARNING: with under {FAULT_TOLERANT} equal validators, the chain halts whenever one is offline."
         is_removal = action.kind in (ActionKind.REMOVE_MEMBER, ActionKind.REPLACE_KEY)
         if is_removal and action.account == work.genesis.admission_key:
             yield f"{who} holds the admission key, which stops working: only decisions will add members."
+    seats = sum(action.kind is ActionKind.OFFER_STAKE for action in body.actions)
+    if seats and len(current_validators(work.view)) + seats < FAULT_TOLERANT:
+        yield f"WARNING: {FEW_VALIDATORS}."
     if minted := minted_by(work.view, body.actions):
         yield f"The supply grows by {token_count(minted)}."
     if offered := sum(action.amount for action in body.actions if action.kind is ActionKind.OFFER_STAKE):

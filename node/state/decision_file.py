@@ -31,6 +31,8 @@ MORE_TOKENS = (
     "`bflnode decision draft --grant NAME TOKENS --send`"
 )
 
+FEW_VALIDATORS = f"with under {FAULT_TOLERANT} equal validators, the chain halts whenever one is offline"
+
 FEW_VOTERS = (
     f"with under {FAULT_TOLERANT} voting members, one lost key ends all decisions, so each should back up "
     "its home. Without a backup, the way out is a new chain: `bflnode found --continue --lost NAME`"

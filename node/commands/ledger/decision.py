@@ -24,7 +24,7 @@ from bflnode.node.commands.console.output import emit, facts, printable, table
 from bflnode.node.commands.console.sending import hand_in, require_running, sending_options
 from bflnode.node.formatting import moment, percent, short
 
-from .joint_approval import find_admissions, grouped_codes, show_outcomes
+from .joint_approval import find_admissions, grouped_codes, resolved_warnings, show_outcomes
 from .sent_decision import (
     AlreadyAppliedError,
     address_notes,
@@ -368,10 +368,11 @@ def _admit_together(home: "Home", codes: list[str], *, asks: bool, as_json: bool
     for file in files:
         require_sendable(home, file)
     reviews = [_review(home, file) for file in files]
-    shown = set[str]()
+    omitted = resolved_warnings(home, files)
     for answer, _ in reviews:
-        _show(answer | {"effects": [effect for effect in answer["effects"] if effect not in shown]}, err=as_json)
-        shown.update(effect for effect in answer["effects"] if effect.startswith("WARNING"))
+        answer["effects"] = [effect for effect in answer["effects"] if effect not in omitted]
+        omitted.update(effect for effect in answer["effects"] if effect.startswith("WARNING"))
+        _show(answer, err=as_json)
     if asks and files:
         _confirm("Sign all these admissions?")
     signed = [sign(home, file, keys) for file, (_, keys) in zip(files, reviews, strict=True)]

@@ -83,6 +83,20 @@ def _drafts(home: "Home", files: list["DecisionFile"]) -> list["DecisionFile"]:
     return [replace(files[0], decision=Decide(files[0].decision.number, last_height, actions))]
 
 
+def resolved_warnings(home: "Home", files: Sequence["DecisionFile"]) -> set[str]:
+    """The warnings about a small network that no longer hold once all these sites are admitted."""
+    from bflnode.consensus.chain.transaction import MAX_ACTIONS, Decide
+    from bflnode.node.state.decision_file import FEW_VALIDATORS, FEW_VOTERS
+
+    actions = tuple(action for file in files for action in file.decision.actions)[:MAX_ACTIONS]
+    with reading(home) as reader:
+        chain = reader.decisions()
+        last_height = max((file.decision.last_height for file in files), default=0)
+        checked = reader.check_decision(Decide(len(chain["decisions"]) + 1, last_height, actions).to_bytes().hex())
+    warnings = {f"WARNING: {text}." for text in (FEW_VALIDATORS, FEW_VOTERS)}
+    return set() if checked["fault"] else warnings - set(checked["effects"])
+
+
 def show_outcomes(answer: dict[str, Any]) -> None:
     """Print one line per decision, and the next steps."""
     unfinished, steps = [], []

@@ -151,7 +151,7 @@ def _few_validators(validators: int, role: "Role") -> list[str]:
 
     if role.replaces or not role.stake or validators + 1 >= FAULT_TOLERANT:
         return []
-    halts = f"with {validators + 1} validators, the chain halts whenever one of them is offline"
+    halts = f"until {FAULT_TOLERANT} validators have joined, the chain halts whenever one of them is offline"
     return [f"{halts}; {FAULT_TOLERANT} tolerate one failure"]
 
 
@@ -254,7 +254,11 @@ def _request_admission(home: "Home", request: JoinRequest, invitation: "Invitati
     if role is not None and not role.is_drafted_as(home.load_account(), draft.decision.actions):
         raise CommandError("the inviting node drafted other terms than it showed: tell the members not to approve")
     click.echo(click.wrap_text(f"Next: {waiting_text(draft)}."))
-    click.echo(with_home("This node waits until then: see `bflnode status`."))
+    click.echo(f"The members run: bflnode decision approve {draft.code.split()[0]}")
+    if role is not None and role.replaces is not None:
+        click.echo(with_home("After that, confirm this home: `bflnode data withdraw --confirm-list`."))
+        click.echo(with_home("Then approve any running tasks again: see `bflnode task pending`."))
+    click.echo(with_home("This node waits for its admission: see `bflnode status`."))
 
 
 def _read_invitation(target: str) -> "Invitation":

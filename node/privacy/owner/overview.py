@@ -142,6 +142,8 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
         entry = Entry(event=Event.APPROVED, task=task.key, reserved=whole)
     model = manifest_model(gate.store.home, task)
     after = balance(gate.store, context, entry.budget, entry)
+    if task.takes_part:  # the entry that resumes a task omits the cost of the count, which stays spent
+        after = max(after, balance(gate.store, context, entry.budget), key=lambda one: one.committed)
     answer: chain_types.PendingTask = {
         "task": task.key,
         "name": task.specification.name,

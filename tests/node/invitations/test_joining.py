@@ -295,6 +295,7 @@ async def test_a_validator_that_lost_its_home_returns_by_one_invitation(founder:
             await until_decided(heir, 4)
             await until(heir, lambda: heir.key.account in current_validators(heir.chain.tree))
             assert is_on_hold(home)
+            assert "one outage can halt" in (await by_command(heir, "validator", "unbond", "all")).output
 
 
 @pytest.mark.slow
@@ -331,6 +332,7 @@ async def test_one_approval_admits_several_sites(founder: Home) -> None:
         is_old = north.chain.genesis.edition == 6
         assert (answer["status"], len(voting_members(north.chain.tree))) == ("included", 4 if is_old else 1)
         assert sorted(one["number"] for one in answer["decisions"]) == ([1] if is_old else [1, 2, 3])
+        assert "one lost key" not in str(answer)
         assert str(answer).count("is NOT connected") == (3 if is_old else 0)
         assert [one["state"] for one in await command(north, "invite")] == ["admitted"] * 3
         assert (await command(north, *printed, "--yes"))["status"] == "included"
@@ -340,7 +342,9 @@ async def test_one_approval_admits_several_sites(founder: Home) -> None:
 async def test_an_abandoned_name_is_invited_again_and_admissions_keep_codes_and_signatures(founder: Home) -> None:
     async with running([founder], **IDLE) as (north,):
         await join("abandoned", await invite(north, "south"))
-        await approve(north, codes(founder)["south"])
+        answer = await command(north, "decision", "approve", codes(founder)["south"], "--yes")
+        assert any("one lost key ends all decisions" in effect for effect in answer["effects"])
+        assert "--grant NAME" in complaint(await by_command(north, "transfer", "--to", "south", "--amount", 10**6), 1)
         home = await join("south", await invite(north, "south"))
         own = codes(founder)[""]
         await approve(north, own)
@@ -383,3 +387,16 @@ async def test_one_of_two_members_returns_twice_by_the_printed_continuation(foun
             assert result.exit_code == 0, result.output
         async with running([founder], **IDLE) as (north,):
             assert await admit(name, "--replace") == before
+
+
+def test_a_table_with_a_further_level_is_registered_as_advised(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    for file, arms in (("two.csv", "ab"), ("three.csv", "abc")):
+        Path(file).write_text("age,arm\n" + "".join(f"{20 + row / 4},{arms[row % len(arms)]}\n" for row in range(240)))
+    assert run("found", "--name", "north", "--data", "two.csv", "--yes", "--home", "north").exit_code == 0
+    adding = ("data", "add", "trial", "three.csv", "--home", "north")
+    assert "config/schema.toml in each home" in complaint(run(*adding), 1)
+
+    Path("copy.toml").write_text(Path("north/config/schema.toml").read_text().replace('"b"', '"b", "c"'))
+
+    assert run(*adding, "--schema", "copy.toml").exit_code == 0

@@ -74,10 +74,6 @@ def test_a_newcomer_joins_a_testnet_earns_spends_and_outlives_a_validator(tmp_pa
 
 
 def test_invited_hospitals_get_a_model_and_the_hazard_ratio_on_the_page(tmp_path: Path) -> None:
-    def approval(code: str, site: str) -> tuple[str, str]:
-        arrived = until("decision list --home homes/$name", f"named .{site}")
-        return f"bflnode decision approve {code}", f"{arrived}bflnode decision approve $(code {site})"
-
     def after_arrival(command: str, task: str, site: str = "$name") -> tuple[str, str]:
         return command, until(f"task pending --home homes/{site}", f"pending .*{task}") + command
 
@@ -88,9 +84,7 @@ def test_invited_hospitals_get_a_model_and_the_hazard_ratio_on_the_page(tmp_path
         ("--start", f"--start {PORTS}"),
         ("--background", f"--background {PORTS}"),
         ("bflnode decision list", until("decision list", "named .west") + CODES),
-        ("a6d2", "$(code south)"),
-        approval("f38b", "east"),
-        approval("8db7", "west"),
+        ("a6d2 f38b 8db7", "$(code south) $(code east) $(code west)"),
         ("bflnode task pending", f"{EARLY_WAIT}bflnode task pending"),
         after_arrival("bflnode task pending", "risk", "south"),
         after_arrival("bflnode task approve risk", "risk"),

@@ -104,7 +104,7 @@ reward = {DEFAULTS.reward:g}  # tokens per round, for all participants together
 # validators = []     # founders that validate; empty for all. Above about ten founders, name four to seven
 # newcomers = 4       # new members that the admission pool funds
 # wait_for_all = false  # true: each round waits for slow sites until the deadline
-# compression = "none"  # "int8": sites send 8-bit updates, a quarter of the model's size
+# compression = "none"  # "int8": 8-bit updates, the default for built-in models over 10 MB
 # secure_aggregation = false  # true: members see only the sum of the updates; needs three sites
 
 # [training]

@@ -213,7 +213,9 @@ def _task_options() -> list[click.Option]:
         _setting("seed", "Random seed for the data partition and the initial weights.", maximum=2**31 - 1),
         _setting("min_participants", minimum, "--min-clients", minimum=0, maximum=MAX_CLIENTS),
         _setting("wait_for_all", "Wait for slow nodes until the deadline of each round."),
-        _setting("compression", "int8: nodes send 8-bit updates, a quarter of the model's size."),
+        _setting(
+            "compression", "int8: nodes send 8-bit updates; the default for models over 10 MB that bflnode trains."
+        ),
     ]
 
 

@@ -85,6 +85,13 @@ class Machine:
         """Run a command inside."""
         run(*self.command(*arguments))
 
+    def move(self) -> str:
+        """Replace `address` by another, which is returned."""
+        moved = f"{PEERS}.{100 + self.number}"
+        self.run("ip", "address", "delete", f"{self.address}/24", "dev", "eth0")
+        self.run("ip", "address", "add", f"{moved}/24", "dev", "eth0")
+        return moved
+
 
 class Switch:
     """The machines and their cables."""

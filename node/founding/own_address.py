@@ -55,7 +55,7 @@ def store_address(home: Home, address: str, host: str | None = None, port: int |
     """Store `--address`, with `--host` and `--port` if given. Returns whether a setting has changed.
 
     Raises:
-        HomeError: the address is unusable, or an environment variable would override it.
+        HomeError: the address or the host is unusable.
     """
     p2p = load_configuration(home).p2p
     wanted: dict[str, Any] = {"host": host or p2p.host, "port": port or p2p.port}
@@ -67,9 +67,6 @@ def store_address(home: Home, address: str, host: str | None = None, port: int |
     changes = {name: value for name, value in wanted.items() if value != getattr(p2p, name)}
     if "host" in changes and (is_foreign(changes["host"]) or not _is_ip_address(changes["host"])):
         raise HomeError(f"cannot listen on {changes['host']}: give --host with one of this machine's IP addresses")
-    for name in ("host", "external_host"):
-        if name in changes and (variable := _variable(name)):
-            raise HomeError(f"{variable} would override --address: unset it, or change it instead")
     with disk_errors(home.configuration_file, "storing the address"):
         if changes:
             home.configuration_file.touch()
@@ -79,6 +76,8 @@ def store_address(home: Home, address: str, host: str | None = None, port: int |
 
 def _listening_host(p2p: PeerToPeer, address: str) -> str:
     """An interface that the owner chose, such as the end of a tunnel, stays while the machine has it."""
+    if _variable("host"):
+        return p2p.host
     if address in (NOBODY, "localhost"):
         return PeerToPeer().host
     is_chosen = not is_wildcard(p2p.host) and p2p.external_host not in ("", "localhost", p2p.host)

@@ -130,7 +130,11 @@ class AddressBook:
         before = self.members.get(peer)
         if node == before:
             return
-        others = [(known, other) for known, other in self.members.items() if other.account != node.account]
+        others = [
+            (known, other)
+            for known, other in self.members.items()
+            if other.account != node.account or self.is_retired(known)
+        ]
         self.members = dict([*others, (peer, node)][-MAX_MEMBERS:])
         self._is_saved = False
         if (entry := self._entries.get(peer)) is not None:

@@ -45,6 +45,9 @@ def change_address(home: "Home", address: str, host: str | None, port: int | Non
     has_changed = store_address(home, address, host, port)
     p2p = load_configuration(home).p2p
     port = p2p.external_port or p2p.port
+    if p2p.external_host not in ("", address):
+        notify(f"warning: BFLNODE_P2P__EXTERNAL_HOST overrides --address with {p2p.external_host}: unset it.")
+        return
     if is_foreign(address):
         _say(f"warning: {address} is not an address of this machine. It works only if TCP port {port} is forwarded.")
     if not has_changed:
@@ -58,7 +61,7 @@ def change_address(home: "Home", address: str, host: str | None, port: int | Non
         notify("If no other member has an address, each must stop its node and run this once:")
         notify(f"  bflnode start --background --peer {multiaddr}")
     if home.invitations.exists():
-        _say("Unused invitations have the old address: `bflnode invite` lists them; issue them again.")
+        _say("If `bflnode invite` lists unused invitations, issue them again: they have the old address.")
 
 
 def warn_of_lost_address(home: "Home", *, is_confirmed: bool) -> None:

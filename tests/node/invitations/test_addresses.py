@@ -9,7 +9,7 @@ import trio
 
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.store.tables import current_validators
-from bflnode.node.commands.console.addresses import request_dial_back
+from bflnode.node.commands.console.addresses import change_address, request_dial_back
 from bflnode.node.commands.operations.invitation import join_by_invitation
 from bflnode.node.commands.operations.new_home import JoinRequest
 from bflnode.node.config.home import Home, HomeError
@@ -89,7 +89,9 @@ async def test_joining_keeps_the_proxy_and_warns_a_validator_without_an_address(
     assert ("hunter2" in output, "warning: without --address" in output) == (False, True)
 
 
-def test_an_address_is_stored_changed_and_removed(founder: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_address_is_stored_changed_and_removed(
+    founder: Home, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     for given, expected in (
         (("192.0.2.7",), ("0.0.0.0", "192.0.2.7")),
         (("2001:db8::7",), ("::", "2001:db8::7")),
@@ -103,8 +105,8 @@ def test_an_address_is_stored_changed_and_removed(founder: Home, monkeypatch: py
     for unusable in ("0.0.0.0", "192.0.2.777", "my machine"):
         assert "peers cannot dial" in complaint(run("start", "--address", unusable, "--home", "north"), 1)
     monkeypatch.setenv("BFLNODE_P2P__EXTERNAL_HOST", "192.0.2.7")
-    with pytest.raises(HomeError, match="BFLNODE_P2P__EXTERNAL_HOST would override"):
-        store_address(founder, "192.0.2.8")
+    change_address(founder, "192.0.2.8", None, None)
+    assert "BFLNODE_P2P__EXTERNAL_HOST overrides" in capsys.readouterr().err
 
 
 @pytest.mark.slow

@@ -43,6 +43,23 @@ async def test_a_node_that_restarts_finds_its_network_without_configuration(tmp_
             assert second.network.dialled_address(first.network.peer_id) == address
 
 
+async def test_a_member_learns_from_another_that_a_third_has_moved(tmp_path: Path) -> None:
+    homes = small_network(tmp_path).homes
+    async with opened(homes[:2], p2p=ALONE, training=NO_TRAINING) as [site, hub]:
+        async with opened(homes[2:3], p2p=ALONE, training=NO_TRAINING) as [mover]:
+            for other in (hub, mover):
+                await site.network.dial(other.network.addresses[0])
+            await eventually(lambda: knows(site, hub) and knows(site, mover))
+        await eventually(lambda: not knows(site, mover))
+        async with opened(homes[2:3], p2p={**ALONE, "host": "127.0.0.2"}, training=NO_TRAINING) as [mover]:
+            await mover.network.dial(hub.network.addresses[0])
+            await eventually(lambda: knows(hub, mover))
+            await site.peers.discovery.ask(hub.network.peer_id)
+            assert site.peers.discovery.waiting == 1
+            async with going([site]):
+                await eventually(lambda: knows(site, mover))
+
+
 async def test_a_bootstrap_address_is_dialled_while_there_are_no_peers(tmp_path: Path) -> None:
     homes = small_network(tmp_path).homes[:2]
     async with opened(homes[:1], p2p=ALONE, training=NO_TRAINING) as [first]:

@@ -102,7 +102,8 @@ class CommonChain:
         self.names = {node.account: node.name for node in nodes}
         self.state = self.reference.history(self.reference.load_state())
         # The reference may be some blocks ahead of the others.
-        self.settled = tuple(record for _, record in SETTLED.scan(self.state) if record.height <= height)
+        records = (record for task in all_tasks(self.state) for _, record in SETTLED.scan(self.state, task.id))
+        self.settled = tuple(record for record in records if record.height <= height)
 
     def name(self, account: AccountId) -> str:
         """The name of an account's node, or its short id."""

@@ -7,9 +7,7 @@ rotated.
 
 import logging
 import os
-import shutil
 import sys
-import textwrap
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -45,7 +43,7 @@ def set_up_logging(level: str, file: Path) -> None:
     descriptors = tuple(descriptor for descriptor in STANDARD_STREAMS if _is_open_as(descriptor, file))
     handler = RotatedLog(file, descriptors) if descriptors else logging.StreamHandler(sys.stderr)
     handler.addFilter(LineLimit(time.monotonic))
-    handler.setFormatter((_Wrapped if not descriptors and sys.stderr.isatty() else _SingleLine)(LOG_FORMAT))
+    handler.setFormatter(_SingleLine(LOG_FORMAT))
     logging.basicConfig(level=level.upper(), handlers=[handler], force=True)
 
 
@@ -54,14 +52,6 @@ class _SingleLine(logging.Formatter):
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - the name in `logging`
         return printable(super().formatMessage(record))
-
-
-class _Wrapped(_SingleLine):
-    """For a terminal, which would break a long message in the middle of a word."""
-
-    def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - the name in `logging`
-        line, width = super().formatMessage(record), shutil.get_terminal_size().columns
-        return textwrap.fill(line, width, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False)
 
 
 def _is_open_as(descriptor: int, file: Path) -> bool:

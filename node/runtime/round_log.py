@@ -54,7 +54,7 @@ class RoundLog:
     def follow(self, state: StateReader) -> None:
         """Log the rounds since the last call, also of tasks that have ended meanwhile."""
         logged, self._logged = self._logged, {task.id: last_settled(state, task) for task in open_tasks(state)}
-        for identifier, known in (dict.fromkeys(self._logged, 0) | logged).items():
+        for identifier, known in (logged | {task: logged.get(task, 0) for task in self._logged}).items():
             if self._logged.get(identifier) == known or (task := TASKS.get(state, identifier)) is None:
                 continue
             for number in range(known + 1, last_settled(state, task) + 1)[-MAX_LOGGED_ROUNDS:]:
@@ -68,23 +68,22 @@ class RoundLog:
     def _log_progress(self, state: StateReader, task: Task, settled: SettledRound) -> None:
         if settled.slot.number % SUMMARY_ROUNDS == 0 and settled.aggregation is not None:
             ROUND_LOGGER.info("  %sclusters %s", self._baseline_text(task), printable(self._clusters_text(settled)))
-        if settled.slot.number == task.specification.rounds:
-            entry = present_entry(state, task.requester, self._account)
+        entry = present_entry(state, task.requester, self._account)
+        if settled.slot.number == task.specification.rounds and entry.tasks:
             points, advance = earned(entry) / POINT, advanced(entry) / POINT
             text = "task %d has ended: reputation score %.2f (%g earned, %.2f advance for newcomers)"
             ROUND_LOGGER.info(text, task.number, points + advance, points, advance)
 
     def _baseline_text(self, task: Task) -> str:
-        """The latest accuracy of the baseline, which may be some rounds behind."""
-        accuracies = [one.control_accuracy for one in self._journal.entries(task=task.id)]
-        latest = next((one for one in reversed(accuracies) if one is not None), None)
-        return "" if latest is None else f"local-only accuracy {format_metric('accuracy', latest)}; "
+        """The baseline's best accuracy in this task: on few samples it overfits, so its latest would flatter."""
+        best = max((one.control_accuracy or 0 for one in self._journal.entries(task=task.id)), default=0)
+        return f"best local-only {format_metric('accuracy', best)}; " if best else ""
 
     def _clusters_text(self, settled: SettledRound) -> str:
         clusters: dict[int, list[str]] = {}
         for client in (settled.clients[position] for position in settled.included):
             clusters.setdefault(client.cluster, []).append(account_label(account_text(client.account), self._names()))
-        return " and ".join(f"[{' '.join(sorted(names))}]" for _, names in sorted(clusters.items()))
+        return " ".join(f"[{' '.join(sorted(names))}]" for _, names in sorted(clusters.items()))
 
     def _outcome(self, settled: SettledRound, *, has_clusters: bool) -> str:
         if settled.aggregation is None:

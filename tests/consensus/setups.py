@@ -109,6 +109,7 @@ class Setup:
     founding_terms: Terms | None = None
     proposes_blocks: bool = False
     alternates_proposers: bool = False
+    repeats: bool = False
 
     def genesis(self, keys: Sequence[SecretKey]) -> Genesis:
         """The genesis for these keys."""
@@ -130,6 +131,7 @@ class Setup:
                     self.founding_terms,
                     self.proposes_blocks,
                     self.alternates_proposers,
+                    self.repeats,
                 )
                 for specification in self.specifications
             ),

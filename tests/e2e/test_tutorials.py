@@ -10,7 +10,9 @@ from tests.e2e.tutorial import ROOT, run_script, run_tutorial
 VARYING = re.compile(r"\b[0-9a-f]{4,}\b|\d+(\.\d+)?")
 """Ids, codes and figures."""
 
-RANDOM_WORDS = re.compile(r" \d+ .*( [A-Z_]{6,}$|\(x| settled )| \w{12} +[A-Z]|packing queue| transaction id")
+RANDOM_WORDS = re.compile(
+    r" \d+ .*( [A-Z_]{6,}$|\(x| settled )| \w{12} +[A-Z]|packing queue| transaction id|  best |task \d"
+)
 """Sample lines whose words depend on the moment or on noise."""
 
 PORTS = "--port $((port += 1)) --rpc-port 0"
@@ -41,11 +43,12 @@ def until(command: str, pattern: str) -> str:
 
 def test_the_readme_starts_joins_and_inspects_a_testnet(tmp_path: Path) -> None:
     page, join = "../../README.md", "bflnode start --join testnet"
-    paid = "until grep 'accuracy.* paid' first-terminal; do sleep 0.5; done"
+    paid = "until grep -q 'local-only.*guest1' first-terminal; do sleep 0.5; done; cat first-terminal"
     output = run_tutorial(
         page,
         tmp_path,
-        (join, f"export BFLNODE_HOME=$PWD/mine; {join} > first-terminal & {paid}"),
+        ("bflnode testnet up", "export HOME=$PWD; bflnode testnet up"),
+        (join, f"{join} > first-terminal & {paid}"),
         ("bflnode testnet down", "bflnode stop; wait; bflnode testnet down"),
     )
 
@@ -64,6 +67,7 @@ def test_a_newcomer_joins_a_testnet_earns_spends_and_outlives_a_validator(tmp_pa
     output = run_tutorial(
         "testnet.md",
         tmp_path,
+        ("mkdir scratch", "export HOME=$PWD; mkdir scratch"),
         ("bflnode journal", until("round latest", "guest1 .* reveal .* -") + "bflnode journal"),
         ("bflnode rounds", until("round latest --task digits", "node3 .* - +- ") + "bflnode rounds"),
     )

@@ -23,7 +23,6 @@ from bflnode.node.formatting import without_password
 
 from .advice import HomeAdvice, remember_home
 from .guest_link import follow_link, release_link
-from .output import notify
 from .terminal import filtered_output
 
 if TYPE_CHECKING:
@@ -402,4 +401,4 @@ def _exit_code_of(error: Exception) -> int | None:
 
 
 def _complain(message: str) -> None:
-    notify(f"bflnode: {' '.join(message.split())}")
+    click.echo(f"bflnode: {' '.join(message.split())}", err=True)

@@ -15,7 +15,7 @@ from bflnode.node.formatting import fact_lines
 from bflnode.node.formatting import printable as printable
 from bflnode.node.formatting import size_text as size_text
 
-from .terminal import unfiltered
+from .terminal import unfiltered, wrap_words
 
 Answer = TypeVar("Answer")
 
@@ -26,9 +26,6 @@ PATIENCE_S = 0.5
 """What is read sooner gets no bar: it would only be left on the screen."""
 
 _LINE_BREAK = re.compile(r"[\n\u2028\u2029]")
-
-_WORD = re.compile(r"( *)((?:^bflnode .*|`[^`]*`| %| s\b|[^ ])+)")
-"""Spaces, and the text up to the next possible line break. Commands stay whole, so that they can be copied."""
 
 
 def emit(answer: Answer, as_json: bool, render: Callable[[Answer], None]) -> None:
@@ -155,25 +152,11 @@ def paragraph(text: str) -> None:
     click.echo(_wrapped("", printable(text)))
 
 
-def _wrapped(label: str, text: str, stream: TextIO | None = None) -> str:
-    """A text after a label, with a hanging indent. A long id or path loses indent instead of being split."""
-    width = terminal_width(stream or sys.stdout)
-    if width is None:
-        return label + text
-    lines = [label]
-    for spaces, word in _WORD.findall(text):
-        if not lines[-1] or len(lines[-1] + spaces + word) <= width:
-            lines[-1] += spaces + word
-        else:
-            lines.append(" " * min(len(label), width - len(word)) + word)
-    return "\n".join(line.rstrip() for line in lines)
+def _wrapped(label: str, text: str) -> str:
+    width = terminal_width(sys.stdout)
+    return label + text if width is None else wrap_words(label, text, width)
 
 
 def notify(line: str) -> None:
-    """Print an operation's progress on standard error, wrapped in a terminal."""
-    click.echo(wrap_lines(line, sys.stderr), err=True)
-
-
-def wrap_lines(text: str, stream: TextIO) -> str:
-    """The text with long lines broken between words, if the stream is a terminal."""
-    return "\n".join(_wrapped("", line, stream) for line in text.split("\n"))
+    """Print an operation's progress on standard error."""
+    click.echo(line, err=True)

@@ -6,6 +6,7 @@ their own escape sequences, on the `unfiltered` stream.
 """
 
 import re
+import shutil
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, redirect_stderr, redirect_stdout
@@ -13,6 +14,23 @@ from typing import Any, TextIO, cast
 
 _CONTROLS = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]|\r(?!\n)")
 """Control characters other than tabs and line ends, and the characters that reorder a line."""
+
+_WORD = re.compile(r"( *)((?:^bflnode .*|`[^`]*`| %| s\b|[^ ])+)")
+"""Spaces, and the text up to the next possible line break. Commands stay whole, so that they can be copied."""
+
+_VERBATIM = re.compile(r"^\s|(?<!`)bflnode ")
+"""Indented lines, as in a traceback, and lines with an unquoted command are not prose."""
+
+
+def wrap_words(label: str, text: str, width: int) -> str:
+    """A text after a label, with a hanging indent. A long id or path loses indent instead of being split."""
+    lines = [label]
+    for spaces, word in _WORD.findall(text):
+        if not lines[-1] or len(lines[-1] + spaces + word) <= width:
+            lines[-1] += spaces + word
+        else:
+            lines.append(" " * min(len(label), width - len(word)) + word)
+    return "\n".join(line.rstrip() for line in lines)
 
 
 class _Filtered:
@@ -32,16 +50,28 @@ class _Filtered:
         return getattr(self.stream, name)
 
 
+class _Wrapped(_Filtered):
+    """Standard error on a terminal, which would break long messages in the middle of a word."""
+
+    def write(self, text: str) -> int:
+        *lines, unfinished = text.split("\n")
+        width = shutil.get_terminal_size().columns
+        wrapped = (line if _VERBATIM.search(line) else wrap_words("", line, width) for line in lines)
+        super().write("\n".join([*wrapped, unfinished]))
+        return len(text)
+
+
 @contextmanager
 def filtered_output() -> Iterator[None]:
     """Filter standard output and standard error within the block. Binary output is unchanged."""
-    with redirect_stdout(_filtered(sys.stdout)), redirect_stderr(_filtered(sys.stderr)):
+    kind = _Wrapped if sys.stderr and sys.stderr.isatty() else _Filtered
+    with redirect_stdout(_filtered(sys.stdout)), redirect_stderr(_filtered(sys.stderr, kind)):
         yield
 
 
-def _filtered(stream: TextIO | None) -> TextIO:
+def _filtered(stream: TextIO | None, kind: type[_Filtered] = _Filtered) -> TextIO:
     """The stream behind the filter; a closed standard stream is None, and stays so."""
-    return cast("TextIO", stream and _Filtered(unfiltered(stream)))
+    return cast("TextIO", stream and kind(unfiltered(stream)))
 
 
 def unfiltered(stream: TextIO) -> TextIO:

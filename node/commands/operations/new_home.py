@@ -215,6 +215,8 @@ def _task_facts(genesis: "Genesis") -> list[tuple[str, str]]:
     for entry in genesis.tasks:
         task = entry.specification
         rows.append(("task", f"{task.name}: {task.rounds} rounds, {plain_tokens(task.reward)} tokens per round"))
+        if entry.repeats:
+            rows.append(("repeats", "a new task with the same settings follows each that ends"))
         rows.append(("visibility", visibility_text(entry.terms)))
     if privacy := founding_privacy_text(genesis):
         rows.append(("privacy", privacy))

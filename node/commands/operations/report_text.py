@@ -26,11 +26,11 @@ def print_report(report: dict[str, Any]) -> None:
     chain, options = report["chain"], report["options"]
     clusters = "chosen by the data" if chain.get("adapts_clusters") else options["clusters"]
     learnt = (
-        f"{options['dataset']}, alpha {options['alpha']}, strategy {options['rule']} ({options['combination']}), "
+        f"{_data_text(options)}, strategy {options['rule']} ({options['combination']}), "
         f"clusters {clusters}, seed {options['seed']}"
     )
     if chain.get("strategy"):
-        learnt = f"{options['dataset']}, alpha {options['alpha']}, seed {options['seed']}"
+        learnt = f"{_data_text(options)}, seed {options['seed']}"
     if options.get("sites"):
         learnt = f"sites from {printable(options['sites'])}"
     click.echo(f"{chain['nodes']} nodes, {learnt}; chain {short(chain['id'])} at height {chain['height']}")
@@ -91,6 +91,11 @@ def _print_learning(report: dict[str, Any]) -> None:
         print_final_models(models, report["directory"])
     if not report.get("comparison") and (accuracies := default_and_baseline(models, "accuracy")):
         click.echo(_gain_text(*accuracies, report["options"]))
+
+
+def _data_text(options: dict[str, Any]) -> str:
+    partition = "two planted groups" if options.get("has_planted_groups") else f"alpha {options['alpha']}"
+    return f"{options['dataset']}, {partition}"
 
 
 def _print_sum_rounds(rounds: list[dict[str, Any]]) -> None:

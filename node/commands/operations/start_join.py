@@ -14,7 +14,8 @@ from click.core import ParameterSource
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.guest_link import default_home, link_guest, linked_guest, release_link
 from bflnode.node.commands.console.options import CommandError, Function, asking
-from bflnode.node.commands.console.output import notify, paragraph, reading_bar, wrap_lines
+from bflnode.node.commands.console.output import notify, paragraph, reading_bar, terminal_width
+from bflnode.node.commands.console.terminal import wrap_words
 from bflnode.node.commands.datasets.data_source import source_options
 from bflnode.node.commands.datasets.data_tables import offer_options
 from bflnode.node.config.default_home import DEFAULT_GUEST, DEFAULT_TESTNET
@@ -77,7 +78,8 @@ class RoundFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """The message alone."""
-        return wrap_lines(record.getMessage(), sys.stdout)
+        width = terminal_width(sys.stdout)
+        return record.getMessage() if width is None else wrap_words("", record.getMessage(), width)
 
 
 def announce_guest(started: "Started") -> None:

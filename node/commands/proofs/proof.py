@@ -20,7 +20,7 @@ from bflnode.node.commands.console.options import (
     require_free,
     task_option,
 )
-from bflnode.node.commands.console.output import emit, facts
+from bflnode.node.commands.console.output import emit, facts, paragraph
 from bflnode.node.formatting import duration, moment
 
 if TYPE_CHECKING:
@@ -229,7 +229,7 @@ def show_check_command(file: str, anchors: dict[str, Any], *options: str) -> Non
     click.echo(f"  bflnode proof check {shlex.join([file, '--trust', anchors['trust'], *options])}")
     if anchors["trust_expires_ms"] is not None:
         click.echo(f"After {moment(anchors['trust_expires_ms'])}, use --trust {anchors['lasting_trust']}")
-    click.echo("The verifier must confirm the id after --trust with a source other than you, such as another member.")
+    paragraph("The verifier must confirm the id after --trust with a source other than you, such as another member.")
 
 
 def _proof_bytes(answer: Any) -> bytes:

@@ -1,6 +1,7 @@
 """The command `task result`: fetch a task's result, with a proof."""
 
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -22,7 +23,7 @@ from bflnode.node.commands.console.options import (
     reading,
     require_free,
 )
-from bflnode.node.commands.console.output import emit, facts, notify, printable
+from bflnode.node.commands.console.output import emit, facts, notify, paragraph, printable
 from bflnode.node.commands.proofs.proof import ANCHOR_KEYS, show_check_command, start_option, write_proof
 
 if TYPE_CHECKING:
@@ -118,7 +119,7 @@ def task_result(
         if tables and not reference and any(task["name"] == str(tables) for task in reader.tasks()):
             name = printable(tables)
             raise click.UsageError(f"{name} after --csv is read as a folder, but names a task: put TASK before --csv")
-        reference = reader.task(reference=reference)["id"] if reference else _latest_own(reader)
+        reference = _task_id(reader, reference, waits=wait) if reference else _latest_own(reader)
         has_model = reader.task(reference=reference)["has_model"]
         if described and not has_model:
             raise CommandError("an analysis has no model to describe: leave out --described")
@@ -260,6 +261,17 @@ def _latest_own(reader: "Reader") -> str:
     return latest
 
 
+def _task_id(reader: "Reader", reference: str, *, waits: bool) -> str:
+    """During the first round of a testnet's repeating task, its name means the predecessor, which has a result."""
+    from bflnode.node.api.errors import InspectionError, RpcError
+
+    found = reader.task(reference=reference)
+    if found["round"] == 1 and not waits:
+        with suppress(InspectionError, RpcError):  # no round is settled, which the request for the result reports
+            return reader.rewards(task=reference)["task"]
+    return found["id"]
+
+
 def _wait_for_end(reader: "Reader", reference: str) -> None:
     """Follow a task through its learning rounds."""
     said, has_warned = "", False
@@ -292,7 +304,7 @@ def _render_result(answer: dict[str, Any], label: Labels) -> None:
     from bflnode.node.commands.proofs.proof_report import proven_facts
 
     facts(proven_facts("result", {**answer["proven"], "requester": label.with_id(answer["proven"]["requester"])}))
-    click.echo(f"wrote {answer['output']}, and the proof {answer['proof']}; anybody can verify them with")
+    paragraph(f"wrote {answer['output']}, and the proof {answer['proof']}; anybody can verify them with")
     show_check_command(answer["proof"], answer, "--model", answer["output"])
 
 

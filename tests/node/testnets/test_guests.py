@@ -1,6 +1,7 @@
 """A newcomer's path, with real processes: `testnet up`, `start --join testnet`, and inspection."""
 
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -13,7 +14,7 @@ from bflnode.node.commands.operations import start_join
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.testnets import homes
+from bflnode.node.testnets import demo, homes
 from tests.fork_server import forking
 from tests.node.command_line import complaint, read, run
 from tests.ready_python import starting_at_once
@@ -26,6 +27,8 @@ PAID = re.compile(r"^digits round (\d+): accuracy [\d.]+ %, cluster \d, aggregat
 @pytest.fixture(autouse=True)
 def _in_empty_folder(tmp_path_factory, monkeypatch):
     monkeypatch.chdir(tmp_path_factory.mktemp("new"))
+    monkeypatch.setenv("HOME", str(Path.cwd()))
+    monkeypatch.delenv("BFLNODE_HOME", raising=False)
 
 
 @pytest.fixture
@@ -33,6 +36,7 @@ def _forking() -> Iterator[None]:
     with starting_at_once(), forking():
         yield
         run("stop", "--home", "second")
+        run("stop")
         run("testnet", "down")
 
 
@@ -48,6 +52,7 @@ def join_until_paid(home: str) -> tuple[int, float]:
         process.send_signal(signal.SIGINT)
     assert process.wait() == 0, log.read_text()
     assert " INFO " not in log.read_text()
+    assert len(log.read_text().partition("digits round")[0].splitlines()) <= 5
     number, pay = PAID.findall(log.read_text())[0]
     return int(number), float(pay)
 
@@ -64,13 +69,15 @@ def test_start_without_a_home_prints_the_two_commands():
 @pytest.mark.usefixtures("_forking")
 def test_guests_join_are_paid_and_return(monkeypatch):
     monkeypatch.setattr(homes, "LIVE_BLOCK_INTERVAL_MS", 200)
-    assert run("testnet", "up").exit_code == 0
+    made = run("testnet", "up").stdout.splitlines()
+    assert (len(made), made[1]) == (5, "planted groups:  node0 and node2 have upright digits")
     Path("table.csv").write_text("a,b\n1,2\n")
     assert "Leave out --data" in complaint(run(*JOIN, "mine", "--data", "table.csv"), 1)
     assert not Path("mine").exists()
 
     number, pay = join_until_paid("mine")
-    assert join_until_paid("mine")[0] > number
+    assert "group of node0 and node2, with 30 upright digits" in Path("mine.log").read_text()
+    join_until_paid("mine")
 
     monkeypatch.setattr(start_join, "MAX_REPLAYED_BLOCKS", 1)
     assert "starts from a snapshot" in run(*JOIN, "second", "--background").stderr
@@ -83,8 +90,48 @@ def test_guests_join_are_paid_and_return(monkeypatch):
 
     assert "guest2 still runs" in run("testnet", "down").stdout
     assert "is not running" in complaint(run(*JOIN, "mine"), 1)
-    payments = read("testnet", "report")["rounds"][number - 1]["payments"]
-    assert [one["net"] / 1e6 for one in payments if one["node"] == "guest1"] == [pytest.approx(pay, abs=0.006)]
+    rounds = [one for one in read("testnet", "report")["rounds"] if one["number"] == number]
+    paid = [one["net"] / 1e6 for line in rounds for one in line["payments"] if one["node"] == "guest1"]
+    assert pytest.approx(pay, abs=0.006) in paid
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("_forking")
+def test_the_default_guest_follows_successive_tasks_and_ends_with_its_testnet(monkeypatch):
+    monkeypatch.setattr(homes, "LIVE_BLOCK_INTERVAL_MS", 200)
+    monkeypatch.setattr(demo, "LIVE_ROUNDS", 2)
+    folder, join = Path("testnet").absolute(), ("start", "--join", "testnet", "--background")
+    assert [run("testnet", "up").exit_code, run(*join).exit_code] == [0, 0]
+    first_account = read("status")["account"]
+
+    with monkeypatch.context() as elsewhere:
+        elsewhere.chdir(folder / "spare")
+        assert f"`bflnode testnet down {folder}`" in complaint(run("testnet", "down"), 1)
+        assert f"`bflnode start --join {folder}" in complaint(run(*JOIN, "other"), 1)
+    assert [run("stop").exit_code, run("testnet", "down").exit_code] == [0, 0]
+    shutil.rmtree(folder)
+
+    assert [run("testnet", "up").exit_code, run(*join).exit_code] == [0, 0]
+    assert read("status")["account"] != first_account
+    log = Home(folder / "default-guest").log_file
+    eventually("the guest has finished a task", lambda: "(1 earned" in log.read_text())
+    assert [run("testnet", "down").exit_code, run("testnet", "up").exit_code] == [0, 0]
+    eventually("tasks go on after the restart", lambda: "(3 earned" in log.read_text())
+    for _ in range(5):  # half of the time, the newest task has settled no round
+        read("round", "latest", "--task", "digits")
+        read("reward", "explain")
+        read("task", "result", "digits", "--force")
+
+    assert run("stop").exit_code == 0
+    assert "now need `--home" in run("found", "--name", "north", "--address", "127.0.0.1").stderr
+    assert read("status")["name"] == "north"
+    assert read("status", "--home", "testnet/default-guest")["name"] == "guest1"
+
+
+def test_a_users_own_link_to_an_absent_home_is_kept():
+    Path(".bflnode").symlink_to("unmounted/home")
+    assert run("status").exit_code == 1
+    assert Path(".bflnode").is_symlink()
 
 
 @pytest.mark.slow

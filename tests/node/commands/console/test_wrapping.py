@@ -1,0 +1,22 @@
+"""Messages on a terminal break between words."""
+
+import io
+import sys
+
+import click
+
+from bflnode.node.commands.console.terminal import filtered_output
+
+
+class Terminal(io.StringIO):
+    def isatty(self):
+        return True
+
+
+def test_standard_error_wraps_prose_and_keeps_commands_whole(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "20")
+    monkeypatch.setattr(sys, "stderr", terminal := Terminal())
+    with filtered_output():
+        click.echo("the node has stopped: run `bflnode start --join testnet`\nnext: bflnode testnet down", err=True)
+    expected = ["the node has", "stopped: run", "`bflnode start --join testnet`", "next: bflnode testnet down"]
+    assert terminal.getvalue().splitlines() == expected

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from hashlib import sha256, shake_256
+from hashlib import sha256
 from itertools import count, product
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -38,6 +38,9 @@ from bflnode.node.workers.worker_jobs import run_job
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.rounds.test_selection import in_edition, metrics, play, play_history
 from tests.fl.recipes.modules import module_recipe
+
+from .inputs import dense, integers, scaled, uneven, whole
+from .screening import cluster_choice, label_rule, opposition, opposition_history
 
 MLP = "mlp/1x2x2/3"
 
@@ -81,26 +84,6 @@ MODULE = RecipeSpec(
 LABELS = (0, 0, 1, 0, 1, 0, 0)
 WEIGHTS = (30, 7, 11, 100, 3, 19, 53)
 CLASSES = (b"\7", b"\3", b"\1", b"\6", b"\5", b"\7", b"\2")
-
-
-def integers(seed: str, size: int, limit: int) -> np.ndarray:
-    """Integers from -limit to limit. NumPy's generators may change between versions."""
-    return np.frombuffer(shake_256(seed.encode()).digest(4 * size), "<u4").astype(np.int64) % (2 * limit + 1) - limit
-
-
-def dense(seed: str, size: int) -> np.ndarray:
-    """Values that use all bits of a float32."""
-    return integers(seed, size, 2**24) / 2**26
-
-
-def whole(seed: str, size: int) -> np.ndarray:
-    """Values that tie and cancel, so that the last bits of a float64 survive the rounding to float32."""
-    return integers(seed, size, 9).astype(np.float64)
-
-
-def uneven(seed: str, size: int) -> np.ndarray:
-    """Values whose sum depends on the order of addition."""
-    return dense(seed, size) + integers(f"{seed} large", size, 1) * 2.0**50
 
 
 class Files:
@@ -210,6 +193,29 @@ def screening(folder: Path) -> Iterator[bytes]:
             yield np.array([measured.norms, measured.agreements], ">i8").tobytes()
             _run(replace(job, clips=(jobs.Clip(1, starts[1], 0.3), jobs.Clip(4, starts[4], 0.9))))
             yield _read(*job.output_paths)
+
+
+def sketches(folder: Path) -> Iterator[bytes]:
+    """Sketches and variance exponents, also of a tensor with several blocks and of variances far apart."""
+    large = replace(RECIPE, tensors=(TensorSpec("large", DType.F32, (70_001,)), *RECIPE.tensors))
+    for recipe, values in ((MODULE, dense), (MODULE, whole), (MODULE, scaled), (large, dense)):
+        files = Files.of_recipe(folder, recipe)
+        files.values = values
+        trained, bases = files.clients()
+        starts = tuple(jobs.Start(base, None) for base in bases)
+        measured = _run(jobs.ScreenJob(files.architecture, trained, starts, files.manifest))
+        yield b"".join(measured.sketches) + np.array(measured.variance_exponents, ">i2").tobytes()
+
+
+def median_of_statistics(folder: Path) -> Iterator[bytes]:
+    """Cluster models and the global model of a screened round, with an odd and an even number of clients."""
+    files = Files.of_recipe(folder, MODULE)
+    for strategy, clients in product(("paa", "prior-rows"), (7, 4)):
+        job = _aggregate_job(files, jobs.RuleSettings(strategy, "mean", step_permille=1300))
+        kept = {name: getattr(job, name)[:clients] for name in ("input_paths", "labels", "base_paths", "classes")}
+        job = replace(job, **kept, weights=WEIGHTS[:clients], manifest=files.manifest, uses_median_statistics=True)
+        _run(replace(job, clips=(jobs.Clip(1, jobs.Start(job.base_paths[1], None), 0.3),)))
+        yield _read(*job.output_paths)
 
 
 def server_optimiser(name: str, folder: Path) -> Iterator[bytes]:
@@ -355,6 +361,12 @@ EXACT: dict[str, Callable[[Path], Iterator[bytes]]] = {
     **{f"{name} of an own model": partial(own_model, name) for name in STRATEGIES},
     "screening": screening,
     "selection among the same sites": selection_among_same_sites,
+    "sketches": sketches,
+    "median of statistics": median_of_statistics,
+    "opposition": opposition,
+    "history of opposition": opposition_history,
+    "label rule": label_rule,
+    "choice of clusters": cluster_choice,
 }
 
 WITH_RECIPE = {"similarities of an own model": own_similarities, "coalitions of an own model": own_coalitions}

@@ -1,0 +1,95 @@
+"""Test vectors of the chain's rules that edition 7 added to screening and clustering. `models` lists the cases."""
+
+from collections.abc import Iterator
+from itertools import combinations_with_replacement
+from pathlib import Path
+
+import numpy as np
+
+from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext
+from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.consensus.rounds.cluster_choice import choose_clusters
+from bflnode.consensus.rounds.label_check import failing
+from bflnode.consensus.rounds.screening import judge
+from bflnode.consensus.store.task_tables import ClusterHistory
+from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
+from tests.consensus.rounds.test_opposition import play
+
+from .inputs import integers
+
+
+def _verdicts(updates) -> bytes:
+    """Named fields, so that a later field changes no vector."""
+    fields = ("is_opposed", "is_confirmed", "is_omitted", "disagrees", "fails_label_check", "agreement_sum")
+    return repr([[getattr(update, field) for field in fields] for update in updates]).encode()
+
+
+def _sketch(values: np.ndarray) -> bytes:
+    return bytes.fromhex("".join(f"{value + 8:x}" for value in np.clip(values, -7, 7)))
+
+
+def _random_round(seed: str, count: int, shared: int) -> bytes:
+    """The first site, and in large rounds also the second, has any direction, norm and history."""
+    common, sites, measurements = integers(seed, 128, 2), [], []
+    for position in range(count):
+        name, is_odd = f"{seed} {position}", position <= count // 7
+        lean, turn, rounds, episode, length, kind = integers(f"{name} choices", 6, 3).tolist()
+        update = (lean if is_odd else shared) * common + integers(f"{name} update", 128, 4)
+        site = SiteContext(
+            position,
+            samples=100,
+            previous_base=NO_BLOB,
+            has_trivial_labels=kind == 3,
+            label_report=17 if is_odd and kind == 2 else 0,
+            sketch=_sketch((turn if is_odd else 3) * update // 6 + integers(f"{name} reference", 128, 5)),
+            accepted_rounds=max(0, rounds),
+            is_opposed=is_odd and episode >= 0,
+            is_confirmed=is_odd and episode >= 2,
+        )
+        agreement = int(integers(f"{name} agreement", 1, 4000)[0]) + (0 if is_odd else 4000)
+        sites.append(site)
+        measurements.append((200 + 30 * length if is_odd else 100, agreement, 0, _sketch(update)))
+    return _verdicts(judge(ScreenContext(tuple(sites), screens_mistakes=True), *zip(*measurements, strict=True)))
+
+
+def opposition(_folder: Path) -> Iterator[bytes]:
+    """The verdicts of single rounds, with measurements on both sides of each threshold."""
+    for count, shared in ((3, 2), (4, 1), (4, 2), (7, 1), (7, 2)):
+        yield b"".join(_random_round(f"{count} {shared} {number}", count, shared) for number in range(120))
+
+
+def opposition_history(_folder: Path) -> Iterator[bytes]:
+    """The verdicts and stored history of a site that flips its updates twice, the second time until confirmation."""
+    factors, harness = (-1, -1, 1, 1, -3, -3, -1, 1), network(edition=7)
+    harness.registers = False
+    publish(harness, TERMS, rounds=len(factors))
+    accept(harness)
+    harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(4)))
+    for number, factor in enumerate(factors):
+        updates = integers("common", 200, 9) + integers(f"round {number}", 800, 5).reshape(4, -1)
+        updates[0] *= factor
+        settled, site = play(harness, updates), harness.participant(0)
+        history = bytes([site.accepted_rounds, site.is_opposed, site.is_confirmed])
+        yield _verdicts(settled.aggregation.screened) + site.sketch + history
+
+
+def label_rule(_folder: Path) -> Iterator[bytes]:
+    """The failures for all sets of three reports, and for each proportion of confused sites."""
+    for count, reports in ((3, (*range(12), *range(17, 28))), (4, range(12)), (14, (0, 9, 25))):
+        yield b"".join(bytes(failing(chosen)) for chosen in combinations_with_replacement(reports, count))
+
+
+def cluster_choice(_folder: Path) -> Iterator[bytes]:
+    """Labels and mean similarities while three groups appear and fade, with an outlier and an absent site."""
+    for level, contrast in ((1500, 600), (2500, 3000), (3000, 1500), (4000, 2000), (6000, 1500), (6000, 3000)):
+        history, rounds = ClusterHistory(), []
+        for number in range(14):
+            sites = np.array([site for site in range(10) if site != number and (site < 9 or number in (0, 13))])
+            strength = contrast if number < 6 else 0
+            matrix = level + strength * np.equal.outer(sites % 3, sites % 3)
+            matrix[:, sites == 8] = level - strength
+            pairs = matrix[np.triu_indices(len(sites), 1)]
+            triangle = (pairs + integers(f"round {number}", len(pairs), 500)).astype(">i2").tobytes()
+            labels, history = choose_clusters(history, tuple(bytes([site]) * 32 for site in sites), triangle, 8)
+            rounds.append(bytes(labels) + history.triangle)
+        yield b"".join(rounds)

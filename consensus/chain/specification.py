@@ -17,7 +17,10 @@ from bflnode.consensus.codec.types import MAX_CLASSES, MAX_CLIENTS, Amount, AtMo
 from .edition import FIRST_EDITION, LATEST_EDITION, Rules, in_every_edition, rules_of
 
 MAX_CLUSTERS = 32
-"""Clusters of a task: every node clusters 256 clients within a second, which takes three at 60 clusters."""
+"""The most clusters of a task. Dividing 256 clients without any groups into so many takes every node about 8 s."""
+
+MAX_ADAPTIVE_CLUSTERS = 8
+"""The most clusters that the data may choose. Each costs a model, and every node tries each smaller number too."""
 
 MAX_PHASE_MS = 30 * 86_400_000
 """Longest phase: a month is far beyond any training, and sums with it stay far from the largest integer."""

@@ -18,6 +18,7 @@ from .edition import Rules
 from .optimiser_terms import MAX_OPTIMISER_BYTES, OptimiserTerms
 from .selection_terms import MAX_SELECTION_BYTES, SelectionTerms
 from .specification import (
+    MAX_ADAPTIVE_CLUSTERS,
     MAX_PHASE_MS,
     PERMILLE,
     Combination,
@@ -502,6 +503,9 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
     whole = WHOLE if terms.pay is Pay.SHAPLEY else 0
     if split != whole:
         yield FieldFault("terms.value", f"the four parts of the reward add up to {split}", f"make it {whole}")
+    if terms.adapts_clusters and specification.clusters > MAX_ADAPTIVE_CLUSTERS:
+        fault = f"is {specification.clusters}, more than the data may choose"
+        yield FieldFault("specification.clusters", fault, f"make it {MAX_ADAPTIVE_CLUSTERS} or less")
     names = terms.class_names
     if names and (len(set(names)) != specification.classes or len(names) != specification.classes or "" in names):
         fault = f"has {len(set(names) - {''})} different names for {specification.classes} classes"

@@ -99,6 +99,7 @@ def register(work: Workspace, sender: AccountId, body: TaskRegister) -> None:
         is_leaving=False,
         reputation=0 if known is None else known.reputation,
         included=0 if known is None else known.included,
+        unchanged=known.unchanged if known is not None and work.rules.keeps_unchanged_rounds else 0,
         agreement_sum=0 if known is None else known.agreement_sum,
         expected_sum=0 if known is None else known.expected_sum,
         accepted_rounds=0 if known is None else known.accepted_rounds,

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from bflnode.consensus.chain.specification import PERMILLE
+from bflnode.consensus.chain.specification import MAX_ADAPTIVE_CLUSTERS, PERMILLE
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.cluster_choice import choose_clusters, cluster_history
@@ -22,7 +22,7 @@ from bflnode.fl.models.task_model import task_model
 from bflnode.fl.simulation.population import Population
 from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.node.data.datasets import uniform_histogram
-from bflnode.node.tasks.builder import MAX_ADAPTIVE_CLUSTERS, OrderError, adapts_clusters
+from bflnode.node.tasks.builder import OrderError, adapts_clusters
 from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, initial_weights, samples_for
 
 from .chain import ChainSetup, Offer, Registration, VirtualChain

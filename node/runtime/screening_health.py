@@ -102,4 +102,6 @@ def _finding(task: Task, settled: SettledRound, update: ScreenedUpdate) -> Findi
 def _milder_setting(update: ScreenedUpdate) -> str:
     if update.is_oversized or update.is_opposed:
         return 'screen = "off"'
-    return "label_check = false" if update.fails_label_check else 'screen = "on"'
+    if update.fails_label_check:  # other labels can also be opposed, above all in a new task's first rounds
+        return 'label_check = false, or screen = "off" if the updates are then opposed'
+    return 'screen = "on"'

@@ -14,6 +14,7 @@ from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.genesis import DEFAULTS_BY_RULE
 from bflnode.consensus.chain.optimiser_terms import NANO, PICO, Optimiser, OptimiserTerms
 from bflnode.consensus.chain.specification import (
+    MAX_ADAPTIVE_CLUSTERS,
     PERMILLE,
     Combination,
     Deadlines,
@@ -57,9 +58,6 @@ MOST_PARTICIPANTS = STANDARD_TASK.clients_max
 
 MOST_COUNTED_SITES = 5
 """The default minimum of an unmasked task counts no more sites: in a large network, few may have the task's data."""
-
-MAX_ADAPTIVE_CLUSTERS = 8
-"""The most clusters that the data may choose. Each costs validators one more model per round."""
 
 AS_ONE_MODEL: Mapping[str, Any] = {
     "weighting": Weighting.SAMPLES,

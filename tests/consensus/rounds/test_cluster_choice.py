@@ -8,12 +8,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from bflnode.consensus.chain.edition import rules_of
-from bflnode.consensus.chain.terms import unsupported_term
+from bflnode.consensus.chain.terms import contract_faults, unsupported_term
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.consensus.rounds.cluster_choice import MAX_ABSENCE, choose_clusters
 from bflnode.consensus.rounds.clustering import by_first_appearance, triangle_from_matrix
 from bflnode.consensus.store.task_tables import CLUSTER_HISTORIES, ClusterHistory
-from tests.consensus.economy.contract_harness import TERMS, ordered
+from tests.consensus.economy.contract_harness import ORDER, TERMS, ordered
 from tests.consensus.harness import similarity
 
 from .test_screening import FAULTY, FOUR, play
@@ -118,6 +118,11 @@ def test_any_rounds_give_valid_labels_and_a_storable_history(rounds, most, seed)
 
 def test_only_edition_seven_has_the_term():
     assert [unsupported_term(ADAPTIVE, rules_of(edition)) for edition in (6, 7)] == ["adapts_clusters", ""]
+
+
+def test_a_task_cannot_make_nodes_try_more_than_eight_clusters():
+    for terms, clusters, fields in ((ADAPTIVE, 8, []), (ADAPTIVE, 9, ["specification.clusters"]), (TERMS, 9, [])):
+        assert [fault.field for fault in contract_faults(replace(ORDER, clusters=clusters), terms)] == fields
 
 
 def test_the_ledger_keeps_a_history_of_accepted_updates_until_the_task_ends():

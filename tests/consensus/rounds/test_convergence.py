@@ -10,7 +10,17 @@ from bflnode.consensus.economy.rewards import bfln_payout
 from bflnode.consensus.store.task_tables import WORTH
 from bflnode.node.queries.rewards import explain
 from bflnode.node.queries.task_remarks import round_remarks, task_remarks
-from tests.consensus.economy.contract_harness import ORDER, REQUESTER, TERMS, VALUED_TERMS, ordered, value_answers
+from tests.consensus.economy.contract_harness import (
+    ORDER,
+    REQUESTER,
+    TERMS,
+    VALUED_TERMS,
+    accept,
+    network,
+    ordered,
+    publish,
+    value_answers,
+)
 from tests.consensus.harness import Harness, blob, opened
 from tests.consensus.setups import SPECIFICATION
 
@@ -145,6 +155,20 @@ def test_without_a_valuation_unchanged_rounds_do_not_count_as_participation():
     assert harness.task.status is TaskStatus.DONE
     amounts = [WORTH.get(harness.tree, harness.task_id + harness.account(actor)).amount for actor in range(3)]
     assert amounts == [amounts[0], 2 * amounts[0], 2 * amounts[0]]
+
+
+@pytest.mark.parametrize(("edition", "unchanged"), [(6, 0), (7, 1)])
+def test_registering_again_does_not_turn_unchanged_rounds_into_work(edition, unchanged):
+    harness = network(edition=edition)
+    harness.registers = False
+    publish(harness, rounds=4)
+    accept(harness)
+    harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(4)))
+    play(harness, OWN)
+    play(harness, {0: OWN[0]})
+    harness.block(harness.leave(0))
+    harness.block(harness.register(0, task=harness.task_id))
+    assert (harness.participant(0).included, harness.participant(0).unchanged) == (2, unchanged)
 
 
 def test_on_edition_four_the_remarks_explain_a_repeated_model():

@@ -230,10 +230,13 @@ class Exchange:
 
     async def _try_peers(self, blob: BlobId, max_bytes: int, first: PeerId | None, *, is_durable: bool = True) -> bool:
         peers = sorted(self._peers(), key=lambda peer: peer != first)
+        sharing = self._wanted.get(blob, _Wanted()).sharing
+        copies = 1 if sharing is None else sharing.fetchers
+        is_tiny = max_bytes <= CHUNK_BYTES and copies * max_bytes <= MAX_UNSHARED_CHUNKS * CHUNK_BYTES
         while peers:
             peer = peers.pop(0)
             try:
-                if max_bytes <= CHUNK_BYTES and await self._fetch_whole(peer, blob, is_durable=is_durable):
+                if is_tiny and await self._fetch_whole(peer, blob, is_durable=is_durable):
                     return True
                 if peer == first and await self._fetch_small(peer, blob, is_durable=is_durable):
                     return True
@@ -246,7 +249,9 @@ class Exchange:
                 self._network.punish(peer, f"blob {blob.hex()[:12]}: {rejection}")
             else:
                 # One that has the manifest has the blob: it comes first, and others help as far as they can.
-                return await self._fetch_chunks(manifest, blob, [peer, *peers], is_durable=is_durable)
+                # The author may have released it a moment ago, and must not depend on this peer's speed.
+                author = [] if first is None or first == peer else [first]
+                return await self._fetch_chunks(manifest, blob, [peer, *author, *peers], is_durable=is_durable)
         return False
 
     async def _fetch_whole(self, peer: PeerId, blob: BlobId, *, is_durable: bool) -> bool:
@@ -256,8 +261,7 @@ class Exchange:
             False for a full chunk of something else: the beginning of a larger blob, which its manifest will show.
         """
         chunk = await self._request_chunk(peer, blob, 0)
-        if manifest_of([chunk]).id == blob:
-            await trio.to_thread.run_sync(partial(self._blobs.put, chunk, is_durable=is_durable))
+        if await self._store_verified(blob, chunk, is_durable=is_durable):
             return True
         if len(chunk) < CHUNK_BYTES:
             raise Rejection(Reason.WRONG_HASH, blob=blob, size_bytes=len(chunk))
@@ -283,7 +287,11 @@ class Exchange:
             for index in range(count):
                 nursery.start_soon(request, index)
         data = b"".join(chunks)
-        if len(data) != progress.size_bytes or manifest_of([data]).id != blob:
+        return len(data) == progress.size_bytes and await self._store_verified(blob, data, is_durable=is_durable)
+
+    async def _store_verified(self, blob: BlobId, data: bytes, *, is_durable: bool) -> bool:
+        """Store a peer's bytes if they are the blob."""
+        if manifest_of([data]).id != blob:
             return False
         await trio.to_thread.run_sync(partial(self._blobs.put, data, is_durable=is_durable))
         return True

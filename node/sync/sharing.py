@@ -13,6 +13,7 @@ import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
+from itertools import chain
 from typing import Annotated
 
 import trio
@@ -22,6 +23,8 @@ from bflnode.consensus.codec.blob import MAX_CHUNKS
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import AtMost
 from bflnode.node.p2p.network import PeerId, TransportError, UnsupportedProtocolError
+
+from .scheduling import INITIAL_WINDOW
 
 MAX_PARTNERS = 8
 """Validators with which a node shares one download. In a larger committee, chunks take several hops."""
@@ -33,7 +36,7 @@ IDLE_POLL_S = 1.0
 """The same for a partner without a running download. A fast author gets this long before any partner is asked."""
 
 REST_FACTOR = 4
-"""A partner that answers more slowly than the author is not asked for this multiple of its response time."""
+"""A partner that takes twice the author's time to respond is not asked for this multiple of its response time."""
 
 FAILURE_REST_S = 10.0
 """A partner that has not delivered an announced chunk is not asked for this long."""
@@ -121,14 +124,13 @@ class Swarm:
         self._request = request
         self._is_uploading = is_uploading
         self._heard_s = trio.current_time()
-        self._spared_until_s: float | None = None
+        self._spared_since_s = math.inf
+        self._forwarded_s = 0.0
         # Nodes without partners all fetch in the same order, so that their relay's cache serves them.
         count, rank = (sharing.fetchers, sharing.rank) if sharing.partners else (1, 0)
-        stripes = [range(chunks * one // count, chunks * (one + 1) // count) for one in range(count)]
+        stripes = _split(range(chunks), count)
         self.stripe = stripes[rank]
-        # Other stripes are taken from their end, which their own fetchers reach last.
-        others = [index for stripe in stripes[rank + 1 :] + stripes[:rank] for index in reversed(stripe)]
-        self._preference = {index: position for position, index in enumerate([*self.stripe, *others])}
+        self._preference = {index: position for position, index in enumerate(_fetch_order(stripes, rank))}
         self._copies: Counter[int] = Counter()
 
     async def poll(self, partner: Partner, on_change: Callable[[], None]) -> None:
@@ -170,20 +172,38 @@ class Swarm:
         return any(self.may_forward(one) and not one.held.isdisjoint(chunks) for one in self.partners.values())
 
     def spares_author(self, index: int) -> bool:
-        """Whether to wait for a partner's copy of the rarest chunk. The first such wait starts the only pause."""
+        """Whether to wait for a partner's copy of the rarest chunk.
+
+        The first such wait starts the only pause. It lasts two of the author's response times, and then as long as
+        the partners respond more often than the author would.
+        """
         forwarders = filter(self.may_forward, self.partners.values())
         if not any(index in partner.held or index in partner.requested for partner in forwarders):
             return False
         if not self.latency_s:  # the response to the first request, which is never held back, ends this wait
             return True
-        if self._spared_until_s is None:
-            self._spared_until_s = trio.current_time() + min(MAX_SPARING_S, 2 * self.latency_s)
-        return trio.current_time() < self._spared_until_s
+        now_s = trio.current_time()
+        self._spared_since_s = min(self._spared_since_s, now_s)
+        return now_s < self._spared_since_s + min(MAX_SPARING_S, 2 * self.latency_s + self._forwarded_s)
 
     def note_response(self, peer: PeerId, latency_s: float) -> None:
         """Record the time that a request for chunks took."""
         now_s = trio.current_time()
         if peer == self.author:
             self.latency_s, self._heard_s = max(latency_s, 1e-6), now_s
-        elif self.author and peer in self.partners and latency_s > max(self.latency_s, now_s - self._heard_s):
-            self.partners[peer].rests_until_s = now_s + REST_FACTOR * latency_s
+        elif self.author is not None and peer in self.partners:
+            if latency_s > 2 * max(self.latency_s, now_s - self._heard_s):
+                self.partners[peer].rests_until_s = now_s + REST_FACTOR * latency_s
+            elif now_s >= self._spared_since_s:
+                self._forwarded_s += self.latency_s / INITIAL_WINDOW
+
+
+def _split(chunks: range, count: int) -> list[range]:
+    return [chunks[len(chunks) * part // count : len(chunks) * (part + 1) // count] for part in range(count)]
+
+
+def _fetch_order(stripes: list[range], rank: int) -> list[int]:
+    """A node's own stripe, then its part of each other stripe, whose fetcher may be offline, then the rest."""
+    others = stripes[rank + 1 :] + stripes[:rank]
+    parts = [_split(stripe[::-1], len(others))[distance] for distance, stripe in enumerate(others)]
+    return list(dict.fromkeys(chain(stripes[rank], *parts, *others)))

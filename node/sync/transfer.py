@@ -150,10 +150,7 @@ class Transfer:
             nursery.start_soon(self._share)
             while self._slots and not self._is_over:
                 await self._changed.wait()
-            # The author may have left after uploading its one copy.
-            with trio.move_on_after(self._outlets.patience_s):
-                while self._swarm and not self._is_over and self._swarm.offers_any([*self._unclaimed, *self._claims]):
-                    await self._wait()
+            await self._drain_partners()
             nursery.cancel_scope.cancel()
         if self._failure is not None:
             raise self._failure
@@ -234,6 +231,15 @@ class Transfer:
             await self._use_source(partner.id)
             partner.rests_until_s = trio.current_time() + FAILURE_REST_S
         partner.rests_until_s = math.inf
+
+    async def _drain_partners(self) -> None:
+        """Continue briefly with the partners alone: the author may have left after uploading its one copy."""
+        with trio.move_on_after(self._outlets.patience_s):
+            while self._swarm is not None and self._partners and not self._is_over:
+                is_informed = trio.current_time() > self._arrived_s + 2 * IDLE_POLL_S
+                if is_informed and not self._swarm.offers_any([*self._unclaimed, *self._claims]):
+                    return
+                await self._wait()
 
     @property
     def _is_author_fast(self) -> bool:

@@ -25,6 +25,7 @@ from tests.compat.test_frozen_consortium import (
 from tests.e2e.network import DEADLINE_S, eventually
 from tests.fork_server import fork_launcher
 from tests.node.command_line import complaint, read
+from tests.node.duties.test_waiting import wide_dataset
 from tests.ready_python import ready_python, ready_python_of
 
 ROUNDS = 2
@@ -244,6 +245,30 @@ def test_validators_of_format_6_finish_a_screened_task_with_updated_ones(
     verify = ("chain", "verify", "--reexecute", "--home")
     assert_reexecuted(json.loads(sixth.cli(*verify, updated.homes[0].root, "--json")), 1)
     assert_reexecuted(read(*verify, outdated.homes[0].root), 1)
+
+
+def test_nodes_of_format_6_and_updated_ones_exchange_models_of_several_chunks(
+    sixth: Released, tmp_path: Path, short_path: Path, launch: Launch
+) -> None:
+    theirs, ours = short_path / "old", short_path / "new"
+    starting = launch(theirs, sixth)
+    fork_launcher(ours / "run")
+    data = ("--dataset", "npz", "--data", wide_dataset(tmp_path), "--architecture", "mlp/1x96x96/2")
+    options = ("--rounds", ROUNDS, "--epochs", "2", "--no-control")
+    sixth.cli("testnet", "init", "-v", "4", "-o", theirs, *data, *options)
+    networks = split(theirs, ours)
+    starting.wait()
+
+    try:
+        sixth.cli("testnet", "up", theirs)
+        processes.up(networks[1])
+        eventually("all have settled all rounds", lambda: all(map(is_done, networks)))
+    finally:
+        for network in networks:
+            processes.down(network)
+
+    task = read("task", "show", "0", "--home", networks[1].homes[0].root)
+    assert [one["included"] for one in task["participants"]] == [ROUNDS] * 4
 
 
 @pytest.mark.parametrize(("archive", "release"), [("5/experiment", "fifth"), ("6/experiment", "sixth")])

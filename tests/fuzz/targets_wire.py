@@ -61,6 +61,7 @@ from bflnode.node.p2p.messages import (
 from bflnode.node.p2p.transport.streams import MAX_REQUEST_BYTES, FrameStream, TransportError, framed
 from bflnode.node.p2p.transport.yamux import YamuxStream
 from bflnode.node.stewardship.decision_relay import DecisionOffer
+from bflnode.node.sync.sharing import MAX_HOLDINGS_BYTES, Holdings
 from tests.consensus.harness import Harness, learned
 from tests.fuzz.rule import Target, require_readable
 
@@ -332,6 +333,7 @@ def wire_targets() -> dict[str, Target]:
         "decision-offer": of_record(DecisionOffer, (DecisionOffer(Decide(2, 9, ROLE.actions(b"a" * 32)), 1, True),)),
         "membership-request": of_record(MembershipRequest, (MembershipRequest(bytes(64)),), 128),
         "chunk-request": of_record(ChunkRequest, (ChunkRequest(manifests()[0].id, 3),), 256),
+        "holdings": of_record(Holdings, (Holdings(b"\x05", b"\x02"),), MAX_HOLDINGS_BYTES),
         "range-request": of_record(RangeRequest, (RangeRequest(manifests()[0].id, 3, 4),), 256),
         "manifest": of_record(BlobManifest, manifests(), MAX_MANIFEST_BYTES),
         "state-proof": Target(

@@ -42,7 +42,7 @@ WITHOUT_DATA = (
 
 BLOB_WRITERS = {
     "through the gate": "context._release output_steps.release",
-    "received from peers": "bundles._store exchange._fetch_whole state_sync._keep",
+    "received from peers": "bundles._store exchange._store_verified state_sync._keep",
     "aggregates of revealed models": "precomputation.store",
     "task files that a person publishes": "homes._make_genesis initialisation._write joining.join "
     "introducing._store network_file.kept_copy publishing._keep_files testnet.prepare",

@@ -16,6 +16,7 @@ from bflnode.consensus.store.membership import is_removed
 from bflnode.node.p2p.messages import (
     ABOUT,
     HELLO,
+    HOLDINGS,
     MEMBERSHIP,
     OPTIONAL_REQUESTS,
     REQUESTS,
@@ -74,7 +75,7 @@ async def test_only_members_and_admitted_newcomers_are_served_on_open_connection
         await validator.network.publish(topic, Batch(()).to_bytes())
         await eventually(lambda: topic in newcomer.network.statistics()["messages_in"])
         assert await newcomer.exchange.attempt(blob, max_bytes=5)
-        for protocol in {*REQUESTS, *OPTIONAL_REQUESTS} - {HELLO, ABOUT, MEMBERSHIP}:
+        for protocol in {*REQUESTS, *OPTIONAL_REQUESTS, HOLDINGS} - {HELLO, ABOUT, MEMBERSHIP}:
             with pytest.raises(RemoteRefusal, match="not a member"):
                 await observer.network.request(
                     validator.network.peer_id, protocol, b"", timeout_s=DEADLINE_S, max_response_bytes=0

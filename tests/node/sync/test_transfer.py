@@ -184,3 +184,13 @@ async def test_a_full_disk_ends_it_with_its_own_error(
     monkeypatch.setattr("bflnode.storage.blob_store.Download.write_chunk", full)
     with pytest.raises(StorageError, match="no space"):
         await Peers(blobs, one=after(0.1), two=after(0.1)).fetch()
+
+
+def test_an_unfinished_download_serves_only_chunks_that_are_present_and_intact(blobs: BlobStore) -> None:
+    download = blobs.begin_download(MANIFEST.id, MANIFEST)
+    for index in (1, 2):
+        download.write_chunk(index, chunk(index))
+    assert download.read_chunks(1, 2) == chunk(1) + chunk(2)
+    assert [download.read_chunks(index, 2) for index in (0, 2, CHUNKS, 2**62)] == [None] * 4
+    (blobs.root / "partial" / MANIFEST.id.hex()).write_bytes(bytes(3 * CHUNK_BYTES))
+    assert download.read_chunks(1, 1) is None

@@ -120,7 +120,8 @@ class JoinClient:
                     await network.disconnect(peer)  # or the next attempt would use the same connection
         raise InviterUnreachableError(
             f"the inviting node does not answer ({failure}): ask its operator whether it runs, its port is open and "
-            "the invitation is current. Behind an HTTP proxy, set BFLNODE_P2P__PROXY"
+            "the invitation is current. Behind an HTTP proxy, set BFLNODE_P2P__PROXY. If you are a member and have "
+            "lost your home, ask any member for `invite NAME --replace`"
         )
 
 

@@ -20,7 +20,7 @@ from multiaddr import Multiaddr
 from bflnode.node.config.proxy import Proxy
 from bflnode.node.exception_groups import unwrapped_errors
 from bflnode.node.p2p.transport.addresses import HOST_PROTOCOLS, host_and_port
-from bflnode.node.p2p.transport.congestion import prefer_bbr
+from bflnode.node.p2p.transport.congestion import tune_socket
 from bflnode.node.p2p.transport.hosts import host_part, plain_host, source_of
 from bflnode.node.p2p.transport.tunnel import ProxyError, connect_with_fallback, open_tunnel
 
@@ -71,7 +71,7 @@ class RepairedTCP(TCP):
                 connection, is_tunnel = await open_tunnel(self._proxy, host, port), True
         except (OSError, ProxyError) as error:
             raise OpenConnectionError(f"no connection to {host}: {error}") from error
-        prefer_bbr(connection)
+        tune_socket(connection)
         stream = TrioTCPStream(connection)
         if is_tunnel:  # bans and reserved slots concern the peer's address, not the proxy's
             stream._cached_remote_address = (plain_host(host), port)
@@ -84,7 +84,7 @@ class RepairedTCP(TCP):
 
         async def handle(stream: ReadWriteCloser) -> None:
             assert isinstance(stream, TrioTCPStream)
-            prefer_bbr(stream.stream)
+            tune_socket(stream.stream)
             _note_address(stream)
             await handler_function(stream)
 

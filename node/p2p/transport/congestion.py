@@ -1,4 +1,4 @@
-"""The choice of TCP congestion control for peer connections.
+"""The TCP options of peer connections: congestion control, and the limit on unsent data.
 
 CUBIC, the default of most distributions, takes every lost packet for congestion, so a long link with slight random loss
 carries a fraction of its rate. BBR follows the measured rate instead, and skips the slow start after an idle period,
@@ -15,11 +15,17 @@ PREFERRED = "bbr"
 LOSS_BASED = frozenset({"cubic", "reno"})
 """The defaults that BBR replaces. Any other algorithm is an administrator's choice."""
 
+UNSENT_BYTES = 128 * 1024
+"""Unsent data that the kernel may hold. It feeds the link while the event loop is busy, but a vote waits behind it.
+With trio's 16 KiB, a sender that paused for 20 ms between writes used a third of a link of 33 Mbit/s."""
+
 _NAME_BYTES = 16
 
 
-def prefer_bbr(connection: trio.SocketStream) -> None:
-    """Use BBR if the kernel permits it."""
+def tune_socket(connection: trio.SocketStream) -> None:
+    """Set both options, as far as the system permits."""
+    with suppress(AttributeError, OSError):
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
     if _algorithm(connection) in LOSS_BASED:
         with suppress(OSError):  # `doctor` reports it
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, PREFERRED.encode())

@@ -111,9 +111,10 @@ class SecureChannel:
             while self._waiting:
                 with trio.move_on_after(timeout_s) as patience:
                     await trio.lowlevel.wait_writable(self._socket)
-                if patience.cancelled_caught:
+                written = self._write(self._waiting)  # a slow link makes room long before the socket is writable
+                if patience.cancelled_caught and not written:
                     raise IOException(f"the peer accepted no data for {timeout_s:g} s")
-                del self._waiting[: self._write(self._waiting)]
+                del self._waiting[:written]
             self._filled = trio.Event()
             self._emptied.set()
 

@@ -1,13 +1,16 @@
 """Peer connections use BBR where the kernel permits it, and `doctor` names the setting where it does not."""
 
+import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+import trio
 
 from bflnode.node.diagnosis import congestion
 from bflnode.node.diagnosis.checks import CheckResult
+from bflnode.node.p2p.transport.congestion import tune_socket
 from tests.partitions import namespaces
 
 CONNECT = """
@@ -36,6 +39,13 @@ def test_both_ends_use_bbr_unless_the_kernel_refuses(route: str, expected: str) 
     command = namespaces.unshare_command(["env", "PYTHONPATH=.", "sh", "-c", script, sys.executable, CONNECT])
     words = subprocess.check_output(command, text=True, cwd=Path(__file__).parents[4]).split()
     assert [word for word in words if word in ("bbr", "reno")] == [expected, expected]
+
+
+async def test_the_kernel_may_hold_more_unsent_data_than_trio_allows() -> None:
+    async with trio.SocketStream(trio.socket.socket()) as connection:
+        before = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT)
+        tune_socket(connection)
+        assert before < connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT) == 128 * 1024
 
 
 @pytest.mark.parametrize(

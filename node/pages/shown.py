@@ -54,12 +54,16 @@ def tokens(amount: int | None) -> str:
 
 @dataclass(frozen=True, slots=True)
 class _Accuracies:
-    """A round's test accuracies; `margin` is half the width of the 95 % confidence interval."""
+    """A round's test accuracies; `margin` is half the width of the 95 % confidence interval.
+
+    A baseline that has clearly overfitted counts with its peak, since a site on its own would stop early.
+    """
 
     federated: float
     alone: float
     samples: int | None = None
     margin: float = 0.0
+    is_peak: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,8 +82,10 @@ def _last_accuracies(journal: Sequence[JournalEntry]) -> _Accuracies | None:
             continue
         if post is None:
             return _Accuracies(federated, alone)
-        evaluation = Evaluation(post["accuracy"], post["loss"], post["samples"], ())
-        return _Accuracies(federated, alone, post["samples"], margin([evaluation]))
+        half_width = margin([Evaluation(post["accuracy"], post["loss"], post["samples"], ())])
+        peak = max(one["control_accuracy"] or 0.0 for one in journal)
+        is_peak = peak - alone > half_width
+        return _Accuracies(federated, peak if is_peak else alone, post["samples"], half_width, is_peak)
     return None
 
 
@@ -88,7 +94,8 @@ def gain(journal: Sequence[JournalEntry]) -> Gain:
     has_other_metrics = any(entry.get("comparison") or has_custom_metrics(entry) for entry in journal)
     if not has_other_metrics and (last := _last_accuracies(journal)):
         difference = last.federated - last.alone
-        figure, detail = f"{100 * difference:+.1f} points", f"{percent(last.federated)}, alone {percent(last.alone)}"
+        figure = f"{100 * difference:+.1f} points"
+        detail = f"{percent(last.federated)}, alone {'at best ' * last.is_peak}{percent(last.alone)}"
         if abs(difference) < last.margin or not difference:
             return Gain(figure, f"{detail}; may be chance")
         return Gain(figure, detail, "good" if difference > 0 else "warn")
@@ -107,7 +114,7 @@ def worth(journal: Sequence[JournalEntry]) -> str:
     if (last := _last_accuracies(journal)) is None:
         return ""
     joined, alone = last.federated, last.alone
-    compared = f"{percent(joined)} accuracy federated, {percent(alone)} local-only"
+    compared = f"{percent(joined)} accuracy federated, {percent(alone)} local-only{' at best' * last.is_peak}"
     samples = "" if last.samples is None else f", on {last.samples} test samples"
     if abs(joined - alone) < last.margin:
         return f"No clear difference yet: {compared}{samples} (within the 95 % confidence interval)."

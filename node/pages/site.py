@@ -304,8 +304,8 @@ class Pages:
             "charts": [one for one in charts if one is not None],
             "custom_metrics": custom,
             "compared": compared,
-            "gain": shown.gain(journal),
-            "worth": shown.worth(journal),
+            "gain": shown.gain(curve),
+            "worth": shown.worth(curve),
             "journal": journal[::-1],
         }
 

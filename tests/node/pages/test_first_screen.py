@@ -15,6 +15,11 @@ def test_a_gain_is_coloured_only_outside_the_confidence_interval():
     assert gain([entry(1, 0.8, 0.7, 10)]) == Gain("+10.0 points", "80.0 %, alone 70.0 %; may be chance")
 
 
+def test_an_overfitted_baseline_counts_with_its_peak():
+    journal = [entry(1, 0.7, 0.8, 500), entry(2, 0.9, 0.7, 500)]
+    assert gain(journal) == Gain("+10.0 points", "90.0 %, alone at best 80.0 %", "good")
+
+
 def test_the_chart_spans_a_long_task_with_a_bounded_number_of_points(tmp_path):
     harness = ordered()
     home = home_of(tmp_path, harness)

@@ -11,7 +11,7 @@ from bflnode.node.queries.reader import connect
 from bflnode.node.queries.rounds import wait_json
 from bflnode.node.state.decision_file import DecisionFile
 from bflnode.node.stewardship.pending_decisions import store_decision
-from tests.consensus.deciding import decision, grant, member, new_actor
+from tests.consensus.deciding import RETIRE, decision, grant, member, new_actor
 from tests.consensus.economy.contract_harness import accept, network, ordered, publish
 
 from .test_attendance import named_home
@@ -24,11 +24,12 @@ def pending(table):
 def test_a_stopped_node_lists_arrivals_unsigned_decisions_and_unanswered_tasks(tmp_path):
     harness = network()
     harness.registers = False
+    harness.block(decision(harness, RETIRE))
     newcomer = new_actor(harness)
     offer = Action(ActionKind.OFFER_STAKE, harness.account(newcomer), member(harness, newcomer, 10).amount)
     harness.block(decision(harness, member(harness, newcomer), offer))
     publish(harness)
-    accept(harness, 0, 1, 2, 3)
+    accept(harness)
     harness.block(harness.register(0, task=harness.task_id))
     draft = DecisionFile(harness.genesis.chain_id, decision(harness, grant(harness, 0, 1), by=(0, 1)).body)
 

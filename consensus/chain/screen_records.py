@@ -60,6 +60,8 @@ class SiteContext(Record):
     """The last tested update was opposed."""
     is_confirmed: bool = False
     """That episode of opposition is confirmed."""
+    label_strikes: Unsigned = 0
+    """The evidence of earlier rounds against the site's labels; see `rounds.label_check`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +113,8 @@ class ScreenedUpdate(Record):
     sketch: Sketch = b""
     is_confirmed: bool = False
     """The update is opposed, in an episode that is confirmed; see `rounds.opposition`."""
+    label_strikes: Unsigned = 0
+    """As in `SiteContext`, with this round."""
 
     @property
     def has_outlying_statistics(self) -> bool:

@@ -251,11 +251,12 @@ class Participant(Record):
     """Those of the `included` rounds in which its model was unchanged, and earned nothing."""
     agreement_sum: AgreementSum = 0
     expected_sum: AgreementSum = 0
-    """Both sums, and the next four fields, as in `SiteContext`."""
+    """Both sums, and the next five fields, as in `SiteContext`."""
     sketch: Sketch = b""
     accepted_rounds: Unsigned = 0
     is_opposed: bool = False
     is_confirmed: bool = False
+    label_strikes: Unsigned = 0
 
 
 class Exclusion(IntEnum):

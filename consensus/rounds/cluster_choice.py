@@ -7,7 +7,7 @@ spectral clustering only proposes partitions. This is a consensus rule, so all a
 gaps and weights are in units of 1e-4; `benchmarks.cluster_choice` measures the effect of the thresholds.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import lru_cache
 from itertools import combinations
@@ -15,7 +15,7 @@ from statistics import median_low
 
 import numpy as np
 
-from bflnode.consensus.chain.task import LearningRound, Task
+from bflnode.consensus.chain.task import Exclusion, LearningRound, Task
 from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId
 from bflnode.consensus.store.task_tables import CLUSTER_HISTORIES, ClusterHistory, ComparedSite
 from bflnode.consensus.store.tree import StateReader
@@ -73,7 +73,15 @@ def record_similarities(work: Workspace, current: LearningRound, task: Task) -> 
         return
     accounts = tuple(current.clients[position].account for position in current.included)
     _, updated = choose_clusters(history, accounts, current.aggregation.triangle, task.specification.clusters)
-    CLUSTER_HISTORIES.put(work.view, task.id, updated)
+    mislabelled = {client.account for client in current.clients if client.exclusion is Exclusion.LABELS}
+    CLUSTER_HISTORIES.put(work.view, task.id, _without(updated, mislabelled))
+
+
+def _without(history: ClusterHistory, accounts: Collection[AccountId]) -> ClusterHistory:
+    """Forget sites, which would otherwise stay outliers after they have corrected their labels."""
+    kept = [index for index, site in enumerate(history.sites) if site.account not in accounts]
+    means = matrix_from_triangle(history.triangle, len(history.sites))[np.ix_(kept, kept)]
+    return replace(history, sites=tuple(history.sites[index] for index in kept), triangle=triangle_from_matrix(means))
 
 
 @lru_cache(maxsize=4)

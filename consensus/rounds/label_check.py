@@ -5,7 +5,8 @@ report, so the rule stops accidents, not liars.
 """
 
 from collections.abc import Sequence
-from statistics import median_low
+from statistics import median_high, median_low
+from typing import NamedTuple
 
 from bflnode.consensus.chain.task import LearningRound, Revealed
 from bflnode.consensus.chain.transaction import CheckedReveal, Reveal
@@ -28,8 +29,14 @@ LEARNED_GRADE = 3
 CLEAR_GRADE = 4
 """Below this median grade, a small honest site may have the grade 0 by chance, so only confused classes count."""
 
+RELIABLE_GRADE = 6
+"""Below this median grade, the model can rank correct classes backwards, or miss a swap, for a round or two."""
+
+FAILING_STRIKES, MAX_STRIKES = 2, 3
+"""With such a model, a site fails at its second suspect report, and keeps failing for up to two clean ones."""
+
 GRADE_DIVISOR = 4
-"""A site fails below this fraction of the median grade. Shuffled labels have a grade close to 0."""
+"""A site is suspect below this fraction of the median grade. Shuffled labels have a grade close to 0."""
 
 
 def encode_report(auc: float, *, is_confused: bool) -> int:
@@ -64,25 +71,44 @@ def label_report(revealed: Revealed | None) -> int:
     return NO_REPORT if revealed is None else revealed.label_report
 
 
-def failing(reports: Sequence[int]) -> list[bool]:
-    """Whether each of a round's sites fails the check. A site without a report passes."""
+class LabelVerdict(NamedTuple):
+    """Whether a site fails in this round, and the strikes that it carries into the next."""
+
+    fails: bool
+    strikes: int
+
+
+def label_verdicts(reports: Sequence[int], strikes: Sequence[int]) -> list[LabelVerdict]:
+    """The verdicts of a round, from each site's report and earlier strikes. A site without a report passes."""
+    suspects, typical = _suspects(reports)
+    is_reliable, verdicts = typical >= RELIABLE_GRADE, []
+    for report, is_suspect, earlier in zip(reports, suspects, strikes, strict=True):
+        if is_suspect:
+            total = min(MAX_STRIKES, earlier + (FAILING_STRIKES if is_reliable or grade_of(report) == 0 else 1))
+            verdicts.append(LabelVerdict(total >= FAILING_STRIKES, total))
+        elif is_reliable or report == NO_REPORT:
+            verdicts.append(LabelVerdict(fails=False, strikes=0))
+        else:
+            verdicts.append(LabelVerdict(earlier >= FAILING_STRIKES, max(0, earlier - 1)))
+    return verdicts
+
+
+def _suspects(reports: Sequence[int]) -> tuple[list[bool], int]:
+    """Whether each report suggests wrong labels, and the typical grade, which is 0 if the round gives no evidence."""
     grades = [grade_of(report) for report in reports if report != NO_REPORT]
-    if len(grades) < MIN_REPORTS:
-        return _failing_among_few(reports)
-    if (typical := median_low(grades)) < LEARNED_GRADE:
-        return [False] * len(reports)
-    expected = typical if typical >= CLEAR_GRADE else 0
-    failures = [
+    if len(grades) < MIN_REPORTS:  # one clear pass suffices: the silent sites in both joint models are the majority
+        typical = max((grade_of(report) for report in reports if not report & CONFUSED), default=0)
+        needed, expected = CLEAR_GRADE, 0
+    else:
+        typical = median_low(grades)
+        needed, expected = LEARNED_GRADE, typical if median_high(grades) >= CLEAR_GRADE else 0
+    suspects = [
         report != NO_REPORT and (bool(report & CONFUSED) or GRADE_DIVISOR * grade_of(report) < expected)
         for report in reports
     ]
-    return [False] * len(reports) if _is_subpopulation(sum(failures), len(grades)) else failures
-
-
-def _failing_among_few(reports: Sequence[int]) -> list[bool]:
-    """A confused site fails if another clearly passes: the silent sites in both joint models are the majority."""
-    has_clear_pass = any(not report & CONFUSED and grade_of(report) >= CLEAR_GRADE for report in reports)
-    return [has_clear_pass and bool(report & CONFUSED) for report in reports]
+    if typical < needed or _is_subpopulation(sum(suspects), len(grades)):
+        return [False] * len(reports), 0
+    return suspects, typical
 
 
 def _is_subpopulation(failures: int, reports: int) -> bool:

@@ -27,7 +27,7 @@ from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import Workspace
 
-from .label_check import failing, label_report
+from .label_check import NO_REPORT, label_report, label_verdicts
 from .opposition import AGREEING, is_learning, mark_opposed
 from .sums import previous_round
 
@@ -88,8 +88,7 @@ def judge(
         updates = _test_opposition(context, updates)
     if not context.is_noisy:
         updates = _test_agreement(context, updates)
-    failures = failing([site.label_report for site in context.sites])
-    updates = [replace(update, fails_label_check=fails) for update, fails in zip(updates, failures, strict=True)]
+    updates = _test_labels(context, updates)
     updates = _omit(updates, lambda update: update.is_opposed)
     updates = _omit(updates, lambda update: update.fails_label_check)
     return tuple(_omit(updates, lambda update: context.is_strict and update.disagrees))
@@ -133,6 +132,17 @@ def _test_opposition(context: ScreenContext, updates: list[ScreenedUpdate]) -> l
     return [marked.get(update.position, update) for update in updates]
 
 
+def _test_labels(context: ScreenContext, updates: list[ScreenedUpdate]) -> list[ScreenedUpdate]:
+    """The joint model does not suit inputs on another scale, so such a site's report says nothing about its labels."""
+    sites = zip(context.sites, updates, strict=True)
+    reports = [NO_REPORT if update.has_outlying_statistics else site.label_report for site, update in sites]
+    verdicts = label_verdicts(reports, [site.label_strikes for site in context.sites])
+    return [
+        replace(update, fails_label_check=verdict.fails, label_strikes=verdict.strikes)
+        for update, verdict in zip(updates, verdicts, strict=True)
+    ]
+
+
 def _test_agreement(context: ScreenContext, updates: list[ScreenedUpdate]) -> list[ScreenedUpdate]:
     """Add this round to the sums of the updates that have a direction, and mark those that fall behind."""
     tested = _tested(context, updates)
@@ -172,6 +182,7 @@ def opening_context(reader: StateReader, task: Task, participants: Sequence[Part
             accepted_rounds=participant.accepted_rounds,
             is_opposed=participant.is_opposed,
             is_confirmed=participant.is_confirmed,
+            label_strikes=participant.label_strikes,
         )
         for position, participant in enumerate(participants)
     )
@@ -286,7 +297,7 @@ def record_history(work: Workspace, current: LearningRound, task: Task) -> Task:
         summed = replace(participant, agreement_sum=update.agreement_sum, expected_sum=update.expected_sum)
         if update.sketch and position in tested:
             summed = _with_direction(summed, update)
-        PARTICIPANTS.put(work.view, key, summed)
+        PARTICIPANTS.put(work.view, key, replace(summed, label_strikes=update.label_strikes))
     median = median_norm(context, [update.norm for update in updates.values()])
     recent = (*task.recent_norms, median)[-RECENT_ROUNDS:]
     return replace(task, recent_norms=recent, peak_norm=max(task.peak_norm, median))

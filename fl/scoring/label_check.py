@@ -27,7 +27,7 @@ BACKWARDS_AUC, BACKWARDS_Z = 0.25, -4
 """A pair is ranked backwards below both. By chance, one pair in 30,000 has such a z-score."""
 
 MAX_NAMED_PAIRS = 5
-"""Another class order confuses dozens of pairs, and a few examples show it."""
+"""Another class order can confuse many pairs, and a few examples show it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class LabelCheck:
 
     Attributes:
         auc: the mean over the pairs of classes, weighted by precision; None if the site has too few samples.
-        confused: the pairs of classes that are ranked backwards, the clearest first. They stay at the site.
+        confused: disjoint pairs of classes that are ranked backwards, the clearest first. They stay at the site.
     """
 
     auc: float | None = None
@@ -77,7 +77,16 @@ def rank_classes(logits: NDArray[np.float64], labels: NDArray[np.int64]) -> Labe
     is_clear = (mean - 0.5) * sum(precisions) ** 0.5 >= CLEAR_Z
     if sum(precisions) < MIN_PRECISION and not (backwards or is_clear):
         return LabelCheck()
-    return LabelCheck(mean, tuple(pair for _, pair in sorted(backwards)))
+    return LabelCheck(mean, _disjoint([pair for _, pair in sorted(backwards)]))
+
+
+def _disjoint(pairs: Sequence[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
+    """Each class only in its first pair: a swapped class is often also ranked backwards against correct ones."""
+    kept: list[tuple[int, int]] = []
+    for pair in pairs:
+        if all(set(pair).isdisjoint(other) for other in kept):
+            kept.append(pair)
+    return tuple(kept)
 
 
 def confusion_text(confused: Sequence[tuple[int, int]], names: Sequence[str]) -> str:

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from bflnode.consensus.chain.screen_records import ScreenedUpdate
 from bflnode.consensus.chain.specification import PERMILLE, Combination, TaskSpecification, Weighting
 from bflnode.consensus.chain.task import SettledClient, SettledRound, held_classes
 from bflnode.consensus.chain.terms import NO_BLOB, Terms, optimiser_of
@@ -29,6 +30,17 @@ class JointSource:
         """The other sites whose updates were aggregated. Without any, there is no joint model."""
         included = self.settled.included if self.settled.aggregation else ()
         return [self.settled.clients[at] for at in included if self.settled.clients[at].account != self.account]
+
+    @property
+    def verdict(self) -> ScreenedUpdate | None:
+        """The verdict on this site's update, if it was screened."""
+        verdicts = verdicts_of(self.settled).items()
+        return next((one for at, one in verdicts if self.settled.clients[at].account == self.account), None)
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether there is a joint model, with BatchNorm statistics that suit this site's inputs."""
+        return bool(self.others) and not (self.verdict is not None and self.verdict.has_outlying_statistics)
 
     def files(self) -> list[BlobId]:
         """The files that `model` names."""
@@ -56,7 +68,7 @@ class JointSource:
         position = next((at for at in settled.included if settled.clients[at].account == self.account), None)
         if position is None or specification.combination is not Combination.MEAN or optimiser_of(self.terms):
             return None
-        own, verdict = settled.clients[position], verdicts_of(settled).get(position)
+        own, verdict = settled.clients[position], self.verdict
         assert own.revealed is not None, "its update was aggregated"
         factor, ahead = 1.0 if verdict is None else verdict.factor, None
         if factor != 1 and settled.screen and (previous := settled.screen.sites[position].previous_base) != NO_BLOB:

@@ -22,7 +22,7 @@ from bflnode.fl.scoring.label_check import LabelCheck, confusion_text
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.data.joint_model import JointSource
 from bflnode.node.privacy.gate import Plan
-from bflnode.node.privacy.outputs.label_warnings import REMEDY, record_check
+from bflnode.node.privacy.outputs.label_warnings import record_check, remedy_text
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.trainer import TrainerError
@@ -90,7 +90,7 @@ class LabelChecking(Work):
         if settled is None:
             return None
         source = JointSource(duty.specification, duty.terms, settled, self._tools.key.account)
-        return source if source.others else None
+        return source if source.is_usable else None
 
     async def _check(self, duty: Train, source: JointSource) -> None:
         specification, joint = duty.specification, await self._fetch(duty, source)
@@ -134,8 +134,9 @@ class LabelChecking(Work):
         if found.confused:
             names = module.class_names if module and module.loads_data else summary(plan.path).class_names
             text = f"in dataset {plan.entry.dataset}, {confusion_text(found.confused, names)}"
-        is_last = duty.slot.number == duty.specification.rounds
-        if record_check(self._gate.store.home, duty.slot, version, text, dataset=plan.entry.dataset, is_last=is_last):
-            _log.warning(
-                "learning round %d of task %r: %s: %s", duty.slot.number, duty.specification.name, text, REMEDY
-            )
+        source, dataset, slot = self._source(duty), plan.entry.dataset, duty.slot
+        was_omitted = source is not None and source.verdict is not None and source.verdict.is_omitted
+        is_urgent = was_omitted or slot.number == duty.specification.rounds
+        if record_check(self._gate.store.home, slot, version, text, dataset=dataset, is_urgent=is_urgent):
+            remedy = remedy_text(dataset, slot.task)
+            _log.warning("learning round %d of task %r: %s: %s", slot.number, duty.specification.name, text, remedy)

@@ -239,7 +239,7 @@ class VirtualChain:
         if settled is None:
             return None
         source = JointSource(self.task.specification, self.task.terms, settled, self._accounts[client])
-        return source if source.others else None
+        return source if source.is_usable else None
 
     def open(self, clients: Sequence[int]) -> None:
         """Register the clients of the first learning round, which opens it."""

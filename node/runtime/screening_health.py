@@ -8,11 +8,13 @@ from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.scheduling import ENDED, open_tasks
 from bflnode.consensus.rounds.duties import last_settled
+from bflnode.consensus.rounds.label_check import CONFUSED, label_report
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.state.participation import expulsion_text, has_expelled
 from bflnode.node.state.screening_text import screening_text
+from bflnode.node.state.task_history import recent_tasks
 
 from .health import Cause, Finding
 
@@ -38,8 +40,16 @@ def screening_findings(state: StateReader, task: Task, account: AccountId, *, si
     for settled, update in _own_updates(state, task, account, last_settled(state, task)):
         is_serious = not update.is_accepted or update.has_outlying_statistics
         is_recent_loss = is_serious and settled.settled_header_ms > since_ms
-        if update.is_suspect and (task.status not in ENDED or is_recent_loss):
+        is_current = task.status not in ENDED or (is_recent_loss and not _has_recovered(state, task, account))
+        if update.is_suspect and is_current:
             yield _finding(task, settled, update)
+
+
+def _has_recovered(state: StateReader, ended: Task, account: AccountId) -> bool:
+    """Whether the last round of a newer task found nothing wrong with the account's update."""
+    newer = (task for task in recent_tasks(state) if task.number > ended.number)
+    updates = (update for task in newer for _, update in _own_updates(state, task, account, last_settled(state, task)))
+    return any(not update.is_suspect for update in updates)
 
 
 class ScreeningLog:
@@ -59,7 +69,7 @@ class ScreeningLog:
             for number in range(known + 1, last_settled(state, task) + 1)[-MAX_LOGGED_ROUNDS:]:
                 for settled, update in _own_updates(state, task, account, number):
                     was_rejected |= update.is_oversized
-                    if self._begins_episode(task, number, update):
+                    if self._begins_episode(task, number, update) and not _has_named_classes(settled, update):
                         _log.warning("%s", _finding(task, settled, update))
                     elif update.is_clipped or update.is_suspect:
                         _log.info("%s", _finding(task, settled, update).text)
@@ -80,6 +90,12 @@ class ScreeningLog:
         return begins
 
 
+def _has_named_classes(settled: SettledRound, update: ScreenedUpdate) -> bool:
+    """Whether confused classes explain the verdict. The label check then logs the warning, with their names."""
+    is_confused = bool(label_report(settled.clients[update.position].revealed) & CONFUSED)
+    return is_confused and update.fails_label_check and not update.is_oversized
+
+
 def _own_updates(
     state: StateReader, task: Task, account: AccountId, number: int
 ) -> Iterator[tuple[SettledRound, ScreenedUpdate]]:
@@ -96,7 +112,9 @@ def _finding(task: Task, settled: SettledRound, update: ScreenedUpdate) -> Findi
     place = f"learning round {settled.slot.number} of task {task.number} ({task.specification.name!r})"
     text = f"in {place}, this node's update {screening_text(settled, update)}"
     otherwise = "ignore this" if update.is_accepted else f"ask the requester for a task with {_milder_setting(update)}"
-    return Finding(Cause.SCREENED, "this node", text, REMEDY + otherwise)
+    is_mislabelled = update.fails_label_check or (update.is_opposed and task.specification.classes > 1)
+    first = "first check whether this site's classes are swapped or in another order; then " if is_mislabelled else ""
+    return Finding(Cause.SCREENED, "this node", text, first + REMEDY + otherwise)
 
 
 def _milder_setting(update: ScreenedUpdate) -> str:

@@ -18,12 +18,15 @@ from bflnode.storage.errors import StorageError, disk_errors
 CLEAN_ROUNDS = 3
 """Rounds without confused classes that end a confirmed episode, so that a borderline site is warned only once."""
 
-REMEDY = (
-    "check whether the folders, names or numbers of these classes are swapped, and replace the dataset "
-    "(`bflnode data add --force`); if they are right here, another site may have swapped them; "
-    "if the sites label differently on purpose, tell the task's requester"
-)
-"""It names no setting: the finding on an excluded update names the one that lifts all of its verdicts."""
+
+def remedy_text(dataset: str, task: Hash) -> str:
+    """The advice. It names no setting: the finding on an excluded update names the one that lifts its verdicts."""
+    return (
+        "check whether the folders, names or numbers of these classes are swapped; the node trains on its own copy "
+        f"of imported data, so import the corrected data with `bflnode data add {dataset} SOURCE --task "
+        f"{task.hex()[:16]} --force`; if the classes are right here, another site may have swapped them; "
+        "if the sites label differently on purpose, tell the task's requester"
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,18 +62,18 @@ def label_warning(home: Home, task: Hash) -> LabelWarning | None:
 
 
 def record_check(
-    home: Home, slot: Slot, version: str, text: str, *, dataset: str = FIRST, is_last: bool = False
+    home: Home, slot: Slot, version: str, text: str, *, dataset: str = FIRST, is_urgent: bool = False
 ) -> bool:
     """Store a round's finding, or with an empty text its absence.
 
-    Returns whether this confirms an episode, as the second finding does, and any in a task's last round.
+    Returns whether this confirms an episode, as the second finding does, and any that `is_urgent`.
     """
     path, last = _path(home, slot.task), label_warning(home, slot.task)
     if last is not None and last.version != version:
         last = None
     if text:
         was_confirmed = last is not None and last.is_confirmed
-        is_confirmed = was_confirmed or is_last or (last is not None and last.round < slot.number)
+        is_confirmed = was_confirmed or is_urgent or (last is not None and last.round < slot.number)
         warning = LabelWarning(slot.number, now_ms(), version, text, is_confirmed, dataset)
         ensure_folder(path.parent)
         HeldFiles(home).write(path, _WARNING.dump_json(warning))

@@ -1,7 +1,7 @@
 """Test vectors of the chain's rules that edition 7 added to screening and clustering. `models` lists the cases."""
 
 from collections.abc import Iterator
-from itertools import combinations_with_replacement
+from itertools import combinations_with_replacement, product
 from pathlib import Path
 
 import numpy as np
@@ -9,7 +9,7 @@ import numpy as np
 from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.rounds.cluster_choice import choose_clusters
-from bflnode.consensus.rounds.label_check import failing
+from bflnode.consensus.rounds.label_check import label_verdicts
 from bflnode.consensus.rounds.screening import judge
 from bflnode.consensus.store.task_tables import ClusterHistory
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
@@ -74,9 +74,10 @@ def opposition_history(_folder: Path) -> Iterator[bytes]:
 
 
 def label_rule(_folder: Path) -> Iterator[bytes]:
-    """The failures for all sets of three reports, and for each proportion of confused sites."""
+    """The failures and strikes for all sets of three reports, and for each proportion of confused sites."""
     for count, reports in ((3, (*range(12), *range(17, 28))), (4, range(12)), (14, (0, 9, 25))):
-        yield b"".join(bytes(failing(chosen)) for chosen in combinations_with_replacement(reports, count))
+        rounds = product(combinations_with_replacement(reports, count), range(4))
+        yield b"".join(bytes(one) for chosen, strikes in rounds for one in label_verdicts(chosen, [strikes] * count))
 
 
 def cluster_choice(_folder: Path) -> Iterator[bytes]:

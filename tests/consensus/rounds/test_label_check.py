@@ -8,11 +8,13 @@ from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.chain.transaction import reveal_body
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.economy.reputation import present_entry
-from bflnode.consensus.rounds.label_check import NO_REPORT, encode_report, failing
-from tests.consensus.economy.contract_harness import TERMS, ordered
+from bflnode.consensus.rounds.label_check import NO_REPORT, encode_report, label_verdicts
+from bflnode.consensus.store.task_tables import CLUSTER_HISTORIES
+from tests.consensus.economy.contract_harness import TERMS, accept, ordered, publish
 from tests.consensus.harness import opened
 
-from .test_screening import FOUR, play
+from . import test_opposition
+from .test_screening import FOUR, findings, play
 
 GOOD, SWAPPED = encode_report(1.0, is_confused=False), encode_report(0.9, is_confused=True)
 UNSUPPORTED = Rejection, Reason.UNSUPPORTED
@@ -46,7 +48,7 @@ def test_failures_by_auc_in_percent_and_confusion(sites, expected):
         NO_REPORT if site == "-" else encode_report(int(site.rstrip("!")) / 100, is_confused="!" in site)
         for site in sites.split()
     ]
-    assert "".join(".F"[fails] for fails in failing(reports)) == expected
+    assert "".join(".F"[fails] for fails, _ in label_verdicts(reports, [0] * len(reports))) == expected
 
 
 def reveal(harness, actor, report):
@@ -58,6 +60,56 @@ def play_reports(harness, *reports):
     harness.play_to(Phase.REVEAL)
     harness.block(*(reveal(harness, actor, report) for actor, report in enumerate(reports)))
     return play(harness, (100,) * 4)
+
+
+@pytest.mark.parametrize(
+    ("rounds", "expected"),
+    [
+        ("4! 2 5 6, 7 5 7 8", ".."),
+        ("2! 5 5 5, 2! 5 5 5, 7 7 7 7", ".F."),
+        ("0! 1! 4! 3, 3! 6 7 7, 5! 7 8 8, 3 4! 3! 4, 4 5 6 7, 4 5 5 5", ".FFFF."),
+        ("0 3 3 4, 0 4 3 5, 0! 0 2 1, 0 4 4 5", ".FFF"),
+    ],
+    ids=["honest", "repeated", "swapped", "reversed"],
+)
+def test_a_weak_model_neither_excludes_nor_clears_a_site_at_once(rounds, expected):
+    """Most of these grades come from a CNN on images of steel defects."""
+    harness = ordered(TERMS, FOUR, rounds=len(expected) + 1)
+    harness.play_round()
+    for grades, letter in zip(rounds.split(","), expected, strict=True):
+        reports = [encode_report(0.5 + int(one[0]) / 20, is_confused="!" in one) for one in grades.split()]
+        assert play_reports(harness, *reports).included == (FOUR[1:] if letter == "F" else FOUR)
+
+
+def test_inputs_on_another_scale_are_no_wrong_labels():
+    harness = ordered(TERMS, FOUR, rounds=2)
+    harness.play_round()
+    harness.play_to(Phase.REVEAL)
+    harness.block(*(reveal(harness, actor, GOOD if actor else SWAPPED) for actor in FOUR))
+    assert (
+        test_opposition.play(harness, test_opposition.LEARNING, variance_exponents=(15, 0, 0, 0), sketches=()).included
+        == FOUR
+    )
+
+
+def test_clustering_forgets_a_site_with_wrong_labels():
+    harness = ordered(replace(TERMS, adapts_clusters=True), FOUR, rounds=3)
+    harness.play_round()
+    play_reports(harness, SWAPPED, GOOD, GOOD, GOOD)
+    remembered = [site.account for site in CLUSTER_HISTORIES.get(harness.tree, harness.task_id).sites]
+    assert remembered == [harness.account(actor) for actor in FOUR[1:]]
+
+
+def test_a_clean_newer_task_ends_the_finding_of_an_ended_one():
+    harness = ordered(TERMS, FOUR, rounds=2)
+    harness.play_round()
+    play_reports(harness, SWAPPED, GOOD, GOOD, GOOD)
+    publish(harness, name="next")
+    accept(harness)
+    harness.block(*(harness.register(actor, task=harness.task_id) for actor in FOUR))
+    assert ("screened", False) in findings(harness, 0)
+    play(harness, (100,) * 4)
+    assert ("screened", False) not in findings(harness, 0)
 
 
 def test_a_failing_minority_is_unpaid_but_keeps_its_reputation_and_gets_the_model():

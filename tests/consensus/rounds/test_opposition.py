@@ -49,6 +49,8 @@ def measured(updates):
 def claim(harness, updates, **changes):
     harness.play_to(Phase.AGGREGATE)
     current, found = harness.round, measured(updates)
+    if len(exponents := changes.get("variance_exponents", ())) == len(updates):
+        found = found._replace(variance_exponents=exponents)
     verdicts = judge(context_for(current, current.included), *found)
     plain = harness.aggregate(labels=harness.planted(sum(one.is_accepted for one in verdicts))).body
     body = screened_body(plain, *found._replace(**changes))

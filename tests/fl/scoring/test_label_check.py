@@ -17,6 +17,12 @@ def test_exactly_the_swapped_classes_are_confused_whatever_the_offsets():
         assert rank_classes(logits, swapped).confused == ((1, 3),)
 
 
+def test_a_correct_class_between_two_swapped_ones_is_not_named():
+    labels = np.repeat([2, 1, 0], [50, 30, 50])
+    logits = np.outer(np.arange(len(labels)), [0.0, 1.0, 2.0])
+    assert rank_classes(logits, labels).confused == ((0, 2),)
+
+
 def test_the_auc_of_two_classes_is_scikit_learns_also_with_ties():
     logits, labels = np.round(LOGITS[50:] / 4), LABELS[50:]
     assert rank_classes(logits, labels).auc == pytest.approx(roc_auc_score(labels, logits[:, 3] - logits[:, 2]))

@@ -1,5 +1,6 @@
 """The label check on real nodes, whose sites import folders of images."""
 
+import re
 from dataclasses import replace
 
 import numpy as np
@@ -84,15 +85,17 @@ async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_co
     async with running(homes) as nodes:
         await start_task(nodes, tmp_path, f'{BUILT_IN}rounds = 4\ncompression = "int8"\nclusters = 2')
         await eventually(lambda: is_held(nodes, 2))
+        assert "confuses" not in await health(nodes[0])
     hold_round(3)
     async with running(homes) as nodes:
-        assert CONFUSION in await health(nodes[0])
         await eventually(lambda: is_held(nodes, 3))
+        assert CONFUSION in await health(nodes[0])
         assert "confuses" not in str([nodes[0].watch.warnings(is_owner=False), nodes[1].watch.warnings()])
         assert (await health(nodes[0])).count("a task with") == 1
         corrected = write_folders(tmp_path / "corrected", 0, is_swapped=False)
-        await succeed(nodes[0], "data", "add", "images", corrected, "--task", "colours", "--force")
-        assert "data add --force" not in await health(nodes[0])
+        advice = re.search("`bflnode (data add .*?)`", await health(nodes[0]))[1]
+        await succeed(nodes[0], *(corrected if word == "SOURCE" else word for word in advice.split()))
+        assert advice not in await health(nodes[0])
     hold_round(0)
     async with running(homes) as nodes:
         await until_done(nodes)
@@ -109,6 +112,7 @@ async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_co
     assert own[2].base == rounds[1].aggregation.outputs[-1]
     assert [int(entry.note) for entry in released] == [one.revealed.label_report for one in own[1:]]
     assert caplog.text.count("confuses") == caplog.text.count(CONFUSION) == 1
+    assert "first check whether" not in caplog.text
     assert verified(homes[1]) == (True, [1, 4])
     assert read("reward", "audit", "--home", homes[1].root)["is_valid"]
 

@@ -18,7 +18,12 @@ from .test_attendance import named_home
 
 
 def pending(table):
-    return {line["name"]: [step["kind"] for step in line["pending"]] for line in table["members"] if line["name"]}
+    """Each named member's kinds of step, without the genesis task, which awaits everybody."""
+    return {
+        line["name"]: [step["kind"] for step in line["pending"] if step["text"] != "join or decline task task"]
+        for line in table["members"]
+        if line["name"]
+    }
 
 
 def test_a_stopped_node_lists_arrivals_unsigned_decisions_and_unanswered_tasks(tmp_path):

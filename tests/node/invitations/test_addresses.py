@@ -31,8 +31,10 @@ founder = test_joining.founder
 
 
 async def failed_checks(home: Home) -> list[str]:
-    checks = await examine(patient_of(home, None), [])
-    return [check.name for check in checks if check.verdict is CheckResult.FAILED and check.subject.startswith("/")]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("bflnode.node.diagnosis.doctor.machine_checks", lambda _: [])  # which take seconds
+        checks = await examine(patient_of(home, None), [])
+    return [check.name for check in checks if check.verdict is CheckResult.FAILED]
 
 
 @pytest.mark.slow

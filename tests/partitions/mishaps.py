@@ -116,7 +116,10 @@ def lose_disk(party: Party, others: list[Party]) -> None:
     approve_task(party)
     after = party.ask("status")
     assert (after["name"], after["account"] != before["account"]) == (before["name"], True)
-    assert after["privacy"]["epsilon"] >= before["privacy"]["epsilon"] > 0
+    # The lost ledger may have been ahead of the chain: it charges an update before the node commits to it.
+    released = {one["account"]: one["epsilon"] for one in inviter.ask("task show risk")["participants"]}
+    spent = after["privacy"]["epsilon"]
+    assert spent + 1e-9 >= released[before["account"]] > 0, (spent, released)
 
 
 def main(root: Path) -> None:

@@ -65,7 +65,7 @@ async def test_a_slow_validator_uploads_only_its_own_update(tmp_path, autojump_c
         sites.reveal(name, UPDATE_CHUNKS)
     took_s, held = await sites.vote()
     assert held == set(sites)
-    assert sites.copies("vslow") <= 1.3
+    assert sites.copies("vslow") <= 1.05
     assert took_s <= 1.5 * sites.floor_s("vslow")
 
 

@@ -3,6 +3,8 @@
 from collections.abc import Collection
 from dataclasses import replace
 
+from bflnode.fl.data.planted_groups import group_of
+
 from .folder import TestnetOptions
 
 TRAINING_SAMPLES = 240
@@ -52,6 +54,11 @@ def live_options() -> TestnetOptions:
         repeats=True,
         has_planted_groups=True,
     )
+
+
+def founders_in(group: str, nodes: int) -> list[str]:
+    """The names of a group's founding nodes."""
+    return [f"node{index}" for index in range(nodes) if group_of(index) == group]
 
 
 def with_demo_defaults(options: TestnetOptions, given: Collection[str]) -> TestnetOptions:

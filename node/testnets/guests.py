@@ -13,6 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.data.planted_groups import GUEST_SAMPLES, group_of
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.node.config.account_names import Names, namesakes
 from bflnode.node.config.home import Home, HomeError, read_genesis, read_seed
@@ -25,10 +26,10 @@ from bflnode.node.founding.network_file import file_name_fault
 from bflnode.node.task_profile import task_profile
 from bflnode.storage.errors import disk_errors
 
+from .demo import founders_in
 from .folder import Testnet, load_testnet
 from .homes import peer_addresses, share_names, spare_shard
 from .models import approve_recipe
-from .planted_groups import GUEST_SAMPLES, founders_in, group_of
 
 
 def setup_from_testnet(testnet: Testnet) -> HomeSetup:

@@ -47,6 +47,7 @@ from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.fl.aggregate import prototypes
 from bflnode.fl.data import partition
 from bflnode.fl.data.manifest import FIRST_VERSION, LATEST_VERSION, RecipeSpec
+from bflnode.fl.data.planted_groups import plant_groups
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, without_empty_numbers
 from bflnode.fl.loaders import datasets
 from bflnode.fl.loaders.options import TEST_SHARE
@@ -113,7 +114,6 @@ from .models import (
     start_with_dataset,
     with_model_settings,
 )
-from .planted_groups import plant_groups
 from .sites import make_of_sites
 from .task import checked_settings, effective_options, flag_spelling, has_chosen, task_settings
 

@@ -193,11 +193,11 @@ def _show_end(loaded: "Testnet", node: "NodeStatus") -> None:
 
 
 def _make_live(directory: Path) -> None:
+    from bflnode.fl.data.planted_groups import GROUPS
     from bflnode.node.config.home import HomeError
-    from bflnode.node.testnets.demo import LIVE_DISK_MB_PER_HOUR, live_options
+    from bflnode.node.testnets.demo import LIVE_DISK_MB_PER_HOUR, founders_in, live_options
     from bflnode.node.testnets.folder import require_unused
     from bflnode.node.testnets.homes import make_testnet
-    from bflnode.node.testnets.planted_groups import GROUPS, founders_in
 
     try:
         require_unused(directory.absolute())

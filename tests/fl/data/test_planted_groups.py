@@ -2,8 +2,8 @@
 
 import numpy as np
 
+from bflnode.fl.data.planted_groups import plant_groups
 from bflnode.fl.simulation.population import load_data
-from bflnode.node.testnets.planted_groups import plant_groups
 
 
 def test_shards_are_disjoint_balanced_and_alternately_rotated():

@@ -8,7 +8,7 @@ from dataclasses import replace
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.data.samples import LabelledData, Shard
+from .samples import LabelledData, Shard
 
 GROUPS = ("upright", "rotated")
 
@@ -22,11 +22,6 @@ GUEST_SAMPLES = 30
 def group_of(shard: int) -> str:
     """The group of a shard. The spare shards are numbered after the nodes'."""
     return GROUPS[shard % len(GROUPS)]
-
-
-def founders_in(group: str, nodes: int) -> list[str]:
-    """The names of a group's founding nodes."""
-    return [f"node{index}" for index in range(nodes) if group_of(index) == group]
 
 
 def plant_groups(whole: Shard, nodes: int, spares: int, seed: int) -> tuple[tuple[Shard, ...], LabelledData]:

@@ -60,6 +60,7 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.transport.streams import MAX_REQUEST_BYTES, FrameStream, TransportError, framed
 from bflnode.node.p2p.transport.yamux import YamuxStream
+from bflnode.node.runtime.presence import LinkReport, LinkReports
 from bflnode.node.stewardship.decision_relay import DecisionOffer
 from bflnode.node.sync.sharing import MAX_HOLDINGS_BYTES, Holdings
 from tests.consensus.harness import Harness, learned
@@ -334,6 +335,7 @@ def wire_targets() -> dict[str, Target]:
         "membership-request": of_record(MembershipRequest, (MembershipRequest(bytes(64)),), 128),
         "chunk-request": of_record(ChunkRequest, (ChunkRequest(manifests()[0].id, 3),), 256),
         "holdings": of_record(Holdings, (Holdings(b"\x05", b"\x02"),), MAX_HOLDINGS_BYTES),
+        "link-reports": of_record(LinkReports, (LinkReports((LinkReport(bytes(32), "0.6.0", 7, (b"a" * 32,)),)),)),
         "range-request": of_record(RangeRequest, (RangeRequest(manifests()[0].id, 3, 4),), 256),
         "manifest": of_record(BlobManifest, manifests(), MAX_MANIFEST_BYTES),
         "state-proof": Target(

@@ -1,6 +1,7 @@
 """Members and tasks as commands print and read them: by a name, an id, or a prefix of one."""
 
 import re
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -60,8 +61,16 @@ def labels_of(reader: "Questions", home: "Home") -> Labels:
 
 
 def chosen_task(reader: "Questions", reference: str) -> tuple[str, str]:
-    """A task's id and label. Further queries use the id, because the default task can change between them."""
+    """A task's id and label. Further queries use the id, because the default task can change between them.
+
+    During the first round of a testnet's repeating task, its name means the predecessor, which has settled rounds.
+    """
+    from bflnode.node.api.errors import InspectionError, RpcError
+
     task = reader.task(reference=reference)
+    if task["round"] == 1:
+        with suppress(InspectionError, RpcError):  # no round is settled, which the caller's query reports
+            task = reader.task(reference=reader.rewards(task=reference)["task"])
     return task["id"], task_label(task["name"], task["id"])
 
 

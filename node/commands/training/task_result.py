@@ -1,7 +1,6 @@
 """The command `task result`: fetch a task's result, with a proof."""
 
 import time
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -10,7 +9,7 @@ import click
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import ENDED
 from bflnode.node.api.selection_types import BEST, NO_REPORTS, Selection, selection_facts
-from bflnode.node.commands.console.members import Labels, labels_of
+from bflnode.node.commands.console.members import Labels, chosen_task, labels_of
 from bflnode.node.commands.console.options import (
     NOT_READY,
     VERIFICATION_FAILED,
@@ -119,7 +118,9 @@ def task_result(
         if tables and not reference and any(task["name"] == str(tables) for task in reader.tasks()):
             name = printable(tables)
             raise click.UsageError(f"{name} after --csv is read as a folder, but names a task: put TASK before --csv")
-        reference = _task_id(reader, reference, waits=wait) if reference else _latest_own(reader)
+        if reference and not wait:
+            reference, _ = chosen_task(reader, reference)
+        reference = reader.task(reference=reference)["id"] if reference else _latest_own(reader)
         has_model = reader.task(reference=reference)["has_model"]
         if described and not has_model:
             raise CommandError("an analysis has no model to describe: leave out --described")
@@ -259,17 +260,6 @@ def _latest_own(reader: "Reader") -> str:
         raise CommandError("you have published no task: name one, `bflnode task list` shows them")
     latest: str = mine[-1]["id"]
     return latest
-
-
-def _task_id(reader: "Reader", reference: str, *, waits: bool) -> str:
-    """During the first round of a testnet's repeating task, its name means the predecessor, which has a result."""
-    from bflnode.node.api.errors import InspectionError, RpcError
-
-    found = reader.task(reference=reference)
-    if found["round"] == 1 and not waits:
-        with suppress(InspectionError, RpcError):  # no round is settled, which the request for the result reports
-            return reader.rewards(task=reference)["task"]
-    return found["id"]
 
 
 def _wait_for_end(reader: "Reader", reference: str) -> None:

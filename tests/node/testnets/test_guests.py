@@ -6,11 +6,13 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from bflnode.node.commands.operations import start_join
+from bflnode.node.commands.operations.new_home import JoinRequest
 from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
@@ -35,8 +37,6 @@ def _in_empty_folder(tmp_path_factory, monkeypatch):
 def _forking() -> Iterator[None]:
     with starting_at_once(), forking():
         yield
-        run("stop", "--home", "second")
-        run("stop")
         run("testnet", "down")
 
 
@@ -57,6 +57,20 @@ def join_until_paid(home: str) -> tuple[int, float]:
     return int(number), float(pay)
 
 
+@contextmanager
+def running_guest(*options: str) -> Iterator[Path]:
+    """Yield a guest's output file. `--background` would wait in vain, since a forked node has another process id."""
+    log = Path("guest.log").absolute()
+    command = [sys.executable, "-P", "-m", "bflnode.node.cli", "start", "--join", "testnet", *options]
+    with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
+        try:
+            eventually("the guest is up", lambda: " is up " in log.read_text() or process.poll() is not None)
+            assert process.poll() is None, log.read_text()
+            yield log
+        finally:
+            process.send_signal(signal.SIGINT)
+
+
 def test_start_without_a_home_prints_the_two_commands():
     result = run("start", "--home", "mine")
     assert result.exit_code == 1
@@ -67,7 +81,7 @@ def test_start_without_a_home_prints_the_two_commands():
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("_forking")
-def test_guests_join_are_paid_and_return(monkeypatch):
+def test_guests_join_are_paid_and_return(monkeypatch, capsys):
     monkeypatch.setattr(homes, "LIVE_BLOCK_INTERVAL_MS", 200)
     made = run("testnet", "up").stdout.splitlines()
     assert (len(made), made[1]) == (5, "planted groups:  node0 and node2 have upright digits")
@@ -80,15 +94,19 @@ def test_guests_join_are_paid_and_return(monkeypatch):
     join_until_paid("mine")
 
     monkeypatch.setattr(start_join, "MAX_REPLAYED_BLOCKS", 1)
-    assert "starts from a snapshot" in run(*JOIN, "second", "--background").stderr
-    eventually("the second guest is paid", lambda: "tokens" in Home(Path("second")).log_file.read_text())
-    assert "--home NEW-FOLDER" in complaint(run(*JOIN, "second"), 1)
-    assert {"node0", "guest1", "guest2"} < known_names(Home(Path("mine"))).keys()
-    assert [path.name for path in Path("testnet/spare").iterdir()] == ["shard2.npz"]
-    assert read("status", "--home", "testnet")["name"] == "node0"
-    assert "testnet down" in complaint(run("stop", "--home", "testnet"), 1)
+    start_join.join_network(Home(Path("second")), JoinRequest(target="testnet"))
+    printed = capsys.readouterr()
+    assert "starts from a snapshot" in printed.err
+    assert "group of node1 and node3, with 30 rotated digits" in printed.out
+    with running_guest("--home", str(Path("second").absolute())) as log:
+        eventually("the second guest is paid", lambda: PAID.search(log.read_text()))
+        assert "--home NEW-FOLDER" in complaint(run(*JOIN, "second"), 1)
+        assert {"node0", "guest1", "guest2"} < known_names(Home(Path("mine"))).keys()
+        assert [path.name for path in Path("testnet/spare").iterdir()] == ["shard2.npz"]
+        assert read("status", "--home", "testnet")["name"] == "node0"
+        assert "testnet down" in complaint(run("stop", "--home", "testnet"), 1)
+        assert "guest2 still runs" in run("testnet", "down").stdout
 
-    assert "guest2 still runs" in run("testnet", "down").stdout
     assert "is not running" in complaint(run(*JOIN, "mine"), 1)
     rounds = [one for one in read("testnet", "report")["rounds"] if one["number"] == number]
     paid = [one["net"] / 1e6 for line in rounds for one in line["payments"] if one["node"] == "guest1"]
@@ -100,29 +118,29 @@ def test_guests_join_are_paid_and_return(monkeypatch):
 def test_the_default_guest_follows_successive_tasks_and_ends_with_its_testnet(monkeypatch):
     monkeypatch.setattr(homes, "LIVE_BLOCK_INTERVAL_MS", 200)
     monkeypatch.setattr(demo, "LIVE_ROUNDS", 2)
-    folder, join = Path("testnet").absolute(), ("start", "--join", "testnet", "--background")
-    assert [run("testnet", "up").exit_code, run(*join).exit_code] == [0, 0]
-    first_account = read("status")["account"]
+    folder = Path("testnet").absolute()
+    assert run("testnet", "up").exit_code == 0
+    with running_guest():
+        first_account = read("status")["account"]
 
     with monkeypatch.context() as elsewhere:
         elsewhere.chdir(folder / "spare")
         assert f"`bflnode testnet down {folder}`" in complaint(run("testnet", "down"), 1)
         assert f"`bflnode start --join {folder}" in complaint(run(*JOIN, "other"), 1)
-    assert [run("stop").exit_code, run("testnet", "down").exit_code] == [0, 0]
+    assert run("testnet", "down").exit_code == 0
     shutil.rmtree(folder)
 
-    assert [run("testnet", "up").exit_code, run(*join).exit_code] == [0, 0]
-    assert read("status")["account"] != first_account
-    log = Home(folder / "default-guest").log_file
-    eventually("the guest has finished a task", lambda: "(1 earned" in log.read_text())
-    assert [run("testnet", "down").exit_code, run("testnet", "up").exit_code] == [0, 0]
-    eventually("tasks go on after the restart", lambda: "(3 earned" in log.read_text())
-    for _ in range(5):  # half of the time, the newest task has settled no round
-        read("round", "latest", "--task", "digits")
-        read("reward", "explain")
-        read("task", "result", "digits", "--force")
+    assert run("testnet", "up").exit_code == 0
+    with running_guest() as log:
+        assert read("status")["account"] != first_account
+        eventually("the guest has finished a task", lambda: re.search(r"\([1-4] earned", log.read_text()))
+        assert [run("testnet", "down").exit_code, run("testnet", "up").exit_code] == [0, 0]
+        eventually("tasks go on after the restart", lambda: "(4 earned" in log.read_text())
+        for _ in range(5):  # half of the time, the newest task has settled no round
+            read("round", "latest", "--task", "digits")
+            read("reward", "explain")
+            read("task", "result", "digits", "--force")
 
-    assert run("stop").exit_code == 0
     assert "now need `--home" in run("found", "--name", "north", "--address", "127.0.0.1").stderr
     assert read("status")["name"] == "north"
     assert read("status", "--home", "testnet/default-guest")["name"] == "guest1"

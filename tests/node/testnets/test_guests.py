@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import click
 import pytest
 
 from bflnode.node.commands.operations import start_join
@@ -94,7 +95,8 @@ def test_guests_join_are_paid_and_return(monkeypatch, capsys):
     join_until_paid("mine")
 
     monkeypatch.setattr(start_join, "MAX_REPLAYED_BLOCKS", 1)
-    start_join.join_network(Home(Path("second")), JoinRequest(target="testnet"))
+    with click.Context(click.Command("start")):
+        start_join.join_network(Home(Path("second")), JoinRequest(target="testnet"))
     printed = capsys.readouterr()
     assert "starts from a snapshot" in printed.err
     assert "group of node1 and node3, with 30 rotated digits" in printed.out

@@ -8,7 +8,7 @@ the same noise, unless you ask for `--fresh-noise`.
 Global accuracy is measured on 157 held-out digits, or up to 2,000 images of Fashion-MNIST. Alpha is 0.5, and the format
 was not tuned on these seeds. Reusing noise would be unsafe on a node, where any change of the weights draws new noise.
 
-Recorded changes beyond those in docs/explanation/performance.md: with the same noise, both private cases change by
+Further changes, recorded with plain local training: with the same noise, both private cases change by
 0.000 (three seeds). With fresh noise or ResNet-18, three seeds are too few: the control also moves accuracy by up to
 0.013. ResNet-18 on Fashion-MNIST at learning rate 0.0001 changes by -0.004 ± 0.005 (global) and -0.002 ± 0.002
 (personalised) over eight seeds. That rate was chosen after the default had changed accuracy by more than 0.005, and its
@@ -38,6 +38,14 @@ FASHION_RESNET = RESNET | {"rounds": 12, "data": FASHION_ALL_TESTS}
 
 CASES: dict[str, dict[str, Any]] = {
     "digits, mlp": {"architecture": "mlp", "clients": 8, "rounds": 20},
+    "digits, cnn": {"architecture": "cnn", "clients": 4, "rounds": 10},
+    "Fashion-MNIST, mlp, 4 sites": {"architecture": "mlp", "clients": 4, "rounds": 10, "data": FASHION_ALL_TESTS},
+    "Fashion-MNIST, cnn, 4 sites": {
+        "architecture": "cnn",
+        "clients": 4,
+        "rounds": 10,
+        "data": FASHION | {"samples": 1000},
+    },
     "digits, linear, epsilon 2": PRIVATE,
     "Fashion-MNIST, mlp": {"architecture": "mlp", "clients": 20, "rounds": 20, "data": FASHION},
     "Fashion-MNIST, linear, epsilon 2": PRIVATE | {"data": FASHION_ALL_TESTS},
@@ -103,7 +111,8 @@ def main(names: tuple[str, ...], seeds: int, last: int, control: bool, fresh_noi
     click.echo("| case | accuracy | uncompressed | change with int8 |" + control * " change in the control |")
     for name in names or CASES:
         nudged = {"server_step": 1.001 if "task" in CASES[name] else 1.251}  # the default is 1 with an epsilon
-        tasks = ({}, {"compression": "int8"}, nudged)[: 2 + control]
+        exact = {"compression": "none"}
+        tasks = (exact, {"compression": "int8"}, exact | nudged)[: 2 + control]
         with nullcontext() if fresh_noise else same_noise():
             plain, *others = (accuracies(CASES[name], task, list(range(1, seeds + 1)), last) for task in tasks)
         for metric in METRICS:

@@ -102,7 +102,7 @@ def compare_with_testnet(folder: Path, nodes: int, rounds: int, floor_s: float) 
     options = TestnetOptions(
         validators=nodes, architecture=ARCHITECTURE, samples=400, alpha=0, epochs=1, rounds=rounds + 1, control=False
     )
-    found = run_testnet(replace(options, clusters=2, seed=1), folder, transfers=1)
+    found = run_testnet(replace(options, clusters=2, seed=1, agreed={"compression": "none"}), folder, transfers=1)
     phases = ", ".join(f"{name} {seconds:.2f}" for name, seconds in found.phases_s.items())
     click.echo(f"  real round without training: {found.protocol_s:.2f} s, {found.protocol_s / floor_s:.2f} x the floor")
     click.echo(f"  phases: {phases}; training {found.training_s:.2f}; {found.cpu_s:.2f} CPU s per node without worker")

@@ -1,5 +1,7 @@
 """Transactions as JSON-ready values."""
 
+from typing import cast
+
 from bflnode.consensus.chain.transaction import Bond, Slot, Transaction, Transfer, Unbond
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
@@ -36,7 +38,7 @@ def transaction_details(transaction: Transaction) -> chain_types.TransactionDeta
 
 
 def _account_line(transaction: Transaction, height: int, time_ms: int) -> chain_types.AccountTransaction:
-    line: chain_types.AccountTransaction = {**transaction_line(transaction), "height": height, "time_ms": time_ms}
+    line = cast(chain_types.AccountTransaction, {**transaction_line(transaction), "height": height, "time_ms": time_ms})
     if isinstance(transaction.body, Transfer | Bond | Unbond):
         line["amount"] = transaction.body.amount
     if isinstance(slot := getattr(transaction.body, "slot", None), Slot):

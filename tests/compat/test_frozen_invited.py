@@ -89,6 +89,8 @@ async def test_the_decision_the_invitation_and_the_own_model_complete_across_an_
     homes = [Home(folder / site) for site in SITES]
     issued = Invitation.from_text((folder / "west.invitation").read_text())
     invitation = replace(issued, addresses=tuple(load_configuration(homes[1], {}).p2p.persistent_peers))
+    text = invitation.to_text()
+    monkeypatch.setattr(Invitation, "to_text", lambda _: text)  # the checksum must stay that of the real proof
     monkeypatch.setattr(Invitation, "proof", issued.proof)  # it covers the address, which `awake` has changed
     [grant] = recorded(folder, "north")["decision list"]["pending"]
     task = bytes.fromhex(recorded(folder, "north")["task show running"]["id"])

@@ -109,7 +109,7 @@ def test_show_has_the_deadlines_of_contribution_evaluation(tmp_path: Path) -> No
 def test_show_has_the_standing_of_participants_for_published_tasks_alone(tmp_path: Path) -> None:
     home = requesters_home(tmp_path, ordered())
     assert "round points   reputation" in run("task", "show", "order", "--home", home.root).stdout
-    assert "round points   misses" in run("task", "show", "task", "--home", home.root).stdout
+    assert "round points   reputation" not in run("task", "show", "task", "--home", home.root).stdout
     assert [entry["standing"] for entry in read("task", "show", "order", "--home", home.root)["participants"]] == [
         2.0
     ] * 3

@@ -85,7 +85,8 @@ def _listening_host(p2p: PeerToPeer, address: str) -> str:
 
 
 def _variable(setting: str) -> str | None:
-    return next((name for name in os.environ if name.upper() == f"BFLNODE_P2P__{setting.upper()}"), None)
+    names = {"host": "BFLNODE_P2P__HOST", "proxy": "BFLNODE_P2P__PROXY", "no_proxy": "BFLNODE_P2P__NO_PROXY"}
+    return next((name for name in os.environ if name.upper() == names[setting]), None)
 
 
 def _local_address_file(home: Home) -> Path:

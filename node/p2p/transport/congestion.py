@@ -24,8 +24,9 @@ _NAME_BYTES = 16
 
 def tune_socket(connection: trio.SocketStream) -> None:
     """Set both options, as far as the system permits."""
-    with suppress(AttributeError, OSError):
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
+    if hasattr(socket, "TCP_NOTSENT_LOWAT"):  # conda's Python lacks it
+        with suppress(OSError):
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
     if _algorithm(connection) in LOSS_BASED:
         with suppress(OSError):  # `doctor` reports it
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, PREFERRED.encode())

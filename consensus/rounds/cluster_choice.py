@@ -74,14 +74,26 @@ def record_similarities(work: Workspace, current: LearningRound, task: Task) -> 
     accounts = tuple(current.clients[position].account for position in current.included)
     _, updated = choose_clusters(history, accounts, current.aggregation.triangle, task.specification.clusters)
     mislabelled = {client.account for client in current.clients if client.exclusion is Exclusion.LABELS}
-    CLUSTER_HISTORIES.put(work.view, task.id, _without(updated, mislabelled))
+    CLUSTER_HISTORIES.put(work.view, task.id, _without_isolated(updated, mislabelled))
 
 
-def _without(history: ClusterHistory, accounts: Collection[AccountId]) -> ClusterHistory:
-    """Forget sites, which would otherwise stay outliers after they have corrected their labels."""
-    kept = [index for index, site in enumerate(history.sites) if site.account not in accounts]
-    means = matrix_from_triangle(history.triangle, len(history.sites))[np.ix_(kept, kept)]
-    return replace(history, sites=tuple(history.sites[index] for index in kept), triangle=triangle_from_matrix(means))
+def _without_isolated(history: ClusterHistory, accounts: Collection[AccountId]) -> ClusterHistory:
+    """Forget those of the sites that resemble no other. They would stay outliers after correcting their labels.
+
+    A site with a close peer more likely belongs to a group that the joint model has not learned yet.
+    """
+    if not accounts or not history.sites:
+        return history
+    means = matrix_from_triangle(history.triangle, len(history.sites))
+    nearest = _nearest(means, range(len(history.sites)))
+    typical = median_low(nearest)
+    kept = [
+        index
+        for index, site in enumerate(history.sites)
+        if site.account not in accounts or typical - nearest[index] < UNRELATED_GAP
+    ]
+    sites = tuple(history.sites[index] for index in kept)
+    return replace(history, sites=sites, triangle=triangle_from_matrix(means[np.ix_(kept, kept)]))
 
 
 @lru_cache(maxsize=4)

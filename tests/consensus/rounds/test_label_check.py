@@ -92,12 +92,15 @@ def test_inputs_on_another_scale_are_no_wrong_labels():
     )
 
 
-def test_clustering_forgets_a_site_with_wrong_labels():
+@pytest.mark.parametrize(("groups", "kept"), [([0, 1, 1, 1], FOUR[1:]), ([0, 0, 1, 1], FOUR)])
+def test_clustering_forgets_a_site_with_wrong_labels_unless_it_has_a_peer(groups, kept):
     harness = ordered(replace(TERMS, adapts_clusters=True), FOUR, rounds=3)
+    harness.labels = groups
     harness.play_round()
+    harness.labels = groups[1:]
     play_reports(harness, SWAPPED, GOOD, GOOD, GOOD)
     remembered = [site.account for site in CLUSTER_HISTORIES.get(harness.tree, harness.task_id).sites]
-    assert remembered == [harness.account(actor) for actor in FOUR[1:]]
+    assert remembered == [harness.account(actor) for actor in kept]
 
 
 def test_a_clean_newer_task_ends_the_finding_of_an_ended_one():

@@ -434,8 +434,12 @@ def test_the_reference_has_each_setting_with_its_values_default_and_spellings() 
     }
     assert rows.keys() == setting_schemas().keys()
     flags = (reference / "cli.md").read_text().partition("# `bflnode testnet run`")[2].partition("# `bflnode ")[0]
-    experiments = " ".join(page.partition("also exist outside `[task]`")[2].partition("\n\n")[0].split())
-    assert {key: own or key for key, own in re.findall(r"`(\S+?)`(?: \(`(\S+?)`\))?", experiments)} == EXPERIMENT_KEYS
+    same, renamed, *_ = page.partition("also exist outside `[task]`")[2].split("\n\n")
+    spellings = {key: key for key in re.findall(r"`(\S+?)`", same)}
+    for row in renamed.replace("`", "").splitlines()[2:]:
+        inside, outside = row.strip("| ").split(" | ")
+        spellings.update(zip(inside.split(", "), outside.split(", "), strict=True))
+    assert spellings == EXPERIMENT_KEYS
     for key, schema in setting_schemas().items():
         values, default, *_ = rows[key]
         assert flag_spelling(key) in (key, *re.findall(r"--[\w-]+", flags)), key

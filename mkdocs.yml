@@ -5,7 +5,7 @@ site_dir: build/site
 use_directory_urls: false
 exclude_docs: /tools/
 hooks: [docs/tools/site_hooks.py]
-watch: [README.md, CHANGELOG.md, CONTRIBUTING.md]
+watch: [README.md, CHANGELOG.md, OLDER-RELEASES.md, CONTRIBUTING.md]
 
 theme:
   name: readthedocs
@@ -68,6 +68,7 @@ nav:
       - how-to/upgrading.md
       - security-advisories.md
       - changelog.md
+      - older-releases.md
   - Concepts:
       - explanation/learning.md
       - explanation/tabular-models.md

@@ -16,7 +16,12 @@ from mkdocs.structure.pages import Page
 
 ROOT = Path(__file__).parents[2]
 
-TOP_LEVEL_PAGES = {"README.md": "index.md", "CHANGELOG.md": "changelog.md", "CONTRIBUTING.md": "contributing.md"}
+TOP_LEVEL_PAGES = {
+    "README.md": "index.md",
+    "CHANGELOG.md": "changelog.md",
+    "OLDER-RELEASES.md": "older-releases.md",
+    "CONTRIBUTING.md": "contributing.md",
+}
 
 PICTURES = (".png", ".svg", ".jpg")
 

@@ -25,6 +25,12 @@ _log = logging.getLogger(__name__)
 POLL_S = 1.5
 """Within the rate limits of JOIN and MEMBERSHIP."""
 
+IF_INVITER_LEAVES = (
+    "The request ends if the inviting member is removed: then run `bflnode stop`, and give another member's "
+    "invitation to `bflnode start --join`"
+)
+"""A site knows only its inviter's address, so nobody can tell it about a removal while that node is down."""
+
 
 def stored_invitation(home: Home) -> Invitation | None:
     """The invitation of a home that has accepted the terms, and has not yet seen its admission."""
@@ -87,7 +93,7 @@ class Applicant:
         try:
             request = await client.apply()
         except (InviterUnreachableError, SignerError) as error:
-            self.obstacle = str(error)
+            self.obstacle = str(error) if isinstance(error, SignerError) else f"{error}. {IF_INVITER_LEAVES}"
             return await self._is_served()
         except HomeError as refusal:
             self._note(f"{refusal}; then stop this node, and give the new one to `bflnode start --join`")

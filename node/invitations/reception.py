@@ -88,7 +88,7 @@ class Reception:
         if is_removed(self._chain.tree, message.account):
             raise _refusal("a decision has removed this key, so the site needs a new home")
         if self._account not in decision_votes(self._chain.tree):
-            raise _refusal("its issuer no longer has a vote")
+            raise _refusal("its issuer no longer has a vote, so another member must invite this site")
 
     def _record(self, key: str, before: Issued, after: Issued) -> None:
         with self._issued.locked():

@@ -21,6 +21,7 @@ from bflnode.node.signing.rotation import next_key_file
 from bflnode.node.state.decision_file import DecisionFile, describe
 from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
 
+from .lapsed_requests import lapse_steps, lapse_warnings
 from .pending_decisions import store_decision
 from .sent_decisions import SentDecisions, includes_actions
 
@@ -119,6 +120,7 @@ def review(reader: Questions, home: Home, file: DecisionFile) -> dict[str, Any]:
         effects.append(f"Drafted again, because another decision applied first. Its first code was {sent.codes[0]}.")
     if _includes_join_request(home, file):
         effects += _early_vote_warnings(reader, file)
+    effects += lapse_warnings(home, file)
     obstacle = checked["obstacle"] and with_names(checked["obstacle"], labels)
     return described(file) | {"effects": effects, "obstacle": obstacle}
 
@@ -210,3 +212,4 @@ def next_steps(home: Home, file: DecisionFile) -> Iterator[str]:
             if not is_invited:
                 yield f"the owner of {short(account)} stops its node, runs `bflnode keys switch`, and starts it again"
             yield f"update dataset policies and settings that name {short(account)} as a requester or peer"
+    yield from lapse_steps(home, file)

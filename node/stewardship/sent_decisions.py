@@ -27,6 +27,8 @@ from .record_folder import RecordFolder
 
 APPLIED = "it has been applied"
 
+SPONSOR_LEFT = "the member that sent it has lost its vote"
+
 MAX_PER_SPONSOR = 32
 """Pending decisions per member: one member cannot crowd out the decision that removes it."""
 
@@ -121,7 +123,7 @@ def brought_up_to_date(sent: SentDecision, work: Workspace) -> SentDecision:
         if action.kind is ActionKind.ADD_MEMBER and namesakes(action.name, taken):
             return replace(sent, ending=f"another decision has named a member {action.name}")
     if current_key(work.view, sent.sponsor) not in decision_votes(work.view):
-        return replace(sent, ending="the member that sent it has lost its vote")
+        return replace(sent, ending=SPONSOR_LEFT)
     number = valid_number(work.view, body)
     file = sent.file if body.number == number else _renumbered(sent.file, number)
     try:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import find_member, member_names
 from bflnode.node.commands.console.options import (
     CommandError,
@@ -516,12 +517,17 @@ def _show_applied(answer: dict[str, Any]) -> None:
 def list_decisions(home: "Home", as_json: bool) -> None:
     """List the members, and the applied and pending decisions."""
     from bflnode.node.stewardship.decisions import consortium
+    from bflnode.node.stewardship.lapsed_requests import lapsed_requests
 
     with reading(home) as reader:
         chain = consortium(reader)
+    lapsed = [] if rpc_url() else list(lapsed_requests(home, chain, member_names(home, chain)))
     pending = [] if rpc_url() else pending_json(home, chain)
-    emit({**chain, "pending": pending}, as_json, lambda _: _show_list(chain, member_names(home, chain)))
+    emit(
+        {**chain, "pending": pending, "lapsed": lapsed}, as_json, lambda _: _show_list(chain, member_names(home, chain))
+    )
     if not as_json:
+        facts(("not admitted", with_home(text)) for text in lapsed)
         show_pending(pending)
 
 

@@ -20,7 +20,7 @@ from bflnode.node.commands.console.options import (
     reading,
     require_free,
 )
-from bflnode.node.commands.console.output import emit, notify, printable, table
+from bflnode.node.commands.console.output import emit, notify, paragraph, printable, table
 from bflnode.node.commands.console.sending import require_running
 from bflnode.node.formatting import moment, short
 
@@ -156,7 +156,7 @@ def _few_validators(validators: int, role: "Role") -> list[str]:
 
 
 def _say(text: str) -> None:
-    click.echo(click.wrap_text(printable(text)), err=True)
+    notify(printable(text))
 
 
 def _show_invitation(answer: dict[str, Any]) -> None:
@@ -234,7 +234,7 @@ def join_by_invitation(home: "Home", request: JoinRequest) -> None:
 
 
 def _request_admission(home: "Home", request: JoinRequest, invitation: "Invitation") -> None:
-    from bflnode.node.invitations.applicant import stored_invitation, waiting_text
+    from bflnode.node.invitations.applicant import IF_INVITER_LEAVES, stored_invitation, waiting_text
     from bflnode.node.invitations.join_client import InviterUnreachableError, JoinClient, ask_inviter
 
     role = None
@@ -253,12 +253,13 @@ def _request_admission(home: "Home", request: JoinRequest, invitation: "Invitati
         return
     if role is not None and not role.is_drafted_as(home.load_account(), draft.decision.actions):
         raise CommandError("the inviting node drafted other terms than it showed: tell the members not to approve")
-    click.echo(click.wrap_text(f"Next: {waiting_text(draft)}."))
+    paragraph(f"Next: {waiting_text(draft)}.")
     click.echo(f"The members run: bflnode decision approve {draft.code.split()[0]}")
     if role is not None and role.replaces is not None:
         click.echo(with_home("After that, confirm this home: `bflnode data withdraw --confirm-list`."))
         click.echo(with_home("Then approve any running tasks again: see `bflnode task pending`."))
     click.echo(with_home("This node waits for its admission: see `bflnode status`."))
+    paragraph(f"{IF_INVITER_LEAVES}.")
 
 
 def _read_invitation(target: str) -> "Invitation":

@@ -400,3 +400,33 @@ def test_a_table_with_a_further_level_is_registered_as_advised(tmp_path: Path, m
     Path("copy.toml").write_text(Path("north/config/schema.toml").read_text().replace('"b"', '"b", "c"'))
 
     assert run(*adding, "--schema", "copy.toml").exit_code == 0
+
+
+@pytest.mark.slow
+async def test_both_sides_learn_that_removing_the_inviter_ends_a_request(founder: Home) -> None:
+    async with AsyncExitStack() as stack:
+        (north,) = await stack.enter_async_context(running([founder], **IDLE))
+        home = await join("south", await invite(north, "south"))
+        await approve(north, codes(founder)["south"])
+        async with running([home], **IDLE) as (south,):
+            await until_voters(south, 2)
+            late = await join("late", await invite(south, "late", "--validator"))
+            await approve(south, codes(home)["late"])
+            await eventually(lambda: "late" in codes(founder))
+            request = f"the join request {codes(founder)['late'][:4]} of late"
+            draft = await command(south, "decision", "draft", "--remove", "south", "--send")
+            await eventually(lambda: "" in codes(founder))
+        removal = await command(north, "decision", "approve", draft["code"], "--yes")
+        assert all(f"WARNING: this ends {request}" in str(answer["effects"]) for answer in (draft, removal))
+        [step] = removal["next_steps"]
+        assert step.startswith(f"{request} has ended")
+        await eventually(lambda: not codes(founder))
+        assert (await command(north, "decision", "list"))["lapsed"] == [step]
+        async with running([late], **IDLE) as (node,):
+            await eventually(lambda: "give another member's invitation" in node.applicant.obstacle)
+
+        await join("late", await invite(north, *step.split("`")[1].split()[2:]))
+        assert (await command(north, "decision", "list"))["lapsed"] == []
+        await approve(north, codes(founder)["late"])
+        async with running([late], **IDLE):
+            await until(north, lambda: late.load_account() in current_validators(north.chain.tree))

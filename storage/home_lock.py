@@ -27,9 +27,10 @@ ATTEMPTS = 5
 ATTEMPT_INTERVAL_S = 0.02
 
 PATIENCE_S = 5.0
-"""How long a process may take between locking a home and writing down its pid: a busy machine may stop it there.
+"""How long a process may take between locking a home and writing down its pid: a busy machine may stop it there."""
 
-A node that starts waits as long for a command that looks at its home."""
+COMMAND_PATIENCE_S = 60.0
+"""How long a starting node waits for a command that uses its home: seconds as a rule, more on a busy machine."""
 
 MAX_PID_BYTES = 32
 """Most bytes read from the lock file as a pid, which has at most seven digits on Linux."""
@@ -75,12 +76,12 @@ class HomeLock:
             raise
 
     def _lock(self, *, is_node: bool) -> None:
-        for attempt in _attempts():
+        for attempt in _attempts(COMMAND_PATIENCE_S if is_node else PATIENCE_S):
             if _try_lock(self._descriptor, fcntl.LOCK_EX):
                 return
             pid = _read_pid(self._descriptor)
-            is_soon_free = is_node and not os.pread(self._descriptor, 2 * MAX_PID_BYTES, 0).endswith(NODE_MARK)
-            if pid is not None and attempt >= ATTEMPTS and not is_soon_free:
+            is_command = not os.pread(self._descriptor, 2 * MAX_PID_BYTES, 0).endswith(NODE_MARK)
+            if pid is not None and attempt >= ATTEMPTS and not (is_node and is_command):
                 break
         if pid is None:
             raise _in_use(self.path.parent, "another process", "Stop it or choose another home")
@@ -88,6 +89,8 @@ class HomeLock:
         if holder is None:
             raise _held_elsewhere(self.path.parent, pid)
         remedy = f"Stop that node (kill {holder.pid}) or choose another home"
+        if is_command:
+            remedy = "Try again when that command has ended"
         raise _in_use(self.path.parent, f"process {holder.pid}", remedy)
 
     def _write_note(self, note: bytes) -> None:
@@ -153,7 +156,7 @@ def running_pid(home: Path) -> int | None:
     except OSError as error:
         raise from_os_error(path, "reading the lock of this home", error) from error
     try:
-        for _ in _attempts():
+        for _ in _attempts(PATIENCE_S):
             if _try_lock(descriptor, fcntl.LOCK_SH):
                 return None
             pid = _read_pid(descriptor)
@@ -207,9 +210,9 @@ def _in_use(home: Path, holder: str, remedy: str) -> InUseError:
     return InUseError(home, f"this home is in use by {holder}", remedy, holder)
 
 
-def _attempts() -> Iterator[int]:
-    """Numbers from 1 on, with a pause between them, for as long as anybody has patience."""
-    end_s = time.monotonic() + PATIENCE_S
+def _attempts(patience_s: float) -> Iterator[int]:
+    """Numbers from 1 on, with a pause between them, until the time is up."""
+    end_s = time.monotonic() + patience_s
     for attempt in count(1):
         yield attempt
         if time.monotonic() > end_s:

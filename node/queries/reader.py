@@ -203,7 +203,7 @@ def _awaited(home: Home, patience_s: float, look: Callable[[int], Found | None])
                 )
             raise UnreachableError(
                 f"process {pid} uses {home.root} but doesn't answer: it is another command reading this home: try "
-                f"again, or end it with `kill {pid}`"
+                "again when it has ended"
             )
         time.sleep(POLL_S)
 

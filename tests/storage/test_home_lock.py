@@ -150,9 +150,7 @@ def test_the_holder_is_found_by_its_lock_and_not_by_the_id_in_the_file(
         found = find_holder(tmp_path, bystander.pid)
         assert found is not None
         assert found.pid == holder.pid
-        with pytest.raises(
-            InUseError, match=f"in use by process {holder.pid}\\. Stop that node \\(kill {holder.pid}\\)"
-        ):
+        with pytest.raises(InUseError, match=f"in use by process {holder.pid}\\. Try again when that command"):
             HomeLock(tmp_path)
         bystander.kill()
 
@@ -217,3 +215,16 @@ def test_root_finds_a_holder_whose_files_it_may_not_see_and_other_users_may_not_
     with holding(program(*other, text=HOLDER)) as holder:
         assert ask("--bounding-set=-sys_ptrace").stdout == f"{holder.pid}\n"  # as root is in a container
         assert "or of another user. Stop it there" in ask(*third).stderr
+
+
+def test_a_node_waits_half_a_minute_for_a_slow_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    command, pauses = HomeLock(tmp_path), []
+
+    def pause_a_second(_: float) -> None:
+        pauses.append(1)
+        if len(pauses) == 30:
+            command.release()
+
+    monkeypatch.setattr(home_lock, "time", SimpleNamespace(sleep=pause_a_second, monotonic=lambda: len(pauses)))
+    with HomeLock(tmp_path, is_node=True):
+        assert is_node(tmp_path, os.getpid())

@@ -146,7 +146,6 @@ def start(
     Flags override BFLNODE_* environment variables (such as BFLNODE_P2P__PORT), which override config/config.toml in the
     home.
     """
-    from bflnode.node.queries.reader import find_running
     from bflnode.storage.home_lock import HomeLock
 
     address = joining.get("address")
@@ -160,7 +159,7 @@ def start(
         home.require()
     else:
         home = home_for_joining(home, join)
-    running = find_running(home, to_ask=False) if home.genesis_file.exists() else None
+    running = _running_node(home) if home.genesis_file.exists() else None
     if running is not None:
         another = "" if join is None else "; to join with another node, add --home NEW-FOLDER"
         another += "; to change its address, run `bflnode stop` first" if address else ""
@@ -193,6 +192,18 @@ def start(
         raise CommandError(str(error)) from error
     if join is not None:
         click.echo("The node has stopped. The same command starts it again.", err=True)
+
+
+def _running_node(home: "Home") -> "RunningNode | None":
+    """The node that runs on a home already, after waiting for any other command that holds its lock."""
+    from bflnode.node.queries.reader import find_running
+    from bflnode.storage.home_lock import COMMAND_PATIENCE_S, is_node, running_pid
+
+    pid = running_pid(home.root)
+    if pid is None or is_node(home.root, pid) or _found(home):
+        return find_running(home, to_ask=False)
+    paragraph(f"Waiting for another command (process {pid}) that uses {home.root}.")
+    return find_running(home, patience_s=COMMAND_PATIENCE_S, to_ask=False)
 
 
 @dataclass(frozen=True, slots=True)

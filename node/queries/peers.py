@@ -23,11 +23,11 @@ from bflnode.node.api.errors import ParameterError
 from bflnode.node.api.member_types import ONLINE, MemberLine, Members, Outage, Pending
 from bflnode.node.api.wait_types import STEPS, Wait, progress_text
 from bflnode.node.clock import now_ms
-from bflnode.node.config.account_names import account_label
+from bflnode.node.config.account_names import account_label, with_names
 from bflnode.node.formatting import natural_order
 from bflnode.node.p2p.protection.bans import FOR_EVER_MS, Ban, BanError, check_target
 from bflnode.node.runtime.connectivity import OutageRisk, Topology, outage_risk
-from bflnode.node.runtime.health import MAX_NAMED
+from bflnode.node.runtime.health import MAX_NAMED, Cause, Finding
 from bflnode.node.runtime.last_seen import Sighting, load_sightings
 from bflnode.node.state.participation import awaited_sites
 from bflnode.node.stewardship.pending_decisions import stored_decisions
@@ -130,8 +130,8 @@ def stored_members(inspector: Inspector) -> Members:
     return _members_json(lines, {**_outage_json(risk, (), text), "has_quorum": None}, is_running=False)
 
 
-def live_members(node: "Node", inspector: Inspector, waits: Iterable[Wait]) -> Members:
-    """The members as of the node's last `Presence.refresh`."""
+def live_members(node: "Node", inspector: Inspector, waits: Iterable[Wait], halt: Finding | None) -> Members:
+    """The members as of the node's last `Presence.refresh`. `halt` is the finding that `health` reports."""
     presence, state = node.watch.presence, node.chain.tree
     topology, validators = presence.topology, current_validators(state)
     peers = set(node.peers.accounts().values())
@@ -148,6 +148,10 @@ def live_members(node: "Node", inspector: Inspector, waits: Iterable[Wait]) -> M
         elif not has_gaps:
             line["connection"] = "unreachable"
     outage = _live_outage(topology, state, _namer(inspector), has_gaps=has_gaps)
+    if halt is not None:
+        outage["text"] = with_names(f"The chain is halted: {halt}.", inspector.names())
+        if halt.cause is Cause.NO_QUORUM:
+            outage = _outage_json(OutageRisk(has_quorum=False), topology.unreported, outage["text"])
     return _members_json(lines, outage, is_running=True)
 
 
@@ -255,6 +259,8 @@ def without_decisions(answer: Members) -> Members:
 
 def _live_outage(topology: Topology, state: StateReader, name: _Namer, *, has_gaps: bool) -> Outage:
     validators, away = current_validators(state), frozenset(validators_away(state))
+    if not validators.is_quorum(validators.weight_of(topology.links.keys() - away)):
+        away = frozenset()  # a validator that has returned counts as away until the next block
     risk, unreported = outage_risk(topology, validators, away), topology.unreported
     missing = [account for account in validators.accounts if account not in topology.links or account in away]
     gap = f"there is no connection report from {name(unreported, 'and')} (nodes before 0.6.0 send none)"

@@ -217,6 +217,7 @@ class RpcMethods:
 
     async def status(self) -> chain_types.Status:
         """The node and its chain at a glance."""
+        await self._node.watch.presence.check_quorum()
         runner = self._node.participant
         # In a thread: finding the datasets for pending tasks may read large files.
         return self.summary(
@@ -272,6 +273,7 @@ class RpcMethods:
 
     async def health(self) -> chain_types.Health:
         """Whether the node takes part as it should, and if not, why: in sentences, and each of them in its parts."""
+        await self._node.watch.presence.check_quorum()
         return self._health(is_owner=True)
 
     def _health(self, *, is_owner: bool) -> chain_types.Health:
@@ -307,7 +309,8 @@ class RpcMethods:
     async def members(self) -> Members:
         """The members table, after asking some peers for their connections."""
         await self._node.watch.presence.refresh()
-        return await self._in_turn(lambda: live_members(self._node, self._inspector, self._waits()))
+        halt = self._node.watch.halt()
+        return await self._in_turn(lambda: live_members(self._node, self._inspector, self._waits(), halt))
 
     async def ban(self, target: str, seconds: int | None = None, reason: str = "") -> chain_types.Ban:
         """Ban a peer or an IP address, and end its connections."""

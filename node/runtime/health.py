@@ -5,7 +5,7 @@ written here once. Who looks for the facts is `watch`'s business. No finding is 
 know, which is why a text names what it was concluded from.
 
 A chain stands still when its next block is late. One is due when a transaction waits, a deadline has passed or the
-heartbeat is over; until then no block is as it should be.
+heartbeat is over; until then no block is as it should be, provided that a quorum of validators is reachable.
 """
 
 from collections.abc import Iterable, Sequence
@@ -102,6 +102,7 @@ class Voter:
         unheard_s: how long nothing was heard of it; None if nothing was since this node's start.
         clock_ms: how far its clock is ahead of this machine's; None where that isn't known.
         lost_relay: the member through which alone this node reached it, if that member has disconnected.
+        is_unreachable: whether the chain lacks a quorum without it, and no reachable member is connected to it.
     """
 
     name: str
@@ -113,6 +114,7 @@ class Voter:
     unheard_s: float | None = 0.0
     clock_ms: int | None = None
     lost_relay: str = ""
+    is_unreachable: bool = False
 
     @property
     def takes_part(self) -> bool:
@@ -285,7 +287,7 @@ def _own_clock(facts: Facts) -> Finding | None:
 def _standstill(facts: Facts) -> Finding | None:
     """Why the next block is late: the cause that explains it best."""
     if not facts.is_late:
-        return _no_first_quorum(facts)
+        return _no_first_quorum(facts) or _no_reachable_quorum(facts)
     since = f"no new block for {_ago(facts.late_s)}, although one is due"
     return _no_quorum(facts, since) or _differing_clocks(facts, since) or _date(facts, since) or _unknown(facts, since)
 
@@ -296,6 +298,14 @@ def _no_first_quorum(facts: Facts) -> Finding | None:
         return None
     expected = tuple(replace(voter, has_voted=voter.has_voted or voter.is_connected) for voter in facts.others)
     return _no_quorum(replace(facts, others=expected, silence=None, signer=None), "the chain has no block yet")
+
+
+def _no_reachable_quorum(facts: Facts) -> Finding | None:
+    """Too few validators are online. An idle chain would show that only when its next block is late."""
+    if facts.is_syncing or not any(voter.is_unreachable for voter in facts.others):
+        return None
+    expected = tuple(replace(voter, has_voted=not voter.is_unreachable, has_left=False) for voter in facts.others)
+    return _no_quorum(replace(facts, others=expected, silence=None, signer=None), "this node sees no quorum")
 
 
 def _no_quorum(facts: Facts, since: str) -> Finding | None:

@@ -9,6 +9,7 @@ import math
 import random
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import cached_property
 from statistics import median_low
 from typing import Protocol
@@ -49,7 +50,7 @@ from .duty_health import (
     missing_site_findings,
     task_findings,
 )
-from .health import Cause, Facts, Finding, Voter, diagnose, single_relay
+from .health import HALTS, Cause, Facts, Finding, Voter, diagnose, single_relay
 from .presence import Presence
 from .round_log import RoundLog
 from .screening_health import ScreeningLog
@@ -157,7 +158,13 @@ class Watch:
 
     def can_vote(self) -> bool:
         """Whether nothing is known that would keep this node's votes out of blocks."""
-        return all(finding.cause is Cause.MODELS_QUOTA for finding in diagnose(self.facts()))
+        facts = self.facts()
+        others = tuple(replace(voter, is_unreachable=False) for voter in facts.others)  # peers' reports are unsigned
+        return all(finding.cause is Cause.MODELS_QUOTA for finding in diagnose(replace(facts, others=others)))
+
+    def halt(self) -> Finding | None:
+        """The reason why the chain produces no block, if it is halted."""
+        return next((finding for finding in self.look(is_owner=False) if finding.cause in HALTS), None)
 
     def _rated(self, is_owner: bool) -> Iterator[Rated]:
         node, chain, account = self._node, self._node.chain, self._node.key.account
@@ -354,6 +361,7 @@ class Watch:
         is_following = node.follower.is_following
         reported = node.follower.consensus_report[1] if is_following else frozenset()
         voices, relayed = agreement.machine.voices | reported, agreement.relayed_validators
+        unreachable = self.presence.missing_quorum()
         found = []
         for validator in validators.validators:
             account, peer = validator.account, speakers.get(validator.account)
@@ -373,6 +381,7 @@ class Watch:
                     unheard_s=None if heard_s is None else now_s - heard_s,
                     clock_ms=None if peer is None else self._clocks_ms.get(account),
                     lost_relay=relays[0].hex()[:12] if is_cut_off else "",
+                    is_unreachable=account in unreachable,
                 )
             )
         return tuple(found)

@@ -2,8 +2,8 @@
 
     node --PRESENCE: members that are not my peers--> peer      node <--its own report, and its copies of theirs-- peer
 
-Reports are unsigned and only inform people: consensus, dialling and readiness never depend on them. They carry an age
-instead of a time, so clocks need not agree.
+Reports are unsigned and only inform the members table and health checks: consensus and dialling never depend on them.
+They carry an age instead of a time, so clocks need not agree.
 """
 
 import logging
@@ -44,7 +44,7 @@ POLL_S_PER_MEMBER = 0.5
 """Pause between background requests. It grows with the network, which in all sends at most two per second."""
 
 FRESH_S = 2.0
-"""A peer is not asked again sooner, however many people watch."""
+"""A peer is not asked again sooner, however many people watch, unless a validator has disconnected since."""
 
 QUERY_PEERS = 8
 QUERY_TIMEOUT_S = 1.0
@@ -117,7 +117,8 @@ class Presence:
         self._update_own_report()
         now_s, peers = trio.current_time(), self._member_peers()
         self._asked_s = {account: self._asked_s.get(account, -math.inf) for account in peers}
-        due = [account for account, asked_s in self._asked_s.items() if now_s >= asked_s + FRESH_S]
+        stale_s = max(now_s - FRESH_S, self._last_loss_s())
+        due = [account for account, asked_s in self._asked_s.items() if asked_s <= stale_s]
         with trio.move_on_after(timeout_s):
             async with trio.open_nursery() as nursery:
                 for account in sorted(due, key=self._asked_s.__getitem__)[:count] if self._is_member(self._own) else ():
@@ -141,6 +142,40 @@ class Presence:
         self._update_own_report()
         known = [account for account in dict.fromkeys((self._own, *wanted)) if account in self._reports]
         return LinkReports(tuple(map(self._link_report, known))).to_bytes()
+
+    async def check_quorum(self) -> None:
+        """Ask the peers at once if a quorum seems to be lost, so that `missing_quorum` is current."""
+        if self._unreachable_validators():
+            await self.refresh()
+
+    def missing_quorum(self) -> frozenset[AccountId]:
+        """The unreachable validators, if the others are known to be too few for a quorum; otherwise none."""
+        if not (missing := self._unreachable_validators()):
+            return missing
+        peers, validators = self._reports[self._own].peers, current_validators(self._chain.tree)
+        unreported = topology_of(self._own, self._reports, self._lost_s).unreported
+        if any(account in peers or account in validators for account in unreported):
+            return frozenset()
+        lost_s = self._last_loss_s()
+        is_confirmed = any(report.at_s >= lost_s for account, report in self._reports.items() if account in peers)
+        return missing if is_confirmed else frozenset()
+
+    def _unreachable_validators(self) -> frozenset[AccountId]:
+        """Empty while a quorum is reachable. Peers' own reports count by themselves, so forged copies hide nobody."""
+        self._update_own_report()
+        validators, near = current_validators(self._chain.tree), {self._own, *self._reports[self._own].peers}
+        first_hand = {account: report for account, report in self._reports.items() if account in near}
+        reached = set(near)
+        for reports in (first_hand, self._reports):
+            if not validators.is_quorum(validators.weight_of(reached)):
+                reached.update(topology_of(self._own, reports, self._lost_s).links)
+        has_quorum = validators.is_quorum(validators.weight_of(reached))
+        return frozenset() if has_quorum else frozenset(validators.accounts) - reached
+
+    def _last_loss_s(self) -> float:
+        """When a validator last disconnected from this node."""
+        validators = current_validators(self._chain.tree)
+        return max((at_s for account, at_s in self._lost_s.items() if account in validators), default=-math.inf)
 
     def critical_relays(self) -> list[AccountId]:
         """The members without which the validators have lacked a connected quorum for some time."""

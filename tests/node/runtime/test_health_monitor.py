@@ -93,7 +93,7 @@ async def test_a_chain_that_lacks_half_of_its_validators_says_who_is_away_and_go
             assert "validators with 25 % of the stake are voting, and more than two thirds are needed" in said.output
             assert "the chain resumes automatically once enough validators vote" in said.output
             assert all(name in said.output for name in names)
-        await eventually(lambda: "no new block for" in caplog.text)
+        await eventually(lambda: "more than two thirds are needed" in caplog.text)
         halted_at = node.chain.height
         async with joining(homes[1:3], [node]):
             await until(node, lambda: node.chain.height > halted_at + 1)
@@ -188,3 +188,24 @@ async def test_the_log_says_once_what_begins_and_once_what_ends(
             node.watch._tell(findings)
         said = [text.partition(", after")[0] for text in caplog.messages if "peer" not in text]
         assert said == ["a is away", "no idea", "the chain has resumed", "a is away"]
+
+
+@pytest.mark.slow
+async def test_all_commands_report_a_lost_quorum_before_a_block_is_late(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watch, "MIN_PATIENCE_S", 1e6)
+    monkeypatch.setattr("bflnode.node.diagnosis.doctor.machine_checks", lambda _: [])  # which take seconds
+    homes = validators(tmp_path)
+    async with joining(homes[:2]) as [node, other]:
+        async with joining(homes[2:3], [node, other]):
+            await until(node, lambda: node.chain.height >= 1)
+            assert found(node, Cause.NO_QUORUM) is None
+        await eventually(lambda: len(node.peers.all()) == len(other.peers.all()) == 1)
+        await eventually(lambda: found(node, Cause.NO_QUORUM))
+        for verb, exit_code in (("health", 5), ("status", 0), ("doctor", 1), ("members", 0)):
+            said = await by_command(node, verb)
+            assert said.exit_code == exit_code, said.output
+            assert "this node sees no quorum: validators with 50 % of the stake" in said.output
+        async with joining(homes[3:], [other]):
+            await eventually(lambda: found(node, Cause.NO_QUORUM) is None)

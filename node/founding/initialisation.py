@@ -44,7 +44,7 @@ from bflnode.node.data.offers import for_founding_task
 from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on
 from bflnode.node.p2p.transport.network_key import read_network_key
-from bflnode.node.privacy.datasets.rebuilt_home import ON_HOLD, is_on_hold, record_origin
+from bflnode.node.privacy.datasets.rebuilt_home import NEW_SPLIT, ON_HOLD, is_on_hold, record_origin
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.owner.importing import store_dataset
@@ -227,7 +227,7 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
         class_names=() if shard is None or shard.is_table else shard.train.class_names,
         own_names=names,
         admits="" if founding is None else founding.admitting,
-        warnings=(*warnings, ON_HOLD) if is_on_hold(home) else warnings,
+        warnings=(*warnings, NEW_SPLIT, ON_HOLD) if is_on_hold(home) else warnings,
     )
 
 

@@ -52,9 +52,11 @@ def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object
     )
     threshold = f"collusion threshold at least {policy.get('min_colluders', 1)}"
     budget = f"separate ({policy['budget']})" if policy["budget"] else "shared by the home's datasets"
+    notes = {"on_hold": ON_HOLD} if policy["unit"] and not home.has_confirmed_withdrawals() else {}
+    notes |= policy.get("rebuilt", {})
     return [
-        ("may leave", policy_sentence(policy)),
-        *([("on hold", ON_HOLD)] if policy["unit"] and not home.has_confirmed_withdrawals() else []),
+        ("may leave", ("Nothing while on hold. Afterwards: " if "on_hold" in notes else "") + policy_sentence(policy)),
+        *((topic.replace("_", " "), text) for topic, text in notes.items()),
         ("policy", rule + exception),
         ("requesters", requesters or "any member"),
         ("exact sums", _exact_text(policy)),

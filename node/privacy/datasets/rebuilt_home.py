@@ -36,6 +36,15 @@ ON_HOLD = (
     "them, then run `bflnode data withdraw --confirm-list`"
 )
 
+NEW_SPLIT = (
+    "the train/test split depends on config/data.key, which is new in this rebuilt home: earlier models may have "
+    "trained on today's test rows, so their metrics here can be too good"
+)
+
+UNKNOWN_HISTORY = (
+    "the lost home's tasks and spent privacy budget may be missing here until this node is admitted and has caught up"
+)
+
 
 class HomeOrigin(BaseModel):
     """How a home was made.
@@ -93,7 +102,7 @@ def update_origin(
         is_heir = origin.account == account_text(account) and len(lineage(state, account)) > 1
         if is_heir or (origin.has_imported_key and _has_foreign_registration(store, read_context())):
             origin = _hold(store.home, origin)
-            _log.warning("%s", ON_HOLD)
+            _log.warning("%s; %s", ON_HOLD, NEW_SPLIT)
     if origin.copy_stamp and origin.earlier_tasks is None and time_ms >= origin.made_ms:
         earlier = tuple(task.id.hex() for task in open_tasks(state) if not _is_published_since(task, origin.made_ms))
         _save(store.home, origin.model_copy(update={"earlier_tasks": earlier}))
@@ -112,6 +121,17 @@ def is_on_hold(home: Home) -> bool:
     """Whether a rebuilt home still waits for its owner's confirmation."""
     origin = load_origin(home)
     return origin is not None and origin.is_rebuilt and not home.has_confirmed_withdrawals()
+
+
+def rebuilt_notes(home: Home) -> dict[str, str]:
+    """The differences between a rebuilt home and the lost one, by topic; empty for any other home."""
+    origin = load_origin(home)
+    if origin is None or not origin.is_rebuilt:
+        return {}
+    notes = {"on_hold": ON_HOLD} if is_on_hold(home) else {}
+    if home.invitation_file.exists() or origin.earlier_tasks is None:
+        notes["history"] = UNKNOWN_HISTORY
+    return notes | {"split": NEW_SPLIT}
 
 
 def needs_new_approval(store: DatasetStore, task: TaskView) -> bool:

@@ -20,6 +20,7 @@ from bflnode.node.clock import now_ms
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.accounting.budget import last_registration, recovered_cost, unrecorded_cost
 from bflnode.node.privacy.context import NO_TASK, Context, TaskView
+from bflnode.node.privacy.datasets.rebuilt_home import rebuilt_notes
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.disclosure.analysed_rows import rows_used
 from bflnode.node.privacy.disclosure.cohorts import release_event, released_cohort
@@ -117,6 +118,7 @@ def policy_json(gate: Gate, context: Context, name: str) -> Json:
         "min_colluders": policy.min_colluders,
         "min_cell": policy.min_cell,
         "max_leverage": policy.max_leverage,
+        **({"rebuilt": notes} if (notes := rebuilt_notes(gate.store.home)) else {}),
     }
 
 

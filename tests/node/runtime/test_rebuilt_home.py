@@ -11,7 +11,7 @@ from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.rebuilt_home import is_on_hold, load_origin, record_origin
 from bflnode.node.runtime.node import Node
-from tests.node.command_line import complaint, read
+from tests.node.command_line import complaint, read, run
 from tests.node.founding.test_home_setup import _tables  # noqa: F401 - a fixture
 from tests.node.invitations.test_joining import IDLE, command, founder  # noqa: F401 - a fixture
 from tests.node.networks import eventually
@@ -133,3 +133,17 @@ async def test_a_restored_home_does_not_run_a_task_that_was_rejected_after_its_b
 
             await command(south, "task", "approve", "rejected", "--yes")
             await until(south, lambda: takes_part(south, rejected))
+
+
+def test_a_rebuilt_homes_policy_shows_its_hold_missing_history_and_new_split(founder: Home) -> None:  # noqa: F811
+    read("data", "schema", "full.csv", "-o", "schema.toml")
+    read("data", "add", "shard", "full.csv", "--schema", "schema.toml", "--home", founder.root)
+    policy = ("data", "policy", "shard", "--home", founder.root)
+    assert "rebuilt" not in read(*policy)
+
+    record_origin(founder, has_imported_key=False, is_rebuilt=True)
+    shown = run(*policy).stdout
+    for words in ("Nothing while on hold", "--confirm-list", "budget may be missing", "train/test split"):
+        assert words in shown
+    founder.confirm_withdrawals()
+    assert list(read(*policy)["rebuilt"]) == ["history", "split"]

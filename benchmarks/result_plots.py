@@ -56,10 +56,14 @@ def draw_accuracies(path: Path, metric: str, name: str) -> None:
 
 
 def draw_beside_paper(path: Path) -> None:
-    """One panel per experiment with all images: POST and GLOBAL by round, and the paper's figures as lines."""
-    figure, panels = pyplot.subplots(2, len(FULL_DATA), figsize=(4.5 * len(FULL_DATA), 7), sharex="col")
-    for name, column in zip(FULL_DATA, panels.T, strict=True):
-        for place, ((method, _), seeds) in enumerate(read_runs(name).items()):
+    """One column per dataset and model with all images: POST and GLOBAL by round, and the paper's figures as lines."""
+    settings = defaultdict(list)
+    for name, (setting, _) in FULL_DATA.items():
+        if (TABLES / f"{name}.csv").exists():
+            settings[setting] += [(name, method, seeds) for (method, _), seeds in read_runs(name).items()]
+    figure, panels = pyplot.subplots(2, len(settings), figsize=(4.5 * len(settings), 7), sharex="col")
+    for (setting, runs), column in zip(settings.items(), panels.T, strict=True):
+        for place, (name, method, seeds) in enumerate(runs):
             (rows,) = seeds.values()
             title, colour = METHODS[method].strip("*`"), f"C{place}"
             for metric, axes in zip(("post", "global"), column, strict=True):
@@ -68,7 +72,7 @@ def draw_beside_paper(path: Path) -> None:
                 axes.set(ylabel=metric.upper())
             for accuracy in published(name, method):
                 column[0].axhline(accuracy, color=colour, linestyle="--", label=f"paper: {PAPER_ROWS[method]}")
-        column[0].set(title=FULL_DATA[name][0])
+        column[0].set(title=setting)
         column[0].legend(fontsize="small")
         for axes in column:
             axes.set(xlabel="learning round")

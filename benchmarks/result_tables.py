@@ -4,6 +4,7 @@ A table in docs/results.md stands between `<!-- KIND ARGUMENTS -->` and `<!-- en
 
     accuracies METRIC,... NAME...     mean ± standard deviation over seeds, of the last round: the methods in COMPARED,
                                       and the best published baseline, on the seeds that all of them share
+    baselines PART...                 the served model's and the result's accuracy in parts of `benchmarks.baselines`
     paper NAME...                     the last stored round of each run of `FULL_DATA`, beside BFLN's table 2
 """
 
@@ -20,7 +21,7 @@ from sklearn.metrics import adjusted_rand_score
 
 TABLES = Path(__file__).resolve().parent / "stored"
 
-BLOCK = re.compile(r"(<!-- (accuracies|paper) ([^\n]*) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
+BLOCK = re.compile(r"(<!-- (accuracies|baselines|paper) ([^\n]*) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
 
 COMPARISONS: Mapping[str, Sequence[str]] = {
     "fashion": (
@@ -95,12 +96,28 @@ PAPERS = tuple(method for method in METHODS if method != "local" and not method.
 FULL_DATA: Mapping[str, tuple[str, str]] = {
     "full-cifar10-resnet": ("CIFAR-10, ResNet-18", "CIFAR10-0.1"),
     "full-cifar10-convnet": ("CIFAR-10, convnet", "CIFAR10-0.1"),
+    "full-cifar10-default": ("CIFAR-10, convnet", "CIFAR10-0.1"),
     "full-cifar100-convnet": ("CIFAR-100, convnet", "CIFAR100-0.1"),
+    "full-cifar100-default": ("CIFAR-100, convnet", "CIFAR100-0.1"),
 }
 """Experiments with all images and one seed: their titles, and their columns in BFLN's table 2. They run in parts, so a
 stored run may end before its last round."""
 
 PAPER_ROWS: Mapping[str, str] = {"paa-5": "BFLN-Cluster-5", "fedavg": "FedAvg"}
+
+RIVALS: Mapping[str, str] = {
+    "paa": "PAA",
+    "fedavg": "FedAvg",
+    "fedrod": "FedRoD",
+    "ifca": "IFCA",
+    "local": "local-only",
+}
+"""The methods of `benchmarks.baselines` that sites could use instead of the default."""
+
+BASELINE_COLUMNS: Mapping[str, str] = {"untuned": "untuned", "default": "default", **RIVALS, "centralised": "pooled"}
+
+TUNING_SEED = 0
+"""Chooses the learning rates of `benchmarks.baselines`, and enters no score."""
 
 METRICS = ("post", "received", "global")
 
@@ -319,7 +336,66 @@ def beside_paper(*names: str) -> str:
     return table(("data, model", "method", "rounds", "POST (error)", "paper", "RECEIVED", "GLOBAL"), rows)
 
 
+@dataclass(frozen=True)
+class BaselineCase:
+    """The stored runs of one case of `benchmarks.baselines`, by method."""
+
+    title: str
+    runs: Mapping[str, Sequence[Mapping[str, str]]]
+
+    def values(self, method: str, column: str) -> dict[int, float]:
+        """By seed, without the tuning runs."""
+        return {int(run["seed"]): float(run[column]) for run in self.runs[method] if int(run["seed"]) != TUNING_SEED}
+
+    def mean(self, method: str, column: str) -> float:
+        return fmean(self.values(method, column).values())
+
+    def rate(self, method: str) -> float:
+        (rate,) = set(self.values(method, "rate").values())
+        return rate
+
+    def cell(self, method: str) -> str:
+        """Both accuracies, with a remark if a better learning rate may lie outside the grid."""
+        grid = [float(run["rate"]) for run in self.runs[method] if int(run["seed"]) == TUNING_SEED]
+        remark = ", rate at the grid's edge" if grid and self.rate(method) in (min(grid), max(grid)) else ""
+        return f"{self.mean(method, 'served'):.1f} ({self.mean(method, 'result'):.1f}){remark}"
+
+    def lead(self, column: str) -> str:
+        """The tuned default minus the rival with the highest mean, paired by seed."""
+        rival = self.values(max(RIVALS, key=lambda method: self.mean(method, column)), column)
+        leads = [value - rival[seed] for seed, value in self.values("default", column).items()]
+        return f"{fmean(leads):+.1f} ± {stdev(leads):.1f}"
+
+
+def baseline_cases(parts: Sequence[str], folder: Path) -> list[BaselineCase]:
+    found: dict[str, dict[str, list[Mapping[str, str]]]] = defaultdict(lambda: defaultdict(list))
+    for part in parts:
+        with (folder / f"baselines-{part}.csv").open(newline="", encoding="utf-8") as file:
+            for row in csv.DictReader(file):
+                found[row["case"]][row["method"]].append(row)
+    return [BaselineCase(title, runs) for title, runs in found.items()]
+
+
+def baselines(*parts: str, folder: Path = TABLES) -> str:
+    """One row per case, with each method's mean accuracies and the default's leads."""
+    rows = [
+        (case.title, *map(case.cell, BASELINE_COLUMNS), case.lead("served"), case.lead("result"))
+        for case in baseline_cases(parts, folder)
+    ]
+    return table(("served (result), %", *BASELINE_COLUMNS.values(), "lead, served", "lead, result"), rows)
+
+
+def baseline_rates(*parts: str, folder: Path = TABLES) -> str:
+    """The chosen learning rates."""
+    rows = [
+        (case.title, *(f"{case.rate(method):g}" for method in BASELINE_COLUMNS))
+        for case in baseline_cases(parts, folder)
+    ]
+    return table(("learning rate", *BASELINE_COLUMNS.values()), rows)
+
+
 KINDS: Mapping[str, Callable[..., str]] = {
+    "baselines": baselines,
     "paper": beside_paper,
     "accuracies": summary,
 }

@@ -27,6 +27,7 @@ from numpy.typing import NDArray
 from PIL import Image
 from torch import nn
 
+from bflnode.fl import runtime
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.samples import LabelledData, Shard, as_float, numbered_classes
 from bflnode.fl.loaders.datasets import load
@@ -105,6 +106,7 @@ class RecordingPlayer(Player):
 
 class RecordingPool(SamePool):
     def __init__(self, population: Population) -> None:
+        runtime.set_threads(1)
         self.player = RecordingPlayer(population)
 
     def play(self, jobs: Iterable[ClientJob]) -> Iterator[ClientResult]:
@@ -120,7 +122,9 @@ class RecordingRun(Run):
         return matrix, models
 
 
-def train(shards: Sequence[Shard], seed: int, **settings: Any) -> tuple[RecordingRun, Sequence[nn.Module]]:
+def train(
+    shards: Sequence[Shard], seed: int, kind: type[RecordingRun] = RecordingRun, **settings: Any
+) -> tuple[RecordingRun, Sequence[nn.Module]]:
     """An experiment's finished run, and each site's own model."""
     common = {"architecture": "mlp", "rounds": ROUNDS, "evaluate_every": ROUNDS, "clients": len(shards)}
     content = tomli_w.dumps({"name": "served", "seeds": [seed], **common, **settings}).encode()
@@ -130,7 +134,7 @@ def train(shards: Sequence[Shard], seed: int, **settings: Any) -> tuple[Recordin
         (plan,) = folder.plans
         population = population_of_sites(shards, population_options(folder.experiment, ALPHA, seed))
         pool, method = RecordingPool(population), checked_methods(folder.experiment)[plan.entry.title]
-        run = RecordingRun(folder, plan, method, population, pool)
+        run = kind(folder, plan, method, population, pool)
         list(run.rounds())
     return run, pool.player.models
 

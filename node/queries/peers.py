@@ -215,14 +215,15 @@ def _arrivals(state: StateReader) -> Iterator[tuple[str, Pending]]:
 
 
 def _unsigned_decisions(inspector: Inspector) -> Iterator[tuple[str, Pending]]:
-    """The voters whose approval has not reached this home."""
+    """The voters whose approval has not reached this home. A draft without a signature has not left it."""
     home = inspector.sources.home
     if home is None or not (home.decisions.exists() or home.sent_decisions.exists()):
         return
     voters = decision_votes(inspector.sources.state).keys()
     for file in stored_decisions(home, decisions(inspector)).files:
         code = file.code.split()[0]
-        for account in _texts(voters - {approval.account for approval in file.decision.approvals}):
+        approvers = {approval.account for approval in file.decision.approvals}
+        for account in _texts(voters - approvers if approvers else voters & {inspector.account_id}):
             yield account, {"kind": "decision", "reference": code, "text": f"review decision {code}"}
 
 

@@ -38,9 +38,11 @@ from bflnode.fl.models.architectures import UnknownArchitecture, architecture
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.attendance_types import Attendance, SiteCounts, start_text
 from bflnode.node.api.task_kinds import analysis_key, consequences, kind_keys
+from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import plain_tokens
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
+from bflnode.node.runtime.last_seen import load_sightings
 from bflnode.node.runtime.member_names import founders_of
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.participation import JOINABLE, awaited_sites, registration_refusal
@@ -61,6 +63,9 @@ PROTOTYPE_APPROVAL = (
     "prototypes need validators with more than two thirds of the stake to approve the recipe with "
     "`bflnode recipe add FOLDER --validate`"
 )
+
+ARRIVAL_MS = 90_000
+"""How long tasks expect a new member after its admission or last sighting. Stored sightings lag by a minute."""
 
 
 def rounds_ended(state: StateReader, task: Task) -> int:
@@ -250,20 +255,29 @@ def publishing(
 
 @dataclass(frozen=True, slots=True)
 class Roster:
-    """A network's members. `declared_rows` has the founders' dataset sizes for the founding task."""
+    """A network's members.
+
+    Attributes:
+        declared_rows: the founders' dataset sizes for the founding task.
+        overdue: the admitted sites whose nodes have not arrived, and are not online.
+    """
 
     state: StateReader
     genesis: Genesis
     declared_rows: Mapping[AccountId, int]
+    overdue: frozenset[AccountId] = frozenset()
 
     @classmethod
     def of(cls, state: StateReader, genesis: Genesis, home: Home | None) -> "Roster":
         """With the founders' statements from a home's genesis file."""
-        return cls(state, genesis, _declared_rows(home, genesis.chain_id) if home is not None and genesis.tasks else {})
+        if home is None:
+            return cls(state, genesis, {})
+        declared_rows = _declared_rows(home, genesis.chain_id) if genesis.tasks else {}
+        return cls(state, genesis, declared_rows, _overdue_sites(state, home))
 
     def members(self) -> set[AccountId]:
         """The voting members; on a chain that votes by stake, the validators. Those about to arrive count too."""
-        arriving = {AccountId(key) for key, _ in STAKE_OFFERS.scan(self.state)}
+        arriving = {AccountId(key) for key, _ in STAKE_OFFERS.scan(self.state)} - self.overdue
         return arriving.union(voting_members(self.state) or current_validators(self.state).accounts)
 
     def sites(self) -> set[AccountId]:
@@ -310,6 +324,18 @@ class Roster:
         later = (record for _, record in DECISIONS.scan(self.state) if record.time_ms > task.header_ms)
         actions = (action for record in later for action in record.actions)
         return {current_key(self.state, one.account) for one in actions if one.kind is ActionKind.ADD_MEMBER}
+
+
+def _overdue_sites(state: StateReader, home: Home) -> frozenset[AccountId]:
+    awaited = {AccountId(key) for key, _ in STAKE_OFFERS.scan(state)}
+    if not awaited:
+        return frozenset()
+    since_ms = now_ms() - ARRIVAL_MS
+    for _, record in DECISIONS.scan(state):
+        if record.time_ms >= since_ms:
+            awaited -= {key for action in record.actions for key in (action.account, action.heir)}
+    seen = {account for account, sighting in load_sightings(home).items() if sighting.time_ms >= since_ms}
+    return frozenset(account for account in awaited if account_text(account) not in seen)
 
 
 def _has_ended_a_round(task: Task) -> bool:

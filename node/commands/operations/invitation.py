@@ -254,7 +254,7 @@ def _request_admission(home: "Home", request: JoinRequest, invitation: "Invitati
     if role is not None and not role.is_drafted_as(home.load_account(), draft.decision.actions):
         raise CommandError("the inviting node drafted other terms than it showed: tell the members not to approve")
     paragraph(f"Next: {waiting_text(draft)}.")
-    click.echo(f"The members run: bflnode decision approve {draft.code.split()[0]}")
+    click.echo(f"First the inviter, then the other members run: bflnode decision approve {draft.code.split()[0]}")
     if role is not None and role.replaces is not None:
         click.echo(with_home("After that, confirm this home: `bflnode data withdraw --confirm-list`."))
         click.echo(with_home("Then approve any running tasks again: see `bflnode task pending`."))

@@ -1,14 +1,19 @@
 """The steps that await each member."""
 
+from dataclasses import replace
+
 from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.chain.transaction import Action, ActionKind
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.api.wait_types import wait_texts
+from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
 from bflnode.node.duties.waiting import RoundWait, UpdateTransfer
 from bflnode.node.queries.peers import without_decisions
 from bflnode.node.queries.reader import connect
 from bflnode.node.queries.rounds import wait_json
+from bflnode.node.queries.tasks import Roster
+from bflnode.node.runtime.last_seen import Sighting, store_sightings
 from bflnode.node.state.decision_file import DecisionFile
 from bflnode.node.stewardship.pending_decisions import store_decision
 from tests.consensus.deciding import RETIRE, decision, grant, member, new_actor
@@ -26,7 +31,8 @@ def pending(table):
     }
 
 
-def test_a_stopped_node_lists_arrivals_unsigned_decisions_and_unanswered_tasks(tmp_path):
+def test_a_stopped_node_lists_arrivals_unsigned_decisions_and_unanswered_tasks(tmp_path, monkeypatch):
+    monkeypatch.setattr("bflnode.node.queries.tasks.ARRIVAL_MS", now_ms())
     harness = network()
     harness.registers = False
     harness.block(decision(harness, RETIRE))
@@ -57,3 +63,26 @@ def test_a_round_awaits_the_uploading_site_and_not_the_validators():
         "Round 1 of order waits for south to upload",
         "Update of south: 2.0 MiB of 8.0 MiB, 4.00 Mbit/s, 13.0 s left",
     ]
+
+
+def test_an_unsigned_request_awaits_only_the_member_that_has_it(tmp_path):
+    harness = network()
+    harness.block(decision(harness, RETIRE))
+    body = decision(harness, member(harness, new_actor(harness))).body
+    draft = DecisionFile(harness.genesis.chain_id, replace(body, approvals=()))
+    with connect(named_home(tmp_path, harness)) as reader:
+        store_decision(Home(tmp_path), reader.decisions(), draft)
+        assert pending(reader.members()) == {"north": ["decision"], "east": [], "south": [], "west": []}
+
+
+def test_tasks_expect_a_site_that_was_admitted_long_ago_only_if_its_node_is_online(tmp_path):
+    harness = network()
+    harness.block(decision(harness, RETIRE))
+    admission = member(harness, newcomer := new_actor(harness))
+    offer = Action(ActionKind.OFFER_STAKE, admission.account, member(harness, newcomer, 10).amount)
+    harness.block(decision(harness, admission, offer))
+    home = Home(named_home(tmp_path, harness))
+
+    assert admission.account not in Roster.of(harness.tree, harness.genesis, home).sites()
+    store_sightings(home, {account_text(admission.account): Sighting(now_ms())})
+    assert admission.account in Roster.of(harness.tree, harness.genesis, home).sites()

@@ -254,9 +254,10 @@ def _tokens(text: str, option: str) -> int:
         raise click.BadParameter(str(error), param_hint=option) from error
 
 
-def _show(answer: dict[str, Any], *, err: bool = False) -> None:
+def _show(answer: dict[str, Any], *, err: bool = False, title: str = "") -> None:
+    title = title or f"Decision {answer['number']}"
     for line in (
-        f"Decision {answer['number']} on chain {short(answer['chain_id'])}, valid up to block {answer['last_height']}:",
+        f"{title} on chain {short(answer['chain_id'])}, valid up to block {answer['last_height']}:",
         *(f"  {number}. {text}" for number, text in enumerate(answer["summary"], 1)),
         *answer["effects"],
         f"Code {answer['code']}: confirm it with the author, and any new key with its owner, by phone.",
@@ -370,10 +371,10 @@ def _admit_together(home: "Home", codes: list[str], *, asks: bool, as_json: bool
         require_sendable(home, file)
     reviews = [_review(home, file) for file in files]
     omitted = resolved_warnings(home, files)
-    for answer, _ in reviews:
+    for position, (answer, _) in enumerate(reviews, 1):
         answer["effects"] = [effect for effect in answer["effects"] if effect not in omitted]
         omitted.update(effect for effect in answer["effects"] if effect.startswith("WARNING"))
-        _show(answer, err=as_json)
+        _show(answer, err=as_json, title=f"Admission {position} of {len(reviews)}")
     if asks and files:
         _confirm("Sign all these admissions?")
     signed = [sign(home, file, keys) for file, (_, keys) in zip(files, reviews, strict=True)]

@@ -327,11 +327,13 @@ async def test_one_approval_admits_several_sites(founder: Home) -> None:
         listing = (await by_command(north, "decision", "list")).output
         printed = listing.split("together: `bflnode ")[1].split()[:5]
 
-        answer = await command(north, *printed, *whole, "--yes")
+        result = await by_command(north, *printed, *whole, "--yes", "--json")
+        answer = json.loads(result.stdout)
 
         is_old = north.chain.genesis.edition == 6
         assert (answer["status"], len(voting_members(north.chain.tree))) == ("included", 4 if is_old else 1)
         assert sorted(one["number"] for one in answer["decisions"]) == ([1] if is_old else [1, 2, 3])
+        assert ("Admission 1 of 1" if is_old else "Admission 2 of 3") in result.stderr
         assert "one lost key" not in str(answer)
         assert str(answer).count("is NOT connected") == (3 if is_old else 0)
         assert [one["state"] for one in await command(north, "invite")] == ["admitted"] * 3

@@ -307,6 +307,7 @@ def _render_published(answer: dict[str, Any]) -> None:
 
 @task.command("cancel", epilog=examples("bflnode task cancel digits", "bflnode task cancel 3 --json"))
 @click.argument("reference", metavar="TASK")
+@click.option("--yes", is_flag=True, expose_value=False, help="Accepted as in `task publish`; there is no prompt.")
 @sending_options
 @command_errors()
 def task_cancel(reference: str, wait: bool, home: "Home", as_json: bool) -> None:

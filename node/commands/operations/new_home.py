@@ -146,13 +146,10 @@ def note_existing_home(home: "Home", request: JoinRequest) -> None:
     if request.data is not None or request.reading:
         command = f"bflnode data add shard PATH --force --home {shlex.quote(str(home.root))}"
         notify(f"--data is not read again: to replace the dataset, run `{command}`.")
-    is_stored = request.target and request.address  # by `start`
-    if kept := [
-        flag(name) for name in (("name",) if is_stored else ("name", "address", "host")) if getattr(request, name)
-    ]:
+    if kept := [flag(name) for name in ("name", "address", "host") if getattr(request, name)]:
         notify(f"For {listed(kept)}, the node keeps its settings in {home.configuration_file}.")
-    if request.address and not is_stored:
-        notify(with_home("`bflnode start --address ADDRESS` changes the address."))
+    if request.address:
+        notify(with_home("`bflnode start --address ADDRESS`, without --join, changes the address."))
 
 
 def warn_of_safeguards(home: "Home") -> None:

@@ -45,7 +45,15 @@ from bflnode.node.commands.console.output import emit, facts, paragraph, printab
 from bflnode.node.formatting import duration, moment, percent, short
 
 from .new_home import JoinRequest, flag, warn_of_safeguards
-from .start_join import RoundFormatter, announce_guest, data_options, home_for_joining, join_network, join_options
+from .start_join import (
+    RoundFormatter,
+    announce_guest,
+    announce_joining,
+    data_options,
+    home_for_joining,
+    join_network,
+    join_options,
+)
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types
@@ -159,6 +167,9 @@ def start(
         home.require()
     else:
         home = home_for_joining(home, join)
+        announce_joining(home, join)
+        if home.genesis_file.exists():
+            address = None  # a service repeats its first command, which must not undo a later change of address
     running = _running_node(home) if home.genesis_file.exists() else None
     if running is not None:
         another = "" if join is None else "; to join with another node, add --home NEW-FOLDER"
@@ -176,6 +187,8 @@ def start(
         request_dial_back(home)
     chosen = StartOptions(peers, port, rpc_port, log_level, state_sync, state_sync_peers, bootstrap, mdns)
     if background:
+        if join is not None:
+            paragraph("Starting the node in the background.")
         _start_in_background(home, chosen)
         return
     with HomeLock(home.root, is_node=True):  # so that `stop` finds it while it loads; then the node takes the lock

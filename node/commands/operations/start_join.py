@@ -47,7 +47,7 @@ _OPTIONS = (
         "--address",
         callback=host_only,
         help="IP address or host name at which peers dial this node, or none for outbound connections only. A "
-        "validator should have one. It is stored, with --host and --port: give it again when it changes.",
+        "validator should have one. It is stored, with --host and --port: when it changes, give it without --join.",
     ),
     click.option(
         "--host",
@@ -87,6 +87,12 @@ def announce_guest(started: "Started") -> None:
     paragraph(f"node {started.name} is up (process {os.getpid()}), RPC {started.rpc}")
 
 
+def announce_joining(home: "Home", target: str) -> None:
+    """Print a first line before the slow imports and requests, which can take a minute on a busy machine."""
+    if _testnet_folder(target) is None and not home.genesis_file.exists():
+        paragraph("Reading the invitation, and asking the inviting node for the network's terms.")
+
+
 def home_for_joining(home: "Home", target: str) -> "Home":
     """Without `--home`, a guest lives in its testnet's folder, and a consortium's member takes the default home."""
     from bflnode.node.config.home import Home
@@ -106,9 +112,12 @@ def _may_link_default_home() -> bool:
 
 
 def _testnet_folder(target: str) -> Path | None:
-    """None for an invitation. Unlike pathlib, os.path tolerates one that is too long for a file name."""
-    folder = os.path.expanduser(target)  # noqa: PTH111
-    return Path(folder) if os.path.isdir(folder) or Path(folder).name == DEFAULT_TESTNET else None  # noqa: PTH112
+    """None for an invitation."""
+    try:
+        folder = Path(target).expanduser()
+        return folder if target and (folder.name == DEFAULT_TESTNET or folder.is_dir()) else None
+    except (OSError, RuntimeError):  # an invitation's text is too long for a file name, or ~USER is unknown
+        return None
 
 
 def join_network(home: "Home", request: JoinRequest) -> None:

@@ -11,7 +11,9 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.node import program
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home
+from bflnode.node.config.settings import load_configuration
 from bflnode.node.formatting import SHORT_ID
+from bflnode.node.invitations.invitation import Invitation
 from tests.consensus.harness import Harness
 from tests.node.command_line import complaint, run
 from tests.node.stored_homes import home_with
@@ -78,3 +80,24 @@ def test_ctrl_c_while_the_program_loads_is_no_traceback(
     with pytest.raises(SystemExit, match="130"):
         program.main()
     assert capsys.readouterr().err == "bflnode: interrupted\n"
+
+
+def test_joining_prints_a_line_before_it_reads_the_invitation(tmp_path: Path) -> None:
+    result = run("start", "--join", "bfl1" + "a" * 400, "--home", tmp_path)
+    assert "incomplete or was altered" in complaint(result, 1)
+    assert result.stdout.startswith("Reading the invitation")
+
+
+def test_a_repeated_join_keeps_the_stored_address(home: Home) -> None:
+    invitation = Invitation(("/ip4/127.0.0.1/tcp/1",), home.load_genesis().chain_id, None, bytes(16)).to_text()
+    home.log_file.mkdir(parents=True)  # ends the command before it starts a process
+    start = ("start", "--background", "--address", "127.0.0.2", "--home", home.root)
+    assert "without --join, changes the address" in run(*start, "--join", invitation).stderr
+    assert load_configuration(home).p2p.external_host == ""
+    run(*start)
+    assert load_configuration(home).p2p.external_host == "127.0.0.2"
+
+
+def test_cancelling_a_task_accepts_yes(home: Home) -> None:
+    cancel = ("task", "cancel", "0", "--home", home.root)
+    assert run(*cancel, "--yes").output == run(*cancel).output

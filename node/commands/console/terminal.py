@@ -21,6 +21,9 @@ _WORD = re.compile(r"( *)((?:^bflnode .*|`[^`]*`| %| s\b|[^ ])+)")
 _VERBATIM = re.compile(r"^\s|(?<!`)bflnode ")
 """Indented lines, as in a traceback, and lines with an unquoted command are not prose."""
 
+_HINT = re.compile(r"(next|note|warning|signed)[:;] |[A-Za-z`][^=\t]*`bflnode |[A-Z]\S* [^=\t]*[.:]$")
+"""Advice and whole sentences. Other standard output may be JSON, TOML, CSV or a table, whose lines must stay whole."""
+
 
 def wrap_words(label: str, text: str, width: int) -> str:
     """A text after a label, with a hanging indent. A long id or path loses indent instead of being split."""
@@ -56,16 +59,27 @@ class _Wrapped(_Filtered):
     def write(self, text: str) -> int:
         *lines, unfinished = text.split("\n")
         width = shutil.get_terminal_size().columns
-        wrapped = (line if _VERBATIM.search(line) else wrap_words("", line, width) for line in lines)
+        wrapped = (wrap_words("", line, width) if self._is_prose(line) else line for line in lines)
         super().write("\n".join([*wrapped, unfinished]))
         return len(text)
+
+    def _is_prose(self, line: str) -> bool:
+        return not _VERBATIM.search(line)
+
+
+class _WrappedHints(_Wrapped):
+    """Standard output on a terminal."""
+
+    def _is_prose(self, line: str) -> bool:
+        return super()._is_prose(line) and _HINT.match(line) is not None
 
 
 @contextmanager
 def filtered_output() -> Iterator[None]:
     """Filter standard output and standard error within the block. Binary output is unchanged."""
     kind = _Wrapped if sys.stderr and sys.stderr.isatty() else _Filtered
-    with redirect_stdout(_filtered(sys.stdout)), redirect_stderr(_filtered(sys.stderr, kind)):
+    output_kind = _WrappedHints if sys.stdout and sys.stdout.isatty() else _Filtered
+    with redirect_stdout(_filtered(sys.stdout, output_kind)), redirect_stderr(_filtered(sys.stderr, kind)):
         yield
 
 

@@ -741,7 +741,8 @@ class Inspector:
 
     def learning_curve(self, task: str = "") -> list[learning_types.JournalEntry]:
         """A bounded, evenly spaced sample of this node's journal over a whole task."""
-        entries = self._sources.journal.entries(task=self.resolve_task(task).id)
+        journal, task_id = self._sources.journal, self.resolve_task(task).id
+        entries = journal.with_curves(journal.entries(task=task_id), task_id)
         return [inspection_rounds.entry_json(entry) for entry in thinned(entries) if not self._awaits_release(entry)]
 
     def _awaits_release(self, entry: RoundEntry) -> bool:

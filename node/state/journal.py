@@ -90,6 +90,9 @@ EVALUATIONS = ("received", "post", "control")
 CURVE_POINTS = 128
 """Older entries of a task that suffice for its learning curve: about one for every five pixels of a chart."""
 
+CURVES_FOLDER = "curves"
+
+_SLOT = attrgetter("task", "number", "attempt")
 _EVALUATION = TypeAdapter(Evaluation)
 _REPORTED: TypeAdapter[dict[str, Metrics] | None] = TypeAdapter(dict[str, dict[str, FiniteFloat]] | None)
 _COMPARISON: TypeAdapter[Comparison | None] = TypeAdapter(Comparison | None)
@@ -108,6 +111,7 @@ class Journal:
         self._remembered: dict[Path, RoundEntry] | None = None
         """By file, what was written last at the end; None until somebody wants all."""
         self._changing = Lock()
+        self._curves: Journal | None = None
         with disk_errors(directory, "making a folder"):
             directory.mkdir(parents=True, exist_ok=True)
 
@@ -123,6 +127,10 @@ class Journal:
         """Add facts to the entry of an attempt and make them durable. A number that isn't finite is no fact."""
         known = {name: None if _is_not_finite(fact) else fact for name, fact in facts.items()}
         entry = replace(self.entry(slot), **known)  # type: ignore[arg-type]  # facts are fields of RoundEntry
+        return self.write(entry)
+
+    def write(self, entry: RoundEntry) -> RoundEntry:
+        """Store a whole entry durably, and return it."""
         path = self._path(entry.task, entry.number, entry.attempt)
         with self._changing, disk_errors(path, "writing a journal entry"):
             write_durably(path, json.dumps(asdict(entry), allow_nan=False).encode())
@@ -141,7 +149,7 @@ class Journal:
             wanted = task.hex()
             found = [entry for entry in found if entry.task == wanted]
         last = found if count is None else found[max(0, len(found) - count) :]
-        return tuple(sorted(last, key=attrgetter("task", "number", "attempt")))
+        return tuple(sorted(last, key=_SLOT))
 
     def delete(self, entry: RoundEntry) -> None:
         """Remove an entry; one that isn't there is no fault."""
@@ -150,6 +158,26 @@ class Journal:
             path.unlink(missing_ok=True)
             if self._remembered is not None:
                 self._remembered.pop(path, None)
+
+    def with_curves(self, entries: Sequence[RoundEntry], task: bytes | None = None) -> list[RoundEntry]:
+        """These entries and the pruned ones that stay for the charts of all tasks or one, in order."""
+        kept = self._curve_journal().entries(task=task) if (self.directory / CURVES_FOLDER).is_dir() else ()
+        merged = {_SLOT(entry): entry for entry in (*kept, *entries)}
+        return sorted(merged.values(), key=_SLOT)
+
+    def set_curves(self, entries: Sequence[RoundEntry]) -> None:
+        """Keep exactly these entries for charts, apart from the journal."""
+        stored = {_SLOT(entry): entry for entry in self.with_curves(())}
+        for entry in entries:
+            if stored.pop(_SLOT(entry), None) is None:
+                self._curve_journal().write(entry)
+        for entry in stored.values():
+            self._curve_journal().delete(entry)
+
+    def _curve_journal(self) -> "Journal":
+        with self._changing:
+            self._curves = self._curves or Journal(self.directory / CURVES_FOLDER)
+            return self._curves
 
     def _read_all(self) -> dict[Path, RoundEntry]:
         with disk_errors(self.directory, "listing the journal"):

@@ -43,6 +43,7 @@ from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.storage.blob_store import BlobStore, StoredBlob
 from bflnode.storage.chain_store import ChainStore
+from bflnode.storage.errors import StorageError
 
 from .chain import Chain
 from .journal import Journal, RoundEntry
@@ -303,11 +304,15 @@ class Pruner:
             retention = look.retention(self.keep_rounds)
             removable = retention.removable(stored)
             retired = look.retire(retention, set(stored).difference(removable))
-        over = retention.removable_entries(look.entries)
+        over = [entry for entry in look.entries if retention.is_over(entry)]
         if not is_dry_run:
             for blob in removable:
                 step()
                 self._blobs.delete(blob.id)
+            try:
+                self._journal.set_curves(retention.curve_entries(self._journal.with_curves(over)))
+            except StorageError as error:  # charts must not keep a full disk from being pruned
+                _log.warning("the pruned rounds will be missing from charts: %s", error)
             for entry in over:
                 step()
                 self._journal.delete(entry)

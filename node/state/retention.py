@@ -225,15 +225,13 @@ class Retention:
             if not self.is_over(entry):
                 yield from (BlobId(bytes.fromhex(blob)) for blob in (entry.base, entry.model) if blob)
 
-    def removable_entries(self, entries: Iterable[RoundEntry]) -> list[RoundEntry]:
-        """The entries that are over, except for the learning curves of the tasks that are not forgotten."""
-        removable = []
-        for task, group in groupby(filter(self.is_over, entries), key=lambda entry: entry.task):
-            over = list(group)
-            curve = () if bytes.fromhex(task) in self._forgotten else thinned(over)
-            kept = {(entry.number, entry.attempt) for entry in curve}
-            removable += [entry for entry in over if (entry.number, entry.attempt) not in kept]
-        return removable
+    def curve_entries(self, pruned: Iterable[RoundEntry]) -> list[RoundEntry]:
+        """Of pruned entries in order, the learning curves of the tasks that are not forgotten."""
+        kept = []
+        for task, entries in groupby(pruned, key=lambda entry: entry.task):
+            if bytes.fromhex(task) not in self._forgotten:
+                kept += thinned(list(entries))
+        return kept
 
     def is_over(self, entry: RoundEntry) -> bool:
         """Whether a journal entry is of a learning round that isn't kept; one of another chain's task stays."""

@@ -364,7 +364,9 @@ def test_the_metrics_of_a_pruned_round_stay_for_the_learning_curve(learning: Lea
     for _, settled in SETTLED.scan(learning.store.load_state()):
         journal.update(settled.slot, post_accuracy=0.5)
     assert pruner_of(learning, 1).prune().blobs
-    assert [entry.number for entry in Journal(journal.directory).entries()] == [1, 2, 3]
+    pruner_of(learning, 1).prune()
+    assert [entry.number for entry in journal.entries()] == [3]
+    assert [entry.number for entry in journal.with_curves(journal.entries())] == [1, 2, 3]
 
 
 def test_a_curve_of_ten_thousand_rounds_stays_bounded_and_evenly_spaced() -> None:

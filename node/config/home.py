@@ -394,9 +394,13 @@ class Home:
         """Read the seed of the libp2p identity."""
         return read_seed(self.peer_key_file)
 
+    def is_in_testnet(self) -> bool:
+        """Whether the home lies in a testnet's folder, after following links."""
+        return (self.root.resolve().parent / "testnet.json").is_file()
+
     def load_testnet_seed(self) -> bytes:
         """The seed that makes training repeatable; empty outside a seeded testnet's folder."""
-        is_seeded = self.testnet_seed_file.exists() and (self.root.resolve().parent / "testnet.json").is_file()
+        is_seeded = self.testnet_seed_file.exists() and self.is_in_testnet()
         return read_seed(self.testnet_seed_file) if is_seeded else b""
 
     def load_credential(self) -> Signature | None:

@@ -60,7 +60,7 @@ def readable_paths(given: object, *, has_code: bool) -> tuple[Path, ...]:
 
 
 def _require_approval(home: Home, name: str, recipe: str) -> None:
-    if (home.root.parent / "testnet.json").is_file():  # whose owner approves its code at every site
+    if home.is_in_testnet():  # whose owner approves its code at every site
         return
     with suppress(RecipeError):  # drafting reports it
         digest = recipe_digest(expanded(recipe))

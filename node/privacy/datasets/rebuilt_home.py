@@ -110,7 +110,7 @@ def update_origin(
 
 def record_restore(home: Home) -> None:
     """If the home is an unconfirmed copy outside a testnet, record when that was first seen."""
-    if home.has_confirmed_withdrawals() or (home.root.parent / "testnet.json").is_file():
+    if home.has_confirmed_withdrawals() or home.is_in_testnet():
         return
     origin, stamp = load_origin(home) or HomeOrigin(account="", made_ms=0), _copy_stamp(home)
     if origin.copy_stamp != stamp:

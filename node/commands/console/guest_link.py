@@ -1,7 +1,11 @@
 """The default home as a symbolic link to a testnet's guest, whose files are deleted with the testnet."""
 
 import shlex
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
+
+import click
 
 from bflnode.node.config.default_home import DEFAULT_GUEST, DEFAULT_HOME
 
@@ -39,7 +43,16 @@ def release_link(path: Path) -> Path:
             path.unlink(missing_ok=True)
         if guest.exists():
             notify(f"Commands for the testnet's guest now need `--home {shlex.quote(str(guest))}`.")
+            if (context := click.get_current_context(silent=True)) is not None:
+                context.call_on_close(partial(_restore_link, path, guest))
     return path
+
+
+def _restore_link(path: Path, guest: Path) -> None:
+    """Give the default home back to the guest if the command has put nothing in its place."""
+    with suppress(OSError):
+        path.symlink_to(guest)
+        notify("No home was made, so the testnet's guest stays the default home.")
 
 
 def link_guest(guest: Path) -> None:

@@ -22,7 +22,7 @@ from bflnode.node.config.default_home import DEFAULT_HOME
 from bflnode.node.formatting import without_password
 
 from .advice import HomeAdvice, remember_home
-from .guest_link import follow_link, release_link
+from .guest_link import follow_link
 from .terminal import filtered_output
 
 if TYPE_CHECKING:
@@ -165,7 +165,7 @@ def _as_home(context: click.Context, parameter: click.Parameter, value: Path) ->
     remember_home(context, parameter, value)
     is_new = context.command.name == "init"
     if not context.resilient_parsing:
-        value = release_link(value) if is_new else follow_link(value)
+        value = follow_link(value)
     if not is_new and os.access(value / "testnet.json", os.F_OK) and not Home(value).genesis_file.exists():
         value = _first_node(context, value)
     context.find_root().with_resource(device_setting(configured_device))  # which a usage error closes too

@@ -55,7 +55,7 @@ def test_the_dashboard_draws_each_metric_and_escapes_its_name(home):
     with visitor(home) as browser:
         page = browser.get("/me").text
         assert "recipe unet (abababababab)" in browser.get("/tasks/order").text
-    assert (page.count("<figure>"), "<td>0.7500</td>" in page, "dice &lt;b&gt;" in page) == (2, True, True)
+    assert (page.count("<figure>"), ">0.7500</td>" in page, "dice &lt;b&gt;" in page) == (2, True, True)
     assert "dice <b>" not in page
     assert "ccuracy" not in page
 

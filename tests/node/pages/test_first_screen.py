@@ -1,8 +1,10 @@
 """The first page's gain and chart."""
 
 import json
+from dataclasses import replace
 
 from bflnode.node.pages.shown import Gain, gain
+from bflnode.node.state.journal import Journal
 from tests.consensus.economy.contract_harness import ordered
 from tests.node.stored_homes import home_of
 
@@ -34,3 +36,16 @@ def test_the_chart_spans_a_long_task_with_a_bounded_number_of_points(tmp_path):
     assert ">round 1</text>" in page
     assert ">600</text>" in page
     assert page.count("<circle") < 300
+
+
+def test_metrics_by_round_are_stacked_with_labels_for_phones(tmp_path):
+    harness = ordered()
+    home = home_of(tmp_path, harness)
+    for number in (1, 2, 3):
+        Journal(home.rounds).update(replace(harness.slot, number=number), received_accuracy=0.4, post_accuracy=0.5)
+
+    with visitor(home) as browser:
+        table = browser.get("/me").text.partition("Metrics by round")[2].partition("</table>")[0]
+
+    assert 'class="stacked compact"' in table
+    assert table.count("<td") == table.count("<td data-label") == 21

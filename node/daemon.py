@@ -31,12 +31,16 @@ from bflnode.storage import failpoints
 from bflnode.storage.allocator import share_heap_between_threads
 from bflnode.storage.durable import write_for_now
 from bflnode.storage.errors import StorageError, disk_errors
+from bflnode.storage.home_lock import LOCK_FILE, is_same_file
 
 from .exception_groups import first_leaf
 from .logs import set_up_logging
 from .stop_signals import stop_signals
 
 _log = logging.getLogger(__name__)
+
+DELETION_CHECK_S = 1.0
+"""Less than it takes to create a new testnet in a deleted one's place."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,12 +76,27 @@ async def run_node(home: Home, configuration: Configuration, announce: Callable[
                 _warn_of_changed_model(node, home)
                 nursery.start_soon(node.run)
                 nursery.start_soon(run_notifications, node, RpcMethods(node, address).call, address)
+                if home.is_in_testnet():
+                    nursery.start_soon(_stop_when_deleted, home, nursery.cancel_scope)
                 async for number in signals:
                     _log.info("%s: stopping", signal.Signals(number).name)
                     break
                 nursery.cancel_scope.cancel()
             finally:
                 home.address_file.unlink(missing_ok=True)
+
+
+async def _stop_when_deleted(home: Home, scope: trio.CancelScope) -> None:
+    """End a node with its testnet's folder, without which `bflnode stop` cannot find it."""
+    lock = home.root / LOCK_FILE
+    with suppress(FileNotFoundError):
+        held = lock.stat()
+        while True:
+            await trio.sleep(DELETION_CHECK_S)
+            if not is_same_file(lock, held):
+                break
+    _log.warning("%s was deleted: stopping", home.root)
+    scope.cancel()
 
 
 async def _unless_stopped(signals: AsyncIterator[int], work: Awaitable[None]) -> bool:

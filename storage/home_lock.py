@@ -116,6 +116,14 @@ class HomeLock:
         self.release()
 
 
+def is_same_file(path: Path, earlier: os.stat_result) -> bool:
+    """Whether a path still leads to a file that this process holds open. A disk error is not a deletion."""
+    try:
+        return os.path.samestat(path.stat(), earlier)
+    except OSError as error:
+        return error.errno not in (errno.ENOENT, errno.ENOTDIR)
+
+
 def is_read_only(folder: Path) -> bool:
     """Whether a folder's file system is mounted read-only, as backups and snapshots are."""
     return bool(os.statvfs(folder).f_flag & os.ST_RDONLY)

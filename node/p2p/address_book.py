@@ -98,6 +98,7 @@ class AddressBook:
     def __init__(self, now_ms: Callable[[], int], path: Path | None = None) -> None:
         self._now_ms = now_ms
         self._path = path
+        self._had_folder = path is not None and path.parent.is_dir()
         self._entries: dict[PeerId, Entry] = {}
         self._hosts: Counter[str] = Counter()
         self._sources: Counter[str] = Counter()
@@ -208,7 +209,8 @@ class AddressBook:
             "members": {peer: asdict(node) for peer, node in self.members.items()},
         }
         try:
-            write_json(self._path, content)
+            if self._path.parent.is_dir() or not self._had_folder:  # a stopping node must not recreate a deleted home
+                write_json(self._path, content)
         except OSError as error:
             self._is_saved = False
             _log.warning("the addresses of peers cannot be written to %s: %s", self._path, error)

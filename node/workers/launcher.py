@@ -28,12 +28,14 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
 from bflnode.fl import runtime
+from bflnode.storage.home_lock import is_same_file
 
 from .launcher_messages import (
     LAUNCHER_MESSAGES,
@@ -78,6 +80,9 @@ PRELOADED_MODULES = (
 )
 """Besides `bflnode.fl.runtime.preload`: what a node imports."""
 
+SOCKET_CHECK_S = 1.0
+"""How soon the launcher notices that its folder was deleted, after which no command could stop it."""
+
 HANDLED_SIGNALS = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT)
 
 _log = logging.getLogger(__name__)
@@ -97,6 +102,7 @@ class _Server:
     Attributes:
         listener: where requests come in.
         wake: where signals' numbers arrive.
+        has_socket_file: whether the listener can still be reached by its path.
         tie: a descriptor that is readable once the process to which the launcher is tied has ended.
         children: what was asked for, by process id.
         is_stopping: whether this is the end.
@@ -104,6 +110,7 @@ class _Server:
 
     listener: socket.socket
     wake: socket.socket
+    has_socket_file: Callable[[], bool]
     tie: int | None = None
     children: dict[int, StartProcess] = field(default_factory=dict)
     is_stopping: bool = False
@@ -116,7 +123,10 @@ class _Server:
         """
         while not self.is_stopping:
             watched: list[socket.socket | int] = [self.listener, self.wake, *([] if self.tie is None else [self.tie])]
-            readable, _, _ = select.select(watched, [], [])
+            readable, _, _ = select.select(watched, [], [], SOCKET_CHECK_S)
+            if self.tie is None and not self.has_socket_file():
+                _log.info("the testnet's folder was deleted")
+                break
             if self.tie in readable:
                 _log.info("the launcher's parent process has ended")
                 self.is_stopping = True
@@ -223,6 +233,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
     try:
         listener = listen(options.socket)
+        has_socket_file = partial(is_same_file, options.socket, options.socket.stat())
     except (LauncherError, OSError) as error:
         _log.error("%s", error)
         return 1
@@ -246,14 +257,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
     os.write(sys.stdout.fileno(), READY_LINE)
     forked_for: StartProcess | None = None
     try:
-        _Server(listener, wake, sys.stdin.fileno() if options.tied else None).serve()
+        _Server(listener, wake, has_socket_file, sys.stdin.fileno() if options.tied else None).serve()
     except _ChildExit as child:
         forked_for = child.request
     if forked_for is not None:  # not above: it would be the context of each exception that the child logs
         for inherited in (listener, wake, wake_sender):
             inherited.close()
         _run_child(forked_for)
-    options.socket.unlink(missing_ok=True)
+    if has_socket_file():  # a new testnet may have taken the path
+        options.socket.unlink(missing_ok=True)
     return 0
 
 

@@ -203,7 +203,8 @@ def _make_live(directory: Path) -> None:
         require_unused(directory.absolute())
     except HomeError as error:
         cause = str(error).rpartition(": ")[0]  # its advice is for `testnet init -o`
-        raise CommandError(f"{cause}: run this command in another folder") from error
+        remains = ", or delete the remains of that testnet" if any(directory.glob("node[0-9]*")) else ""
+        raise CommandError(f"{cause}: run this command in another folder{remains}") from error
     made = make_testnet(directory, live_options())
     nodes, options = len(made.nodes), made.options
     groups = (f"{' and '.join(founders_in(group, nodes))} have {group} digits" for group in GROUPS)

@@ -18,6 +18,7 @@ from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.testnets import demo, homes
+from bflnode.storage.known_process import KnownProcess
 from tests.fork_server import forking
 from tests.node.command_line import complaint, read, run
 from tests.ready_python import starting_at_once
@@ -167,3 +168,35 @@ def test_status_and_health_explain_a_testnet_without_a_quorum():
 
     read("init", "--home", "mine", "--genesis", "testnet/genesis.json")
     assert len(load_configuration(Home(Path("mine"))).p2p.persistent_peers) == 3
+
+
+def test_init_and_a_failed_command_leave_the_default_home_to_its_guest():
+    guest = Home(Path("testnet/default-guest").absolute())
+    assert run("found", "--name", "guest", "--yes", "--home", guest.root).exit_code == 0
+    Path("testnet/testnet.json").touch()
+    Path(".bflnode").symlink_to(guest.root)
+    assert "already holds" in complaint(
+        run("init", "--genesis", guest.genesis_file, "--network-key", guest.network_key_file), 1
+    )
+    assert run("found", "--name", "north", "--data", "absent.csv").exit_code
+    assert run("start", "--join", "absent").exit_code
+    assert Path(".bflnode").readlink() == guest.root
+    assert Home(Path(".bflnode")).is_in_testnet()
+
+
+@pytest.mark.slow
+def test_deleting_a_running_testnet_ends_its_launcher_and_nodes():
+    assert run("testnet", "init", "-o", "testnet", "-v", "1", "--rounds", 1000).exit_code == 0
+    assert run("testnet", "up").exit_code == 0
+    node = read("status", "--home", "testnet")["pid"]
+    parent = int(re.search(r"PPid:\s+(\d+)", Path(f"/proc/{node}/status").read_text())[1])
+    with KnownProcess(parent) as launcher:
+        try:
+            with starting_at_once(), running_guest(), KnownProcess(read("status")["pid"]) as guest:
+                while Path("testnet").exists():  # the nodes keep writing
+                    shutil.rmtree("testnet", ignore_errors=True)
+                assert (launcher.wait(60), guest.wait(60)) == (True, True)
+        finally:
+            launcher.signal(signal.SIGTERM)
+    assert not Path(f"/proc/{node}").exists()
+    assert not list(Path().rglob("peers.json"))

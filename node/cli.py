@@ -30,7 +30,7 @@ from .commands.operations.founding import found, join
 from .commands.operations.init import init
 from .commands.operations.invitation import invite
 from .commands.operations.keys import keys_new, keys_protect, keys_switch, keys_unprotect
-from .commands.operations.node import health, journal, start, status, stop
+from .commands.operations.node import health, start, status, stop
 from .commands.operations.notifications import notifications
 from .commands.operations.page import page
 from .commands.operations.peers import peers
@@ -42,6 +42,7 @@ from .commands.proofs.forgery import evidence_extract
 from .commands.proofs.proof import proof
 from .commands.training.blobs import model_pin, model_unpin
 from .commands.training.experiment import experiment
+from .commands.training.journal import journal
 from .commands.training.models import model
 from .commands.training.predictions import model_predict
 from .commands.training.tasks import task

@@ -223,6 +223,9 @@ RETIRED = {
     "node.commands.ledger.chain": {
         "SHOWN_BODY": "_compat.names.commands.output_limits",
     },
+    "node.commands.operations.node": {
+        "journal": "node.commands.training.journal",
+    },
     "node.commands.operations.testnet": {
         "MICRO": "_compat.names.commands.operations_testnet",
         "MILLE": "_compat.names.commands.operations_testnet",

@@ -1,0 +1,291 @@
+"""The paths of the files and folders in a node's home.
+
+HOME/config/config.toml        settings (see `configuration`)
+HOME/config/genesis.json       the chain
+HOME/config/account.key        the account's Ed25519 seed, hexadecimal or under a passphrase, or its signer, mode 0600
+HOME/config/peer.key           the libp2p identity's seed, hexadecimal, mode 0600
+HOME/config/admission.json     a credential that opens the account, where there is one
+HOME/config/network.key        the key of a private network, where there is one, mode 0600
+HOME/config/names.toml         what its owner calls accounts (see `names`)
+HOME/config/network.toml       what this founder agreed to, where it founded the network (see `founding`)
+HOME/config/schema.toml        the network's data dictionary, if it has one
+HOME/config/datasets.toml      the policies of the datasets (see `privacy.policy`)
+HOME/config/data.key           secret for train/test splits and data commitments, mode 0600
+HOME/config/testnet.seed       only in a seeded testnet: the site's seed of training, mode 0600
+HOME/config/withdrawals.json   keyed hashes of the people who have withdrawn (see `privacy.withdrawal_list`), mode 0600
+HOME/config/offers.json        the offered columns of each table (see `privacy.datasets.offered_columns`)
+HOME/config/origin.json        whether the home was rebuilt (see `privacy.datasets.rebuilt_home`)
+HOME/config/served-task        the task whose model is served (see `state.served_task`)
+HOME/data/privacy/             the privacy ledger, and fingerprints of datasets that were used
+HOME/data/chain/               LevelDB
+HOME/data/chain.joining/       that, in the making from a snapshot of a peer
+HOME/data/snapshots/           states after some blocks, for nodes that join
+HOME/data/blobs/               models by content
+HOME/data/rounds/              what this node did in each learning round (see `journal`)
+HOME/data/rounds/curves/       a sample of the pruned entries, for charts
+HOME/data/evidence/            proofs of double signatures that this node found and no block has yet
+HOME/data/signer.wal           what this node has signed
+HOME/data/first-start          present until the first start: the key has signed nothing on this chain
+HOME/data/withdrawals.stamp    tells the withdrawal list from a restored copy of it
+HOME/data/shard.npz            the node's own data, where it is not elsewhere
+HOME/data/sets/                further data of the node (see `data.datasets`)
+HOME/data/recipes/             approved recipes, with their state and logs (see `data.recipes`)
+HOME/data/seals/               keys of this requester's validation sets (see `requester`)
+HOME/data/test.npz             the global test set, where there is one
+HOME/data/held/                keys and unreleased updates of running rounds on sums
+HOME/data/own/                 personalised models, and the last model trained in each masked task
+HOME/data/scratch/             files in the making
+HOME/data/last-seen.json       when each member was last online
+HOME/data/peers.json           addresses at which peers were met
+HOME/data/bans.json            who is banned
+HOME/run/                      sockets and logs of the running node
+"""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+
+@dataclass(frozen=True, slots=True)
+class HomeLayout:
+    """Paths of one node's home."""
+
+    root: Path
+
+    @property
+    def configuration_file(self) -> Path:
+        """Settings, TOML."""
+        return self.root / "config" / "config.toml"
+
+    @property
+    def genesis_file(self) -> Path:
+        """The chain's genesis, JSON."""
+        return self.root / "config" / "genesis.json"
+
+    @property
+    def account_key_file(self) -> Path:
+        """Seed of the key that signs transactions and votes."""
+        return self.root / "config" / "account.key"
+
+    @property
+    def peer_key_file(self) -> Path:
+        """Seed of the libp2p identity."""
+        return self.root / "config" / "peer.key"
+
+    @property
+    def admission_file(self) -> Path:
+        """Credential that opens the account."""
+        return self.root / "config" / "admission.json"
+
+    @property
+    def chain(self) -> Path:
+        """Directory of the block store."""
+        return self.root / "data" / "chain"
+
+    @property
+    def joining_chain(self) -> Path:
+        """Directory of a block store that is being made from a snapshot of a peer."""
+        return self.root / "data" / "chain.joining"
+
+    @property
+    def snapshots(self) -> Path:
+        """Directory of the snapshots."""
+        return self.root / "data" / "snapshots"
+
+    @property
+    def blobs(self) -> Path:
+        """Directory of the blob store."""
+        return self.root / "data" / "blobs"
+
+    @property
+    def rounds(self) -> Path:
+        """Directory of the journal."""
+        return self.root / "data" / "rounds"
+
+    @property
+    def evidence(self) -> Path:
+        """Directory of evidence that waits for a block."""
+        return self.root / "data" / "evidence"
+
+    @property
+    def signer_wal(self) -> Path:
+        """The signer's write-ahead log."""
+        return self.root / "data" / "signer.wal"
+
+    @property
+    def first_start_file(self) -> Path:
+        """An empty file that tells a new home from a restored one, since neither has a signer WAL."""
+        return self.root / "data" / "first-start"
+
+    @property
+    def shard(self) -> Path:
+        """Default place of the node's own data."""
+        return self.root / "data" / "shard.npz"
+
+    @property
+    def data_sets(self) -> Path:
+        """Directory of the node's further data."""
+        return self.root / "data" / "sets"
+
+    @property
+    def policy_file(self) -> Path:
+        """The policies of the datasets, TOML."""
+        return self.root / "config" / "datasets.toml"
+
+    @property
+    def offers_file(self) -> Path:
+        """The offered columns of the registered tables, JSON."""
+        return self.root / "config" / "offers.json"
+
+    @property
+    def origin_file(self) -> Path:
+        """How the home was made, JSON."""
+        return self.root / "config" / "origin.json"
+
+    @property
+    def data_key_file(self) -> Path:
+        """Secret for train/test splits and data commitments, independent of the account key."""
+        return self.root / "config" / "data.key"
+
+    @property
+    def testnet_seed_file(self) -> Path:
+        """Exists only in a testnet that was started with an explicit seed."""
+        return self.root / "config" / "testnet.seed"
+
+    @property
+    def withdrawal_file(self) -> Path:
+        """The withdrawal list, JSON. It is beside the data key, so that every backup with the keys has it."""
+        return self.root / "config" / "withdrawals.json"
+
+    @property
+    def withdrawal_stamp_file(self) -> Path:
+        """The inode and modification time of the withdrawal list when it was last known to be complete."""
+        return self.root / "data" / "withdrawals.stamp"
+
+    @property
+    def privacy_ledger(self) -> Path:
+        """Log of approvals and of releases derived from the datasets."""
+        return self.root / "data" / "privacy" / "ledger.log"
+
+    @property
+    def seals(self) -> Path:
+        """Directory of the keys of validation sets that this account's tasks have sealed."""
+        return self.root / "data" / "seals"
+
+    @property
+    def test_set(self) -> Path:
+        """The global test set."""
+        return self.root / "data" / "test.npz"
+
+    @property
+    def held(self) -> Path:
+        """Keys and unreleased updates of running rounds, which are never served."""
+        return self.root / "data" / "held"
+
+    @property
+    def own_models(self) -> Path:
+        """The last model trained in each masked task."""
+        return self.root / "data" / "own"
+
+    @property
+    def scratch(self) -> Path:
+        """Files in the making, on the same disk as the blobs that they become."""
+        return self.root / "data" / "scratch"
+
+    @property
+    def address_book_file(self) -> Path:
+        """Addresses at which peers were met, JSON."""
+        return self.root / "data" / "peers.json"
+
+    @property
+    def last_seen_file(self) -> Path:
+        """When each member was last online, JSON."""
+        return self.root / "data" / "last-seen.json"
+
+    @property
+    def bans_file(self) -> Path:
+        """Banned peers and addresses, JSON."""
+        return self.root / "data" / "bans.json"
+
+    @property
+    def decisions(self) -> Path:
+        """Folder of the decision files that are pending at this member."""
+        return self.root / "data" / "decisions"
+
+    @property
+    def sent_decisions(self) -> Path:
+        """Folder of the decisions that this node exchanges with other members."""
+        return self.root / "data" / "sent-decisions"
+
+    @property
+    def invitations(self) -> Path:
+        """Folder of the invitations that this member has issued."""
+        return self.root / "data" / "invitations"
+
+    @property
+    def invitation_file(self) -> Path:
+        """The invitation with which this node joins, until it is admitted."""
+        return self.root / "data" / "invitation"
+
+    @property
+    def network_key_file(self) -> Path:
+        """Default place of a private network's key."""
+        return self.root / "config" / "network.key"
+
+    @property
+    def names_file(self) -> Path:
+        """What its owner calls accounts."""
+        return self.root / "config" / "names.toml"
+
+    @property
+    def chain_names_file(self) -> Path:
+        """A copy of the members' names from the genesis file and from decisions."""
+        return self.root / "data" / "names.json"
+
+    @property
+    def network_file(self) -> Path:
+        """What a founder agreed to."""
+        return self.root / "config" / "network.toml"
+
+    @property
+    def dictionary_file(self) -> Path:
+        """The network's data dictionary, which is the default schema of imported tables."""
+        return self.root / "config" / "schema.toml"
+
+    @property
+    def run(self) -> Path:
+        """Sockets and logs of the running node."""
+        return self.root / "run"
+
+    @property
+    def address_file(self) -> Path:
+        """Where the running node writes its RPC address and multiaddrs, JSON."""
+        return self.run / "node.json"
+
+    @property
+    def unjail_receipt(self) -> Path:
+        """The id of the last UNJAIL that the node sent by itself."""
+        return self.run / "unjail.id"
+
+    @property
+    def rpc_token_file(self) -> Path:
+        """What somebody on another machine needs to change this node over RPC."""
+        return self.run / "rpc.token"
+
+    @property
+    def logins(self) -> Path:
+        """Folder of the dashboard's unused login links."""
+        return self.run / "logins"
+
+    @property
+    def log_file(self) -> Path:
+        """Log of a node that was started in the background."""
+        return self.run / "node.log"
+
+    @property
+    def private(self) -> tuple[Path, ...]:
+        """What is for the owner only: keys, the credential, and folders with all that is in them.
+
+        In `data` are the own data, models trained on them, the journal and the signer's log; in `run` sockets and logs.
+        """
+        keys = (self.account_key_file, self.peer_key_file, self.network_key_file, self.data_key_file)
+        return (*keys, self.admission_file, self.root / "data", self.run)

@@ -64,6 +64,18 @@ def moved(base: Tensors, target: Tensors, factor: float) -> dict[str, Tensor]:
 
 def shifted(start: Tensor, factor: float, end: Tensor, origin: Tensor) -> NDArray[np.float32]:
     """`start + factor (end - origin)` in float64, `rounded` once."""
+    if end.size <= CHUNK_ELEMENTS or not start.shape == end.shape == origin.shape:
+        return _shifted_chunk(start, factor, end, origin)
+    starts, ends, origins = start.reshape(-1), end.reshape(-1), origin.reshape(-1)
+    result = np.empty(end.size, dtype=np.float32)
+    for first in range(0, end.size, CHUNK_ELEMENTS):
+        chunk = slice(first, first + CHUNK_ELEMENTS)
+        piece = origins[chunk]
+        result[chunk] = _shifted_chunk(piece if start is origin else starts[chunk], factor, ends[chunk], piece)
+    return result.reshape(end.shape)
+
+
+def _shifted_chunk(start: Tensor, factor: float, end: Tensor, origin: Tensor) -> NDArray[np.float32]:
     wide = origin.astype(np.float64)
     values = end.astype(np.float64)
     values -= wide

@@ -116,3 +116,14 @@ def test_batchnorm_buffers_are_averaged_too() -> None:
 def test_unfit_weights_are_refused(count: int, weights: list[int]) -> None:
     with pytest.raises(ValueError, match=r"give one each|each must be"):
         mean_of([[1.0]] * count, weights)
+
+
+@pytest.mark.parametrize("starts_at_origin", [False, True])
+def test_a_large_tensor_is_shifted_as_by_one_expression(starts_at_origin):
+    values = np.random.default_rng(0).standard_normal((3, 301, 499), dtype=np.float32)
+    values[1, -1, -1] = largest = np.finfo(np.float32).max
+    start, end, origin = (one.T for one in values)
+    start = origin if starts_at_origin else start
+    expected = np.minimum(start + 1.7 * (end.astype(np.float64) - origin), largest).astype(np.float32)
+    assert end.size > 2 * aggregation.CHUNK_ELEMENTS
+    assert aggregation.shifted(start, 1.7, end, origin).tobytes() == expected.tobytes()

@@ -118,7 +118,8 @@ class TransactionRelay:
             return
         data = Batch((transaction,)).to_bytes()
         leaders = self._agreement.leader_accounts(LEADERS)
-        self._sent_to = {sent: known for sent, known in self._sent_to.items() if sent in self._mempool}
+        if len(self._sent_to) > 2 * len(self._mempool):  # pruning then takes constant time per transaction
+            self._sent_to = {sent: known for sent, known in self._sent_to.items() if sent in self._mempool}
         self._sent_to[transaction.id] = set(leaders)
         before(Operation.TRANSACTION_SEND)
         self._push(self._relays.next_hops(leaders), data)

@@ -7,8 +7,8 @@ store keeps the files; this module moves them.
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -71,7 +71,7 @@ MAX_RECENT = 8
 
 @dataclass(slots=True)
 class _Wanted:
-    """A blob for which `fetch` is waiting, across its attempts."""
+    """A blob for which `fetch` or `attempt` is waiting."""
 
     callers: int = 0
     author: PeerId | None = None
@@ -144,23 +144,37 @@ class Exchange:
             Rejection: TOO_LARGE. The blob itself is, whoever has it: its id binds its size.
             StorageError: the disk is at fault.
         """
+        with self._wanting(blob) as wanted:
+            if sharing is not None:
+                wanted.author, wanted.sharing = first, sharing
+            await self._fetch(blob, max_bytes, first, is_durable=is_durable)
+
+    @contextmanager
+    def _wanting(self, blob: BlobId) -> Iterator[_Wanted]:
         wanted = self._wanted.setdefault(blob, _Wanted())
         wanted.callers += 1
-        if sharing is not None:
-            wanted.author, wanted.sharing = first, sharing
         try:
-            await self._fetch(blob, max_bytes, first, is_durable=is_durable)
+            yield wanted
         finally:
             wanted.callers -= 1
             if not wanted.callers:
                 del self._wanted[blob]
 
+    @contextmanager
+    def _sole_download(self, blob: BlobId) -> Iterator[None]:
+        """Make other callers wait: a second transfer would request every chunk again."""
+        self._running[blob] = trio.Event()
+        try:
+            yield
+        finally:
+            self._running.pop(blob).set()
+
     def is_fetching(self, blob: BlobId) -> bool:
-        """Whether a `fetch` is waiting for a blob."""
+        """Whether a caller is waiting for a blob."""
         return blob in self._wanted
 
     def progress(self, blob: BlobId) -> Progress | None:
-        """The progress of a running `fetch`; None until a peer has sent the manifest."""
+        """The progress of a running download; None until a peer has sent the manifest."""
         return self._wanted[blob].progress if blob in self._wanted else None
 
     def uploaded_bytes(self, blob: BlobId) -> int:
@@ -173,15 +187,11 @@ class Exchange:
             if other is not None:
                 await other.wait()
                 continue
-            done = self._running[blob] = trio.Event()
             if not is_durable:
                 self._expect_unsynced([blob])
-            try:
+            with self._sole_download(blob):
                 async with self._slots.slot():
                     fetched = await self._try_peers(blob, max_bytes, first, is_durable=is_durable)
-            finally:
-                del self._running[blob]
-                done.set()
             if not fetched and not self._blobs.has(blob):
                 with trio.move_on_after(RETRY_DELAY_S):
                     await self._announced.wait()
@@ -222,10 +232,12 @@ class Exchange:
             Rejection: TOO_LARGE.
             StorageError: the disk is at fault.
         """
-        if blob in self._shared and blob in self._running:  # a second transfer would ask the author for a whole copy
-            await self._running[blob].wait()
-        if not self._blobs.has(blob):
-            await self._try_peers(blob, max_bytes, None)
+        with self._wanting(blob):
+            while blob in self._running and not self._blobs.has(blob):
+                await self._running[blob].wait()
+            if not self._blobs.has(blob):
+                with self._sole_download(blob):
+                    await self._try_peers(blob, max_bytes, None)
         return self._blobs.has(blob)  # this node may also have computed it meanwhile
 
     async def _try_peers(self, blob: BlobId, max_bytes: int, first: PeerId | None, *, is_durable: bool = True) -> bool:

@@ -297,7 +297,8 @@ class ContextReader:
 
     def _view(self, state: StateReader, task: Task) -> TaskView:
         records = (PARTICIPANTS.get(state, participant_key(task.id, key)) for key in self._keys)
-        participant = next(filter(None, records), None)
+        own = list(filter(None, records))
+        participant = replace(own[0], included=sum(one.included for one in own)) if own else None
         view = TaskView(
             id=task.id,
             specification=task.specification,
@@ -328,7 +329,7 @@ class ContextReader:
         )
         return replace(
             view,
-            participant=replace(record, included=client.included),
+            participant=replace(record, included=sum(one.included for one in summary.clients_among(self._keys))),
             revealed=rounds_in(as_bitmap(own.rounds)),
             cohort=summed_with(summary, own.summed) if own.summed else (),
         )

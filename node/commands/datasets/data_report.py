@@ -118,7 +118,7 @@ def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool
                 use["dataset"] or (None if use["approval"] == "rejected" else "not recorded"),
                 use["approval"],
                 use["rows"],
-                use["models"],
+                f"at least {use['models']}" if use.get("recovery_note") else use["models"],
                 loss_text(use),
                 *(use[name] and moment(use[name]) for name in ("first_ms", "last_ms")),
             )
@@ -131,6 +131,11 @@ def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool
         for use in report["uses"]
         if use.get("cohort")
     ]
+    recovered: dict[str, list[str]] = {}
+    for use in report["uses"]:
+        if note := use.get("recovery_note"):
+            recovered.setdefault(note, []).append(f"task {short(use['task'])}")
+    notes = [("recovered", f"{', '.join(tasks)}: {note}") for note, tasks in recovered.items()]
     texts = [f"{one['kind']}: {one['text']}. Next step: {one['advice']}" for one in report.get("findings", ())]
     found = [("finding", advised(text)) for text in texts]
     changes = [("withdrawal list", _change_text(change)) for change in report.get("withdrawals", ())]
@@ -139,7 +144,7 @@ def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool
         for one in report.get("actions", ())
         if one["actor"]
     ]
-    facts([*cohorts, *changes, *found, ("signature", document["signature"]), ("", remark)])
+    facts([*notes, *cohorts, *changes, *found, ("signature", document["signature"]), ("", remark)])
 
 
 def _change_text(change: dict[str, Any]) -> str:

@@ -18,7 +18,7 @@ from bflnode.fl.dp.accounting import DELTA, epsilon_at
 from bflnode.node.api.learning_types import Json
 from bflnode.node.clock import now_ms
 from bflnode.node.data.datasets import summary
-from bflnode.node.privacy.accounting.budget import last_registration, recovered_cost, unrecorded_cost
+from bflnode.node.privacy.accounting.budget import last_registration, missing_rounds, recovered_cost, unrecorded_cost
 from bflnode.node.privacy.context import NO_TASK, Context, TaskView
 from bflnode.node.privacy.datasets.rebuilt_home import rebuilt_notes
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
@@ -32,6 +32,15 @@ from .findings import findings
 from .overview import budget_json, shared_noise_json
 
 KIND = "report"
+
+_LOST_RECORDS = (
+    "this home's records may be incomplete. The number of models is a minimum: it includes those that this chain "
+    "accepted from the member's present and earlier keys"
+)
+_UPPER_BOUND = (
+    ". The privacy loss is an upper bound, up to the task's whole epsilon, as more may have left than the chain "
+    "shows. `task show` counts only releases on the chain, per key, and repeats the row count's cost for each key"
+)
 
 
 def signed_report(gate: Gate, context: Context, key: AccountKey, chain_id: ChainId) -> Json:
@@ -159,6 +168,7 @@ def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
     delta = DELTA if task is None else task_delta(task.terms, count)
     without_noise = any(entry.cost is None for entry in entries)
     decisions = [entry.approval or entry.event for entry in entries if entry.approval or entry.event is Event.REJECTED]
+    is_incomplete = task is not None and _lacks_records(task, known)
     return {
         "task": first.task,
         "name": task.specification.name if task else "member file" if first.task == NO_TASK.hex() else "",
@@ -171,6 +181,7 @@ def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
         "rows": rows_used(gate.store, task, entries),
         "published_count": None if task is not None and not task.profile.publishes_count else count or None,
         "models": models,
+        "recovery_note": _LOST_RECORDS + ("" if without_noise else _UPPER_BOUND) if is_incomplete else None,
         "probes": sum(entry.event is Event.PROBE for entry in entries),
         "without_noise": without_noise,
         "task_epsilon": (epsilon_asked(task.terms) or None) if task else None,
@@ -186,3 +197,12 @@ def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
         "first_ms": min(times, default=None),
         "last_ms": max(times, default=None),
     }
+
+
+def _lacks_records(task: TaskView, entries: Sequence[Entry]) -> bool:
+    """Whether part of a task's use is known only from the chain, as after the loss or restore of a home."""
+    if task.participant is None:
+        return False
+    is_recovered = any(entry.event is Event.RECOVERED for entry in entries) or bool(missing_rounds(task, entries))
+    recorded = sum(entry.event is release_event(task) for entry in entries)
+    return is_recovered or last_registration(entries) is None or recorded < task.participant.included

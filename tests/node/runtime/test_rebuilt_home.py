@@ -11,11 +11,14 @@ from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.datasets.rebuilt_home import is_on_hold, load_origin, record_origin
 from bflnode.node.runtime.node import Node
+from tests.consensus.deciding import replace_key
+from tests.consensus.rounds.test_sums import masked, settle
 from tests.node.command_line import complaint, read, run
 from tests.node.founding.test_home_setup import _tables  # noqa: F401 - a fixture
 from tests.node.invitations.test_joining import IDLE, command, founder  # noqa: F401 - a fixture
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, running, until
+from tests.node.stored_homes import home_of
 
 
 async def new_home(name: str, first: Home, *options: object) -> Home:
@@ -147,3 +150,15 @@ def test_a_rebuilt_homes_policy_shows_its_hold_missing_history_and_new_split(fou
         assert words in shown
     founder.confirm_withdrawals()
     assert list(read(*policy)["rebuilt"]) == ["history", "split"]
+
+
+def test_the_report_counts_the_models_of_a_lost_key_and_explains_its_charge(tmp_path: Path) -> None:
+    harness = masked(epsilon_milli=2_000)
+    for _ in range(2):
+        settle(harness)
+    report = ("data", "report", "--home", home_of(tmp_path / "heir", harness, replace_key(harness, 1)).root)
+
+    [use] = (one for one in read(*report)["report"]["uses"] if one["task"] == harness.task_id.hex())
+    assert (use["models"], use["epsilon"]) == (2, pytest.approx(2, abs=0.01))
+    shown = run(*report).stdout
+    assert ("at least 2" in shown, "is an upper bound" in shown) == (True, True)

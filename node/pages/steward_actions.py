@@ -42,8 +42,8 @@ class StewardActions:
         """Approve the reviewed task with the ticked consents."""
         gate, context = load_gate(self._home, self._reader)
         task = open_task(self._reader, context, shown.task)
-        when = next_step(self._reader.task(task.key), task, has_account=self._reader.account()["exists"])
         approved = approve_reviewed(gate, context, task, shown, fields.getlist("accept"))
+        when = next_step(self._reader.task(task.key), task, has_account=self._reader.account()["exists"])
         return f"Approved for dataset {shown.dataset}: {approved.next_step(when)}."
 
     def reject(self, reference: str, fields: Fields) -> str:

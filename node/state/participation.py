@@ -14,6 +14,11 @@ from bflnode.node.task_profile import profile_of
 JOINABLE = (TaskStatus.PROPOSED, TaskStatus.REGISTRATION, TaskStatus.RUNNING)
 """A proposed task takes registrations as soon as the validators have accepted it."""
 
+TOO_LATE = (
+    "the task's last round has begun without this node, so it does not register and spends no privacy budget, "
+    "unless the task has to wait for more sites"
+)
+
 
 def registration_refusal(state: StateReader, task: Task, account: AccountId) -> str:
     """Why `consensus.rounds.registration.register` refuses this account for an open task, whatever its data, in ASCII.

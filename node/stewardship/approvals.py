@@ -79,7 +79,7 @@ class PreparedApproval:
 
     def next_step(self, when: str) -> str:
         """The result of `descriptions.next_step`, or the sites that the node is going to wait for."""
-        if when != NEXT_ROUND or not self.choices.consent or OTHER_SITES in self.choices.accepted:
+        if not when.startswith(NEXT_ROUND) or not self.choices.consent or OTHER_SITES in self.choices.accepted:
             return when
         return _awaited_sites(self.gate, self.context, self.task, self.entry.dataset) or when
 

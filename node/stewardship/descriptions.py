@@ -14,6 +14,9 @@ MAX_REASON = 500
 
 NEXT_ROUND = "the node takes part from the next round"
 
+FEW_ROUNDS = 3
+"""With at most so many rounds left, a late site is warned: fast rounds can end before its registration applies."""
+
 ABSTAINED = "The chain has your consent that the other sites run it without yours."
 
 ON_HOLD = "this home was restored or copied, so nothing leaves until `bflnode data withdraw --confirm-list`"
@@ -21,17 +24,41 @@ ON_HOLD = "this home was restored or copied, so nothing leaves until `bflnode da
 
 def next_step(found: "learning_types.Task", task: "TaskView", *, has_account: bool) -> str:
     """When a running node takes part after an approval, and what may still prevent that."""
+    from bflnode.node.state.participation import TOO_LATE
+
     if not has_account:
         return "the node cannot register until its account is open: see `bflnode health`"
     if found["status"] == "proposed":
         return "the node registers once the validators have accepted the task"
+    if found["status"] not in ("registration", "running"):
+        return "the task has ended meanwhile, so the node does not register"
+    if is_too_late(found, task):
+        return TOO_LATE
     if found["status"] == "running" and not task.takes_part:
         unless = "so the node takes part only if that round has to be repeated"
         if found["round"] >= found["rounds"] or found["is_cancelled"]:
             return f"the task's last round has begun without this node, {unless}"
         if task.profile.pins_cohort and not found.get("cohort"):
             return f"the first round, which pins the cohort, has begun without this node, {unless}"
-    return NEXT_ROUND
+    warning = few_rounds_warning(found, task)
+    return f"{NEXT_ROUND}, but {warning}" if warning else NEXT_ROUND
+
+
+def is_too_late(found: "learning_types.Task", task: "TaskView") -> bool:
+    """Whether a first registration would release a row count for no round. `TaskPolicy` decides the same."""
+    is_last = found["status"] == "running" and (found["round"] >= found["rounds"] or found["is_cancelled"])
+    return is_last and task.participant is None and task.terms is not None and task.profile.publishes_count
+
+
+def few_rounds_warning(found: "learning_types.Task", task: "TaskView") -> str:
+    """The risk of joining a task shortly before its end; otherwise empty."""
+    left = found["rounds"] - found["round"] + (found["status"] != "running")
+    if task.participant is not None or left == found["rounds"] or not 0 < left <= FEW_ROUNDS:
+        return ""
+    text = f"only {left} of {found['rounds']} rounds {'remains' if left == 1 else 'remain'}"
+    if task.is_private and task.profile.publishes_count:
+        text += ", and registering spends privacy budget on a row count even if the task ends first"
+    return text
 
 
 def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object]]:

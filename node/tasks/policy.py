@@ -7,7 +7,7 @@ import logging
 from collections.abc import Iterable, Iterator
 
 from bflnode.consensus.chain.specification import Deadlines, TaskSpecification
-from bflnode.consensus.chain.task import Task
+from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.chain.terms import Pay, Terms, update_bytes
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
@@ -19,7 +19,9 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import Tasks
 from bflnode.node.formatting import tokens_text
+from bflnode.node.state.participation import TOO_LATE
 from bflnode.node.state.privacy_ledger import Approval, Event, Ledger
+from bflnode.node.task_profile import profile_of
 
 _log = logging.getLogger(__name__)
 
@@ -70,9 +72,13 @@ class TaskPolicy:
             binding = None if self._ledger is None else self._ledger.binding(duty.task.hex())
         except HomeError as error:
             return str(error)
-        if decision is not None:
-            return "" if decision is Event.APPROVED else "the owner has rejected it"
+        if decision not in (None, Event.APPROVED):
+            return "the owner has rejected it"
         was_dropped = PARTICIPANTS.get(reader, participant_key(task.id, self._account)) is not None
+        if not was_dropped and _is_too_late(task):
+            return TOO_LATE
+        if decision is Event.APPROVED:
+            return ""
         if was_dropped and binding is not None and binding.approval is Approval.MANUAL:
             return ""  # the owner registered by command, and has not left
         if not self._settings.automatic:
@@ -96,6 +102,12 @@ class TaskPolicy:
                 f"its requester is unknown here and pays for contributions only after {unpaid} learning rounds, "
                 f"tasks.most_unpaid is {settings.most_unpaid}"
             )
+
+
+def _is_too_late(task: Task) -> bool:
+    """Whether a first registration would release a row count for no round."""
+    is_last = task.status is TaskStatus.RUNNING and (task.round >= task.specification.rounds or task.is_cancelled)
+    return is_last and task.terms is not None and profile_of(task).publishes_count
 
 
 def transfer_time_ms(size_bytes: int, mbit: int) -> int:

@@ -125,6 +125,7 @@ def task_approve(
     from bflnode.node.privacy.owner.enrolment import Consent
     from bflnode.node.privacy.owner.query import risk_json
     from bflnode.node.stewardship.approvals import Choices, prepare_approval
+    from bflnode.node.stewardship.descriptions import few_rounds_warning
 
     risks_of_sums = set(allow) - {CHANGED_DATA, FEW_TEST_SAMPLES, REPEATED_QUERY, SMALL_FILTER}
     if (allow_differencing or risks_of_sums) and not exact:
@@ -133,9 +134,7 @@ def task_approve(
     with reading(home) as reader:
         gate, context = open_gate(home, reader)
         task = _open_task(reader, context, reference)
-        when = next_step(reader.task(reference=task.key), task, has_account=reader.account()["exists"])
-        if not reader.is_running:
-            when = f"the node is stopped: {home.how_to_start}"
+        lateness = few_rounds_warning(reader.task(reference=task.key), task)
     if exact and not task.profile.needs_exact_consent:
         raise CommandError(f"task {printable(task.specification.name)} publishes no exact sums: omit --exact")
     shared: list[str] = []
@@ -146,14 +145,19 @@ def task_approve(
         allow = tuple(dict.fromkeys((*allow, *shared)))
     with refusals(f"cannot approve task {task.specification.name}"):
         prepared = prepare_approval(gate, context, task, Choices(dataset_name(home, name), consent, allow))
-        answer, when = prepared.offer, prepared.next_step(when)
+        answer = prepared.offer
         query = answer.get("query")
         if query and query["warnings"] and has_terminal() and not (yes or as_json):
             prepared.check()
             facts(query_facts(query))
             click.confirm("Approve the task despite these warnings?", abort=True)
             query = None
+        if lateness and task.is_private and has_terminal() and not (yes or as_json):
+            click.confirm(f"Warning: {lateness}. Approve the task?", abort=True)
         prepared.record()
+    with reading(home) as reader:  # rounds may have passed during the review
+        when = next_step(reader.task(reference=task.key), task, has_account=reader.account()["exists"])
+        when = prepared.next_step(when) if reader.is_running else f"the node is stopped: {home.how_to_start}"
     risks = list(map(risk_json, prepared.risks))
     lines = [
         ("approved", offer_text(home, answer)),

@@ -358,6 +358,7 @@ def _registration(home: "Home", reader: "Reader", found: "learning_types.Task", 
     from bflnode.node.commands.datasets.approval import NEXT_ROUND, next_step, open_gate, refusals, require_dataset
     from bflnode.node.privacy.owner.enrolment import register, usable_datasets
     from bflnode.node.state.privacy_ledger import Approval
+    from bflnode.node.stewardship.descriptions import is_too_late
 
     gate, context = open_gate(home, reader)
     view, binding = context.task(found["id"]), gate.ledger.binding(found["id"])
@@ -368,6 +369,8 @@ def _registration(home: "Home", reader: "Reader", found: "learning_types.Task", 
         refusal = (
             f"validators have not accepted it yet: `bflnode task approve {found['number']}` registers once they do"
         )
+    if not refusal and is_too_late(found, view):
+        refusal = f"its last round has begun: `bflnode task approve {found['number']}` registers if it needs more sites"
     if refusal:
         raise CommandError(f"cannot take part in task {found['name']}: {refusal}")
     with refusals(f"cannot take part in task {found['name']}"):

@@ -4,11 +4,17 @@ from dataclasses import replace
 
 import pytest
 
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.rounds.duties import Register
+from bflnode.consensus.store.tables import TASKS
+from bflnode.consensus.store.tree import StateView
 from bflnode.node.commands.datasets.approval import NEXT_ROUND, next_step
-from bflnode.node.config.settings import change_settings
+from bflnode.node.config.settings import Tasks, change_settings
 from bflnode.node.privacy.context import ContextReader
 from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.queries.tasks import task_json
+from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
+from bflnode.node.tasks.policy import TaskPolicy
 from tests.consensus.rounds.test_sums import ALL, masked, settle
 from tests.node.command_line import complaint, run
 from tests.node.privacy.sites import Site
@@ -36,6 +42,8 @@ def test_a_task_that_would_refuse_the_registration_is_not_pending(tmp_path):
     ("epsilon_milli", "changes", "expected"),
     [
         (2_000, {}, NEXT_ROUND),
+        (2_000, {"round": 3}, "only 2 of 5 rounds remain"),
+        (2_000, {"status": "done"}, "has ended meanwhile"),
         (2_000, {"round": 5}, "last round has begun without this node"),
         (2_000, {"is_cancelled": True}, "last round has begun without this node"),
         (2_000, {"status": "proposed"}, "once the validators have accepted"),
@@ -49,3 +57,24 @@ def test_an_approval_says_when_no_further_round_is_open_to_the_node(epsilon_mill
     found = task_json(harness.tree, harness.task) | changes
     assert expected in next_step(found, view, has_account=True)
     assert "until its account is open" in next_step(found, view, has_account=False)
+
+
+@pytest.mark.parametrize(
+    ("changes", "registers"),
+    [
+        ({"round": 4}, True),
+        ({"round": 5}, False),
+        ({"is_cancelled": True}, False),
+        ({"round": 5, "status": TaskStatus.REGISTRATION}, True),
+    ],
+)
+def test_an_approved_node_registers_only_while_a_round_remains_as_the_command_says(tmp_path, changes, registers):
+    harness, ledger = masked(epsilon_milli=2_000), Ledger(tmp_path / "ledger")
+    state, task = StateView(harness.tree), replace(harness.task, **changes)
+    TASKS.put(state, task.id, task)
+    with ledger.locked():
+        ledger.append(Entry(event=Event.APPROVED, task=task.id.hex()))
+    chosen = TaskPolicy(Tasks(), bytes(32), ledger).chosen(state, [Register(task.id, task.specification, task.terms)])
+    view = ContextReader(harness.genesis, bytes(32)).read(state).task(task.id.hex())
+    said = next_step(task_json(state, task), view, has_account=True)
+    assert (bool(chosen), "does not register" not in said) == (registers, registers)

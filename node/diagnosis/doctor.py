@@ -8,7 +8,7 @@ its own. What a person sees of it is `commands.operations.doctor`'s business.
 import errno
 import secrets
 import socket
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from importlib.metadata import version
 
@@ -117,7 +117,7 @@ async def examine(patient: Patient, addresses: Sequence[str]) -> list[Check]:
 
     Args:
         patient: the node.
-        addresses: full multiaddrs of peers; the configured ones where none are given.
+        addresses: full multiaddrs of peers; the configured ones and the members' where none are given.
     """
     p2p = patient.configuration.p2p
     members = {} if addresses else read_member_nodes(patient.home.address_book_file)
@@ -129,6 +129,10 @@ async def examine(patient: Patient, addresses: Sequence[str]) -> list[Check]:
     targets = tuple(address for address in nodes if address not in retired)[:MAX_TARGETS]
     checks = [*machine_checks(patient), *_listening_checks(patient, targets)]
     checks += [ok("address", address, "not dialled: its key was removed or replaced") for address in retired]
+    announced = _announced_members(patient, members, targets)
+    if skipped := len(announced[MAX_TARGETS:]):
+        checks.append(ok("address", THIS_NODE, f"members not dialled: {skipped}; `bflnode doctor MULTIADDR` tests one"))
+    announced = announced[:MAX_TARGETS]
     identity = secrets.token_bytes(32) if patient.running is not None else patient.peer_seed
     config = NetworkConfig(
         identity_seed=identity,
@@ -147,10 +151,15 @@ async def examine(patient: Patient, addresses: Sequence[str]) -> list[Check]:
         async def look(address: str) -> None:
             found[address] = await _examine_configured(patient, network, address, nodes[address])
 
+        async def look_at_member(node: MemberNode) -> None:
+            found[node.address] = await _examine_announced(patient, network, node)
+
         async with trio.open_nursery() as nursery:
+            for node in announced:
+                nursery.start_soon(look_at_member, node)
             for address in targets:
                 nursery.start_soon(look, address)
-    for address in targets:
+    for address in (*targets, *(node.address for node in announced)):
         checks += found[address]
     return [*checks, *_peer_checks(patient, targets), *_own_checks(patient)]
 
@@ -239,6 +248,27 @@ async def _own_port_checks(patient: Patient, network: Network) -> list[Check]:
 
 
 # Others
+
+
+def _announced_members(
+    patient: Patient, members: Mapping[PeerId, MemberNode], targets: Sequence[str]
+) -> list[MemberNode]:
+    """The members with an address that are not among the targets; the disconnected ones come first."""
+    covered = {patient.peer_id, *(address.rpartition("/")[2] for address in targets)}
+    connected = {peer["node_id"] for peer in patient.running["peers"]} if patient.running else set()
+    nodes = (members[peer] for peer in sorted(members, key=lambda peer: peer in connected) if peer not in covered)
+    return [node for node in nodes if node.address and node.status is KeyStatus.CURRENT]
+
+
+async def _examine_announced(patient: Patient, network: Network, node: MemberNode) -> list[Check]:
+    """A node can work without a peer that is not configured, so only a second user of its own key is a failure."""
+    checks = []
+    if node.first_address not in ("", node.address):
+        checks.append(ok("address", node.address, f"its member has moved here from {node.first_address}"))
+    for check in await examine_peer(patient, network, node.address):
+        is_tolerable = check.verdict is CheckResult.FAILED and check.name != "key"
+        checks.append(replace(check, verdict=CheckResult.WARNING) if is_tolerable else check)
+    return checks
 
 
 async def _examine_configured(patient: Patient, network: Network, address: str, node: MemberNode | None) -> list[Check]:

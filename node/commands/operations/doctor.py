@@ -27,9 +27,9 @@ MARKS = {"ok": "ok      ", "warning": "WARNING ", "failed": "FAILED  "}
 def doctor(addresses: tuple[str, ...], home: "Home", as_json: bool) -> None:
     """Diagnose connection problems and a halted chain.
 
-    Shows the result of each check and how to fix failures. Checks the given peers, or else the configured ones. A
-    running node is queried, and dialled from a temporary identity; for a stopped node the command connects in its
-    place. Changes nothing. Exit code 1 if a check failed.
+    Shows the result of each check and how to fix failures. Checks the given peers, or else the configured ones and
+    the members. A running node is queried, and dialled from a temporary identity; for a stopped node the command
+    connects in its place. Changes nothing. Exit code 1 if a check failed.
     """
     from dataclasses import replace
 

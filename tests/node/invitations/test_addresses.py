@@ -141,3 +141,21 @@ async def test_a_member_follows_the_founders_move_and_stops_dialling_it_after_it
     async with running([home], **IDLE) as (south,):
         assert (south.network.remembered(), south.peers.discovery.book.sample(9)) == ((), ())
     assert await failed_checks(home) == []
+
+
+@pytest.mark.slow
+async def test_doctor_dials_a_member_that_is_not_configured_at_its_new_address(
+    founder: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bflnode.node.diagnosis.doctor.machine_checks", lambda _: [])
+    async with running([founder], **IDLE) as (north,):
+        home = await join("south", await invite(north, "south"))
+        await approve(north, codes(founder)["south"])
+        for host in ("127.0.0.2", "127.0.0.9"):
+            store_address(home, host)
+            async with running([home], **IDLE):
+                await eventually(lambda host=host: host in str(north.peers.discovery.book.members))
+            await eventually(lambda: not north.peers.ids())
+    moved, dialled = (one for one in await examine(patient_of(founder, None), []) if "127.0.0.9" in one.subject)
+    assert "moved here from /ip4/127.0.0.2" in moved.text
+    assert (dialled.name, dialled.verdict) == ("tcp", CheckResult.WARNING)

@@ -104,7 +104,7 @@ def side_by_side(comparison: Comparison) -> dict[str, str]:
 
 
 def verdict(comparison: Comparison, site: str = "This site") -> str:
-    """One sentence on whether a site gains from the task; empty without a local-only baseline."""
+    """Whether a site gains from the task, and the evidence; empty without a local-only baseline."""
     scores = named_scores(comparison)
     alone, chosen = scores.pop("local-only baseline", None), baseline(comparison)
     if alone is None or chosen is None:
@@ -114,8 +114,14 @@ def verdict(comparison: Comparison, site: str = "This site") -> str:
     own, shared = (", ".join(f"{METRICS[one]} {metric_text(score, one)}" for one in shown) for score in (alone, best))
     figures = f"the {name} has {shared}; the local-only baseline has {own}"
     is_clear, is_behind = chosen["is_significant"], alone["loss"] < best["loss"]
+    test = f"paired test of each row's {'squared error' if is_numeric(comparison) else 'log loss'}"
+    evidence = f"The difference is significant on {comparison['rows']} test rows ({test}, p < 0.05)."
     if chosen["better_alone"]:
         metrics = " and ".join(METRICS[metric] for metric in chosen["better_alone"])
-        doubt = "" if is_clear and is_behind else f" With {comparison['rows']} test rows this may be chance."
-        return f"{site} does better alone by {metrics}: {figures}.{doubt}"
-    return f"{'Federated learning is better' if is_clear and not is_behind else 'No clear difference'}: {figures}."
+        if not (is_clear and is_behind):
+            outcome = "favours federated learning" if is_clear else "does not confirm it"
+            evidence = f"With {comparison['rows']} test rows this may be chance: a {test} {outcome}."
+        return f"{site} does better alone by {metrics}: {figures}. {evidence}"
+    if is_clear and not is_behind:
+        return f"Federated learning is better: {figures}. {evidence}"
+    return f"No clear difference: {figures}."

@@ -1,14 +1,16 @@
 """The three-model comparison, against scikit-learn and hand-worked cases."""
 
-from dataclasses import replace
+from dataclasses import asdict, replace
 
 import numpy as np
 import pytest
+from scipy.stats import ttest_rel
 from sklearn import metrics
 from sklearn.calibration import calibration_curve
 
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.scoring.comparison import CalibrationBin, compare, mean_comparison
+from bflnode.node.api.comparison_text import verdict
 
 DRAW = np.random.default_rng(0)
 ODDS = DRAW.normal(-2, 1.5, 1000)
@@ -63,3 +65,15 @@ def test_the_mean_omits_a_model_that_not_every_site_has():
     mean = mean_comparison([one, other])
     assert (mean.global_model.auc, mean.local_only) == ((one.global_model.auc + 0.5) / 2, None)
     assert [part.rows for part in mean.fine_tuned.calibration] == [200] * 10
+
+
+def test_a_small_steady_gain_is_significant_unlike_a_larger_erratic_loss_and_the_verdict_names_the_test():
+    signs, gaps = 2 * TEST.labels - 1, []
+    erratic = np.where(np.arange(1000) < 3, -6 * signs, 0)
+    for shift, words in ((0.01 * signs, "log loss, p < 0.05"), (erratic, "log loss does not confirm it")):
+        found = compare(TEST, np.column_stack([0 * ODDS, ODDS + shift]), None, TRUE)
+        losses = (np.logaddexp(0, -signs * odds) for odds in (ODDS, ODDS + shift))
+        assert found.is_significant == (ttest_rel(*losses).pvalue < 0.05)
+        assert words in verdict(asdict(found))
+        gaps.append(abs(found.global_model.loss - found.local_only.loss))
+    assert gaps[0] < gaps[1]

@@ -244,7 +244,7 @@ def _task_steps(inspector: Inspector) -> Iterator[tuple[str, Pending]]:
 
 def _round_steps(waits: Iterable[Wait]) -> Iterator[tuple[str, Pending]]:
     for wait in waits:
-        steps = {one["account"]: f"upload ({progress_text(one)})" for one in wait["downloads"]}
+        steps = {one["account"]: f"upload to this node ({progress_text(one)})" for one in wait["downloads"]}
         for account, step in (steps or dict.fromkeys(wait["awaited"], STEPS[wait["phase"]])).items():
             yield account, {"kind": "round", "reference": wait["task"], "text": f"{wait['task_name']}: {step}"}
 
@@ -278,7 +278,10 @@ def _live_outage(topology: Topology, state: StateReader, name: _Namer, *, has_ga
         text = f"{subject} halt if {name(risk.uncertain, 'or')} stops: {gap}"
     text = text or "No single member's outage would halt the chain"
     if missing:
-        text = f"With {name(missing, 'and')} missing, {text[0].lower()}{text[1:]}"
+        absent = [account for account in missing if account not in topology.links]
+        groups = {"missing": absent, "online but not signing yet": [one for one in missing if one not in absent]}
+        states = " and ".join(f"{name(accounts, 'and')} {words}" for words, accounts in groups.items() if accounts)
+        text = f"With {states}, {text[0].lower()}{text[1:]}"
     return _outage_json(risk, unreported, f"{text}.")
 
 

@@ -9,13 +9,13 @@ from dataclasses import dataclass
 
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import MAX_PROPOSED_MS, Exclusion, SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.transaction import SumOutcome
+from bflnode.consensus.chain.transaction import ActionKind, SumOutcome
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import Train, last_settled
 from bflnode.consensus.rounds.registration import has_broken_too_often
-from bflnode.consensus.store.membership import admission_obstacle, is_removed
+from bflnode.consensus.store.membership import DECISIONS, admission_obstacle, is_removed
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
     PARTICIPANTS,
@@ -45,6 +45,8 @@ from .standing_advice import advice
 
 REPORTED_MS = 86_400_000
 """How long a cancelled task is reported: an operator who looks once a day sees it."""
+
+_BY_REQUESTER = "by its requester"
 
 SEARCHED_ROUNDS = 10
 """Settled rounds in which a former client's last part is looked for; each has to be decoded."""
@@ -184,7 +186,9 @@ def task_findings(
             ended_ms = task.header_ms if last is None else last.settled_header_ms
             is_concerned = is_client or task.requester == account or task.number < len(genesis.tasks)
             if is_concerned and time_ms < ended_ms + REPORTED_MS:
-                reason, remedy = _cancellation(task, last)
+                reason, remedy = cancellation_cause(state, task, last)
+                if reason == _BY_REQUESTER and task.requester == account:
+                    continue
                 text = f"{task_label(task)} was cancelled {reason}"
                 yield Rated(Finding(Cause.TASK_CANCELLED, "the task's requester", text, remedy))
 
@@ -260,8 +264,11 @@ def _left_out(state: StateReader, task: Task, account: AccountId, started_ms: in
             yield Rated(Finding(Cause.LEFT_OUT, "this node", text, remedy), current == PERSISTENT_FAILURES)
 
 
-def _cancellation(task: Task, last: SettledRound | None) -> tuple[str, str]:
+def cancellation_cause(state: StateReader, task: Task, last: SettledRound | None) -> tuple[str, str]:
     """The reason and the remedy. The state does not store the reason, so it is inferred."""
+    actions = (action for _, decision in DECISIONS.scan(state) for action in decision.actions)
+    if any(action.kind is ActionKind.STOP_TASK and action.task == task.id for action in actions):
+        return "by a decision", "see `bflnode decision list`"
     if last is not None and last.aggregation is None:
         committed = sum(client.committed is not None for client in last.clients)
         reason = f"after learning round {task.round} was void"
@@ -281,4 +288,7 @@ def _cancellation(task: Task, last: SettledRound | None) -> tuple[str, str]:
         proposed_ms = min(task.specification.deadlines.registration_ms, MAX_PROPOSED_MS)
         if not task.is_extended and not task.clients and task.clock_ms >= task.opened_ms + proposed_ms:
             return "before any client registered, probably because too few validators accepted it", remedy
-    return "by its requester or by a decision", "publish it again if it is still needed"
+    if last is None and task.clients >= task.fewest_clients and (task.attempt or task.only_evaluates):
+        return "by its requester, or because its last round had no result", "check the logs, and publish it again"
+    reason = "by its requester or by a decision" if is_removed(state, task.requester) else _BY_REQUESTER
+    return reason, "publish it again if it is still needed"

@@ -22,7 +22,7 @@ from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.tables import current_validators
 from bflnode.node.bft.driver import AgreementDriver
 from bflnode.node.clock import now_ms
-from bflnode.node.config.account_names import Names, stored_chain_names
+from bflnode.node.config.account_names import Names, stored_chain_names, with_names
 from bflnode.node.config.home import Home
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.formatting import duration
@@ -288,7 +288,7 @@ class Watch:
             if finding.cause in ENDS and finding.cause not in self._said and now_s >= since_s + SURE_S:
                 self._said[finding.cause] = since_s
                 if finding.cause is not Cause.NO_VOTE:  # agreement has said it at once
-                    _log.warning("%s", finding)
+                    _log.warning("%s", with_names(str(finding), self._names()))
         ended: dict[str, float] = {}
         for cause in [cause for cause in self._said if ENDS[cause] not in map(ENDS.get, self._since_s)]:
             ended.setdefault(ENDS[cause], self._said.pop(cause))

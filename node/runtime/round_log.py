@@ -18,8 +18,11 @@ from bflnode.node.api.named_metrics import format_metric, metric_names
 from bflnode.node.config.account_names import account_label
 from bflnode.node.formatting import plain_tokens, printable
 from bflnode.node.state.journal import Journal, RoundEntry
+from bflnode.node.state.participation import task_label
+from bflnode.node.state.served_task import was_cancelled
 from bflnode.node.task_profile import profile_of
 
+from .duty_health import cancellation_cause
 from .screening_health import MAX_LOGGED_ROUNDS
 
 ROUND_LOGGER = logging.getLogger(__name__)
@@ -64,6 +67,14 @@ class RoundLog:
                     ROUND_LOGGER.info("%s round %d: %s", printable(task.specification.name), number, printable(outcome))
                     if task.repeats:
                         self._log_progress(state, task, settled)
+            if identifier not in self._logged and was_cancelled(task):
+                self._log_cancellation(state, task)
+
+    def _log_cancellation(self, state: StateReader, task: Task) -> None:
+        last = SETTLED.get(state, settled_key(task.id, task.round))
+        if (task.header_ms if last is None else last.settled_header_ms) >= self._started_ms:
+            reason, _ = cancellation_cause(state, task, last)
+            ROUND_LOGGER.info("%s was cancelled %s", printable(task_label(task)), reason)
 
     def _log_progress(self, state: StateReader, task: Task, settled: SettledRound) -> None:
         if settled.slot.number % SUMMARY_ROUNDS == 0 and settled.aggregation is not None:

@@ -9,6 +9,7 @@ from bflnode.node.api.wait_types import wait_texts
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
 from bflnode.node.duties.waiting import RoundWait, UpdateTransfer
+from bflnode.node.queries import peers
 from bflnode.node.queries.peers import without_decisions
 from bflnode.node.queries.reader import connect
 from bflnode.node.queries.rounds import wait_json
@@ -60,7 +61,7 @@ def test_a_round_awaits_the_uploading_site_and_not_the_validators():
     wait = wait_json(harness.tree, RoundWait(harness.slot, Phase.AVAILABLE, (harness.account(0),), (update,), 0))
 
     assert wait_texts(wait, {account_text(site): "south"}.get) == [
-        "Round 1 of order waits for south to upload",
+        "Round 1 of order: this node waits for the update of south",
         "Update of south: 2.0 MiB of 8.0 MiB, 4.00 Mbit/s, 13.0 s left",
     ]
 
@@ -86,3 +87,15 @@ def test_tasks_expect_a_site_that_was_admitted_long_ago_only_if_its_node_is_onli
     assert admission.account not in Roster.of(harness.tree, harness.genesis, home).sites()
     store_sightings(home, {account_text(admission.account): Sighting(now_ms())})
     assert admission.account in Roster.of(harness.tree, harness.genesis, home).sites()
+
+
+def test_a_validator_that_has_just_returned_is_not_called_missing(monkeypatch):
+    harness = network()
+    names = {harness.account(actor): f"site{actor}" for actor in range(4)}
+    monkeypatch.setattr(peers, "validators_away", lambda _: [harness.account(0)])
+    for online, words in ((set(names), "online but not signing yet"), (set(names) - {harness.account(0)}, "missing")):
+        topology = peers.Topology({account: frozenset(online - {account}) for account in online})
+        outage = peers._live_outage(
+            topology, harness.tree, lambda ids, _: " ".join(map(names.get, ids)), has_gaps=False
+        )
+        assert outage["text"].startswith(f"With site0 {words}, the chain halts")

@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING
+from bflnode.consensus.chain.transaction import Action, ActionKind
 from bflnode.consensus.rounds.duties import Aggregate
 from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.consensus.store.tree import StateView
@@ -14,10 +15,13 @@ from bflnode.node.duties import runner
 from bflnode.node.duties.failures import FailureLog
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime.duty_health import account_findings, task_findings
+from bflnode.node.runtime.round_log import ROUND_LOGGER, RoundLog
+from bflnode.node.state.journal import Journal
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.workers.worker_protocol import TrainJob
-from tests.consensus.economy.contract_harness import ordered
+from tests.consensus.deciding import decision
+from tests.consensus.economy.contract_harness import REQUESTER, accept, cancel, network, ordered, publish
 from tests.consensus.harness import Harness
 from tests.node.duties.test_runner import fail_first
 from tests.node.networks import eventually
@@ -119,3 +123,27 @@ def test_a_failed_aggregation_is_a_problem_only_while_it_is_owed():
     for owed in ((duty,), ()):
         log.expire(harness.tree, harness.account(0), owed)
         assert [failure.is_persistent for failure in log.all()] == [bool(owed)]
+
+
+@pytest.mark.parametrize("cause", ["its requester", "a decision"])
+def test_a_cancellation_is_logged_once_and_warns_all_but_the_requester_that_chose_it(tmp_path, caplog, cause):
+    caplog.set_level("INFO", ROUND_LOGGER.name)
+    harness = network()
+    harness.registers = False
+    publish(harness)
+    accept(harness)
+    harness.block(harness.register(0, task=harness.task_id))
+    log = RoundLog(harness.account(0), Journal(tmp_path), dict, 0)
+    log.follow(harness.tree)
+    if cause == "a decision":
+        harness.block(decision(harness, Action(ActionKind.STOP_TASK, task=harness.task_id)))
+    else:
+        cancel(harness)
+    for _ in range(2):
+        log.follow(harness.tree)
+
+    text = f"task 1 ('order') was cancelled by {cause}"
+    assert caplog.messages == [text]
+    for actor, is_warned in ((0, True), (REQUESTER, cause == "a decision")):
+        found = task_findings(harness.genesis, harness.tree, harness.account(actor), started_ms=0, time_ms=0)
+        assert [one.finding.text for one in found] == [text] * is_warned

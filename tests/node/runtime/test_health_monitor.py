@@ -183,7 +183,9 @@ async def test_the_log_says_once_what_begins_and_once_what_ends(
     monkeypatch.setattr(watch, "SURE_S", 0.0)
     async with joining(validators(tmp_path, heartbeat_ms=86_400_000)[:1]) as [node]:
         caplog.clear()
-        away, unknown = Finding(Cause.NO_QUORUM, "a", "a is away"), Finding(Cause.STANDSTILL, "nobody", "no idea")
+        monkeypatch.setattr(node.watch, "_names", lambda: {"a": node.key.account.hex()})
+        away = Finding(Cause.NO_QUORUM, "a", f"{node.key.account.hex()[:12]} is away")
+        unknown = Finding(Cause.STANDSTILL, "nobody", "no idea")
         for findings in ((away,), (away,), (unknown,), (away,), (), (), (away,)):
             node.watch._tell(findings)
         said = [text.partition(", after")[0] for text in caplog.messages if "peer" not in text]

@@ -21,7 +21,8 @@ from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.state.decision_file import DecisionFile
 from bflnode.node.stewardship.decisions import consortium_after_arrival, equal_stake, has_vote, is_awaited, member_names
 from bflnode.node.stewardship.record_folder import RecordFolder
-from bflnode.node.stewardship.sent_decisions import MIN_CODE_DIGITS, SentDecisions, sent_key
+from bflnode.node.stewardship.revocations import revoke_request
+from bflnode.node.stewardship.sent_decisions import MIN_CODE_DIGITS, SentDecisions, includes_actions, sent_key
 
 from .invitation import MAX_ADDRESSES, TOKEN_BYTES, Invitation, Role
 
@@ -144,18 +145,19 @@ def issue(home: Home, role: Role, addresses: list[str], expires_ms: int) -> Invi
 
 
 def revoke(home: Home, name: str) -> list[str]:
-    """End the invitations of a name, and discard their join requests. Returns a note for each effect."""
-    store, decisions, notes = issued_invitations(home), SentDecisions(home), []
+    """End the invitations of a name, and their join requests. Returns a note for each effect."""
+    store, notes = issued_invitations(home), []
     with store.locked():
-        for key, issued in store.all().items():
-            if not namesakes(name, [issued.role.name]) or issued.is_revoked:
-                continue
-            store.save(key, replace(issued, is_revoked=True))
-            sent = decisions.get(sent_key(issued.request)) if issued.request else None
-            notes.append(f"the earlier invitation of {issued.role.name} no longer works")
-            if sent is not None and not sent.ending:
-                decisions.discard(sent.file)
-                notes.append(f"its join request {sent.file.code} is discarded here; signatures of it stay valid")
+        named = {key: issued for key, issued in store.all().items() if namesakes(name, [issued.role.name])}
+        for key, issued in named.items():
+            if not issued.is_revoked:
+                store.save(key, replace(issued, is_revoked=True))
+                notes.append(f"the earlier invitation of {issued.role.name} no longer works")
+    for request in filter(None, (issued.request for issued in named.values())):
+        for sent in SentDecisions(home).of_chain(request.chain_id):  # before edition 7, a draft may combine requests
+            is_open = sent.is_join_request and not sent.ending
+            if is_open and includes_actions(sent.file.decision.actions, request.decision.actions):
+                notes += revoke_request(home, sent)
     return notes
 
 

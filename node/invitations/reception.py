@@ -108,6 +108,8 @@ class Reception:
                 raise _refusal(f"another site has joined as {name}")
         actions = role.actions(account, votes_on_arrival=current_rules(chain.tree).votes_on_arrival)
         body = Decide(governance(chain.tree).decisions + 1, chain.height + VALID_BLOCKS, actions)
+        while self._decisions.is_revoked(DecisionFile(chain.genesis.chain_id, body)):  # invited again at that height
+            body = replace(body, last_height=body.last_height - 1)
         try:
             check_draft(next_workspace(chain), body)
         except Rejection as rejection:

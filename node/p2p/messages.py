@@ -92,6 +92,9 @@ DECISIONS = "/bflnode/decisions/1"
 JOIN = "/bflnode/join/1"
 """A pending decision for another member, and the requests of an invitation's holder. Both came with version 7."""
 
+REVOCATIONS = "/bflnode/revocations/1"
+"""Ends a join request that other members already have. It came with version 8."""
+
 DIAL_BACK = "/bflnode/dial-back/1"
 """An invitation's holder has the inviting node test its address. It came with version 8."""
 
@@ -160,6 +163,7 @@ RATES = {
     DECISIONS: Rate(16, 128, unit_bytes=2 * 1024),
     JOIN: Rate(2, 20),
     PRESENCE: Rate(2, 20),
+    REVOCATIONS: Rate(16, 128, unit_bytes=2 * 1024),
     DIAL_BACK: Rate(0.5, 10),
     FINALS: Rate(64, 256, unit_bytes=64 * 1024),
 }

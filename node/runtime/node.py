@@ -62,6 +62,7 @@ from bflnode.node.p2p.messages import (
     PUSHES,
     RATES,
     REQUESTS,
+    REVOCATIONS,
     SNAPSHOTS_IN_PARTS,
     blocks_topic,
     hello_payload,
@@ -265,6 +266,7 @@ class Node:
             follower=self.follower,
             services={
                 DECISIONS: self.decisions.answer,
+                REVOCATIONS: self.decisions.answer_revocation,
                 JOIN: self.reception.answer,
                 PRESENCE: self.watch.presence.answer,
                 DIAL_BACK: dial_back.answer,
@@ -297,6 +299,7 @@ class Node:
                 HOLDINGS,
                 SNAPSHOTS_IN_PARTS,
                 DECISIONS,
+                REVOCATIONS,
                 JOIN,
                 PRESENCE,
                 DIAL_BACK,

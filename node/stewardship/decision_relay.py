@@ -2,6 +2,7 @@
 
 A node offers each decision to every connected member until that member has all signatures that the node has. This
 starts again with each connection, so it reaches members that were offline. The node never signs an approval itself.
+Revocations of join requests travel the same way.
 """
 
 import logging
@@ -19,16 +20,19 @@ from bflnode.consensus.codec.types import AccountId, Unsigned
 from bflnode.consensus.governance.decisions import check_draft, check_presence
 from bflnode.consensus.governance.votes import decision_votes, tally
 from bflnode.consensus.store.tables import ACCOUNTS
+from bflnode.node.config.account_names import known_names, with_names
 from bflnode.node.config.home import Home
+from bflnode.node.formatting import short
 from bflnode.node.keys.signer_messages import SignerError
-from bflnode.node.p2p.messages import DECISIONS
+from bflnode.node.p2p.messages import DECISIONS, REVOCATIONS
 from bflnode.node.p2p.network import Network, PeerId, TransportError, UnsupportedProtocolError
 from bflnode.node.p2p.peers import Peers
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.decision_file import DecisionFile
 from bflnode.storage.errors import StorageError
 
-from .sent_decisions import MIN_CODE_DIGITS, SentDecision, SentDecisions, brought_up_to_date, next_workspace
+from .revocations import Revocation, revocation_fault
+from .sent_decisions import MIN_CODE_DIGITS, SentDecision, SentDecisions, brought_up_to_date, next_workspace, unnumbered
 
 _log = logging.getLogger(__name__)
 
@@ -57,6 +61,7 @@ class _Link:
     """One connection. `delivered` has the approvers that the peer is known to have, by code."""
 
     delivered: dict[str, frozenset[AccountId]] = field(default_factory=dict)
+    revoked: set[str] = field(default_factory=set)
     is_busy: bool = False
     pause_s: float = RETRY_S
 
@@ -67,6 +72,7 @@ class DecisionRelay:
     def __init__(
         self, home: Home, chain: Chain, network: Network, peers: Peers, send: Callable[[Body], Awaitable[Transaction]]
     ) -> None:
+        self._home = home
         self._folder = home.sent_decisions
         self._store = SentDecisions(home)
         self._chain = chain
@@ -75,6 +81,7 @@ class DecisionRelay:
         self._send = send
         self._links: dict[PeerId, _Link] = {}
         self._pending: dict[str, SentDecision] = {}
+        self._revocations: dict[str, Revocation] = {}
         self._submit_at_s: dict[str, float] = {}
         self._receiving = trio.Lock()
         self._last_warning = ""
@@ -96,6 +103,25 @@ class DecisionRelay:
         if link := self._links.get(sender):
             link.delivered[file.code] = sent.approvers
         return b""
+
+    async def answer_revocation(self, sender: PeerId, data: bytes) -> bytes:
+        """End a join request. Raises `Rejection` unless a voter has signed its revocation."""
+        if not self._is_member(sender):
+            raise Rejection(Reason.BARRED, fault="only members exchange decisions")
+        revocation = Revocation.from_bytes(data, max_bytes=MAX_TRANSACTION_BYTES)
+        if fault := revocation_fault(self._chain, revocation):
+            raise Rejection(Reason.BARRED, fault=fault)
+        async with self._receiving:
+            await trio.to_thread.run_sync(self._verify_and_revoke, revocation)
+        return b""
+
+    def _verify_and_revoke(self, revocation: Revocation) -> None:
+        file, signature = DecisionFile(self._chain.genesis.chain_id, revocation.decision), revocation.signature
+        unnumbered(file).with_approvals([signature]).verify()
+        request = SentDecision(file, revocation.first_number, signature.account, is_join_request=True)
+        if self._store.revoke(request, signature):
+            revoker = with_names(short(signature.account.hex()), known_names(self._home))
+            _log.warning("%s has revoked the join request %s", revoker, file.code)
 
     def _check(self, offer: DecisionOffer) -> list[AccountId]:
         """Check an offer against the state, and return its approvers that have a vote."""
@@ -140,14 +166,14 @@ class DecisionRelay:
                 except StorageError as error:
                     self._warn(f"decisions cannot be exchanged: {error}")
                 await self._submit()
-                for peer in filter(self._is_member, self._peers.ids()) if self._pending else ():
+                for peer in filter(self._is_member, self._peers.ids()) if self._pending or self._revocations else ():
                     link = self._links.setdefault(peer, _Link())
                     if not link.is_busy:
                         link.is_busy = True
                         nursery.start_soon(self._deliver, peer, link)
 
     async def _refresh(self) -> None:
-        pending = {}
+        pending, revocations = {}, {}
         for stored in await trio.to_thread.run_sync(self._store.of_chain, self._chain.genesis.chain_id):
             sent = stored if stored.ending else brought_up_to_date(stored, next_workspace(self._chain))
             if sent != stored:
@@ -155,13 +181,17 @@ class DecisionRelay:
                 _log.info("decision %s: %s", stored.file.code, sent.ending or f"drafted again as {sent.file.code}")
             if not sent.ending:
                 pending[sent.file.code] = sent
+            elif sent.revocation is not None:
+                revocation = Revocation(replace(sent.file.decision, approvals=()), sent.first_number, sent.revocation)
+                if not revocation_fault(self._chain, revocation):
+                    revocations[sent.file.code] = revocation
         for code in pending.keys() - self._pending.keys():
             self._announce(pending[code])
         for code in self._pending.keys() - pending.keys():
             self._submit_at_s.pop(code, None)
             for link in self._links.values():
                 link.delivered.pop(code, None)
-        self._pending = pending
+        self._pending, self._revocations = pending, revocations
 
     def _announce(self, sent: SentDecision) -> None:
         own = self._peers.own_account
@@ -187,8 +217,24 @@ class DecisionRelay:
             except SignerError as error:
                 self._warn(f"decision {code} cannot be submitted: {error}")
 
+    async def _deliver_revocations(self, peer: PeerId, link: _Link) -> bool:
+        """Whether none is left to repeat."""
+        revocations = self._revocations
+        link.revoked.intersection_update(revocations)
+        for code in revocations.keys() - link.revoked:
+            data = revocations[code].to_bytes()
+            try:
+                await self._network.request(peer, REVOCATIONS, data, timeout_s=REQUEST_TIMEOUT_S, max_response_bytes=0)
+            except UnsupportedProtocolError:
+                self._warn(f"peer {peer} is too old to receive revocations: tell its member not to approve {code}")
+            except TransportError as error:
+                _log.debug("%s did not take the revocation of %s: %s", peer, code, error)
+                continue
+            link.revoked.add(code)
+        return link.revoked.issuperset(revocations)
+
     async def _deliver(self, peer: PeerId, link: _Link) -> None:
-        has_failed = False
+        has_failed = not await self._deliver_revocations(peer, link)
         for code, sent in self._pending.items():
             if sent.approvers <= link.delivered.get(code, frozenset()) or not self._is_member(peer):
                 continue

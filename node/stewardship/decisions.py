@@ -23,7 +23,7 @@ from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
 
 from .lapsed_requests import lapse_steps, lapse_warnings
 from .pending_decisions import store_decision
-from .sent_decisions import SentDecisions, includes_actions
+from .sent_decisions import REVOKED, SentDecisions, includes_actions
 
 OWN_VOTE_S = 20.0
 """How long a command waits for a new member's node to accept its vote, which may take a second attempt."""
@@ -103,6 +103,8 @@ def named_summary(home: Home, chain: Decisions, file: DecisionFile) -> list[str]
 
 def review(reader: Questions, home: Home, file: DecisionFile) -> dict[str, Any]:
     """The decision in words, with its effects on the reader's chain; raises `HomeError` if it is invalid."""
+    if SentDecisions(home).is_revoked(file):
+        raise HomeError(f"decision {file.code} has ended, because {REVOKED}: the site needs a new one to join")
     checked, names = reader.check_decision(file.decision.to_bytes().hex()), member_names(home, reader.decisions())
     labels = {f"{name} ({short(account)})": account for name, account in names.items()}
     if checked["fault"]:

@@ -75,6 +75,8 @@ def _subject(home: Home, sent: SentDecision) -> str:
 
 def _ended_text(home: Home, sent: SentDecision, reason: str) -> str:
     ended = f"{_subject(home, sent)} has ended, because {reason}"
+    if sent.revocation is not None:
+        return f"{ended} by {with_names(short(sent.revocation.account.hex()), known_names(home))}"
     if not sent.is_join_request:
         return f"{ended}: draft it again if it is still needed"
     options = {ActionKind.REPLACE_KEY: " --replace", ActionKind.OFFER_STAKE: " --validator"}

@@ -65,7 +65,7 @@ def stored_decisions(home: Home, chain: Decisions) -> StoredDecisions:
         except HomeError as error:
             faults.append(str(error))
     for path, file in copies.items():
-        if is_superseded(chain, file) or file.decision.last_height <= chain["height"]:
+        if is_superseded(chain, file) or file.decision.last_height <= chain["height"] or sent.is_revoked(file):
             continue
         known = found.get(decision_key(file), file)
         if known.has_content_of(file):

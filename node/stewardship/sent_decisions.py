@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated, Self
 
-from bflnode.consensus.chain.transaction import Action, ActionKind, Decide
+from bflnode.consensus.chain.transaction import Action, ActionKind, Approval, Decide
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, AtMost, ChainId, Unsigned
@@ -28,6 +28,8 @@ from .record_folder import RecordFolder
 APPLIED = "it has been applied"
 
 SPONSOR_LEFT = "the member that sent it has lost its vote"
+
+REVOKED = "its invitation was revoked"
 
 MAX_PER_SPONSOR = 32
 """Pending decisions per member: one member cannot crowd out the decision that removes it."""
@@ -49,6 +51,7 @@ class SentDecision(Record):
         is_join_request: whether an invitation led to it. This is not signed, and only selects hints.
         is_discarded: hidden from this member. The node still forwards it, as others may have no other route.
         ending: the reason why it is no longer pending; empty while it is.
+        revocation: the signature that has ended a join request for good; see `revocations`.
     """
 
     file: DecisionFile
@@ -57,6 +60,7 @@ class SentDecision(Record):
     is_join_request: bool = False
     is_discarded: bool = False
     ending: Annotated[str, AtMost(512)] = ""
+    revocation: Approval | None = None
 
     @property
     def key(self) -> str:
@@ -81,6 +85,8 @@ class SentDecision(Record):
 
     def merged(self, file: DecisionFile) -> Self:
         """With the approvals of another copy. A later draft replaces this one, and an earlier one adds nothing."""
+        if self.revocation is not None:
+            return self
         if file.has_content_of(self.file):
             return replace(self, file=self.file.with_approvals(file.decision.approvals), ending="")
         return replace(self, file=file, ending="") if file.decision.number > self.file.decision.number else self
@@ -88,7 +94,12 @@ class SentDecision(Record):
 
 def sent_key(file: DecisionFile) -> str:
     """The `SentDecision.key` of a draft."""
-    return _renumbered(file, 0).code.replace(" ", "")
+    return unnumbered(file).code.replace(" ", "")
+
+
+def unnumbered(file: DecisionFile) -> DecisionFile:
+    """The content that all drafts of a decision share. No chain accepts it, as numbers start at 1."""
+    return _renumbered(file, 0)
 
 
 def _renumbered(file: DecisionFile, number: int) -> DecisionFile:
@@ -157,6 +168,8 @@ class SentDecisions(RecordFolder[SentDecision]):
         """Store a decision, or merge it with its stored copy. False if its sponsor has no room."""
         with self.locked():
             known = self.get(new.key)
+            if known is not None and known.revocation is not None:
+                return True
             is_new = known is None or bool(known.ending)
             if is_new and not self.has_room(new.file.chain_id, new.sponsor):
                 return False
@@ -181,10 +194,31 @@ class SentDecisions(RecordFolder[SentDecision]):
             if known := self.get(sent_key(file)):
                 self.save(known.key, replace(known, is_discarded=True))
 
+    def is_revoked(self, file: DecisionFile) -> bool:
+        """Whether a file is any draft of a revoked join request."""
+        known = self.get(sent_key(file))
+        return known is not None and known.revocation is not None
+
+    def revoke(self, request: SentDecision, revocation: Approval) -> bool:
+        """End a join request for good, even one that has not arrived yet. False if it was revoked or applied before.
+
+        The limit is per revoking member, so that nobody can displace another's revocations.
+        """
+        with self.locked():
+            known, revoker = self.get(request.key) or request, revocation.account
+            if known.revocation is not None or known.ending == APPLIED:
+                return False
+            self.save(known.key, replace(known, sponsor=revoker, ending=REVOKED, revocation=revocation))
+            revoked = [one for one in self.of_chain(known.file.chain_id) if one.revocation and one.sponsor == revoker]
+            for sent in revoked[MAX_PER_SPONSOR:]:
+                self.delete(sent.key)
+        return True
+
     def update(self, old: SentDecision, new: SentDecision) -> None:
         """Replace a decision unless it has changed meanwhile, and delete the oldest ended ones."""
         with self.locked():
             if self.get(old.key) == old:
                 self.save(new.key, new)
-            for sent in [sent for sent in self.of_chain(new.file.chain_id) if sent.ending][MAX_ENDED:]:
+            ended = [sent for sent in self.of_chain(new.file.chain_id) if sent.ending and sent.revocation is None]
+            for sent in ended[MAX_ENDED:]:
                 self.delete(sent.key)

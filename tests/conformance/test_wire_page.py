@@ -53,6 +53,7 @@ def test_the_page_names_exactly_the_protocols_that_there_are() -> None:
         *messages.OPTIONAL_REQUESTS,
         messages.FOLLOW,
         messages.DECISIONS,
+        messages.REVOCATIONS,
         messages.JOIN,
         messages.HOLDINGS,
         messages.PRESENCE,

@@ -20,7 +20,7 @@ from bflnode.consensus.chain.block import (
     sign_vote,
 )
 from bflnode.consensus.chain.specification import ProbeMode
-from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Decide, Transaction
+from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Approval, Decide, Transaction
 from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_MANIFEST_BYTES, BlobManifest, manifest_of
 from bflnode.consensus.codec.encoding import decode, encode
 from bflnode.consensus.codec.records import Record
@@ -62,6 +62,7 @@ from bflnode.node.p2p.transport.streams import MAX_REQUEST_BYTES, FrameStream, T
 from bflnode.node.p2p.transport.yamux import YamuxStream
 from bflnode.node.runtime.presence import LinkReport, LinkReports
 from bflnode.node.stewardship.decision_relay import DecisionOffer
+from bflnode.node.stewardship.revocations import Revocation
 from bflnode.node.sync.sharing import MAX_HOLDINGS_BYTES, Holdings
 from tests.consensus.harness import Harness, learned
 from tests.fuzz.rule import Target, require_readable
@@ -332,6 +333,9 @@ def wire_targets() -> dict[str, Target]:
         "join-request": of_record(JoinMessage, (JoinMessage(JoinStep.APPLY, bytes(32), bytes(32), bytes(64), 0),), 256),
         "join-terms": of_record(JoinTerms, (JoinTerms(ROLE, bytes(32), True, ((bytes(32), ROLE),)),)),
         "decision-offer": of_record(DecisionOffer, (DecisionOffer(Decide(2, 9, ROLE.actions(b"a" * 32)), 1, True),)),
+        "revocation": of_record(
+            Revocation, (Revocation(Decide(2, 9, ROLE.actions(b"a" * 32)), 1, Approval(bytes(32), bytes(64))),)
+        ),
         "membership-request": of_record(MembershipRequest, (MembershipRequest(bytes(64)),), 128),
         "chunk-request": of_record(ChunkRequest, (ChunkRequest(manifests()[0].id, 3),), 256),
         "holdings": of_record(Holdings, (Holdings(b"\x05", b"\x02"),), MAX_HOLDINGS_BYTES),

@@ -449,7 +449,7 @@ def discard(code: str, home: "Home", as_json: bool) -> None:
     """Remove a pending decision from this member's list.
 
     ID is the start of its code, from `decision list`. Signatures that were sent stay valid, and other members can still
-    approve the decision. A join request that nobody has signed is declined.
+    approve the decision. A join request that nobody has signed is declined; `invite NAME --revoke` ends a signed one.
     """
     from bflnode.node.state.privacy_ledger import Event
     from bflnode.node.stewardship.decisions import described, record_action
@@ -522,8 +522,9 @@ def list_decisions(home: "Home", as_json: bool) -> None:
 
     with reading(home) as reader:
         chain = consortium(reader)
+        peers = reader.net_info()["peers"] if reader.is_running and not rpc_url() else []
     lapsed = [] if rpc_url() else list(lapsed_requests(home, chain, member_names(home, chain)))
-    pending = [] if rpc_url() else pending_json(home, chain)
+    pending = [] if rpc_url() else pending_json(home, chain, {peer["account"] for peer in peers})
     emit(
         {**chain, "pending": pending, "lapsed": lapsed}, as_json, lambda _: _show_list(chain, member_names(home, chain))
     )

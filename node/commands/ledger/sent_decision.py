@@ -2,7 +2,7 @@
 
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -185,8 +185,9 @@ def address_notes(home: "Home", file: "DecisionFile") -> list[str]:
     return [f"Address of {name}: {result.text}." for name, result in results if result]
 
 
-def pending_json(home: "Home", chain: "Decisions") -> list[dict[str, Any]]:
-    """The decisions that are pending at this member."""
+def pending_json(home: "Home", chain: "Decisions", connected: Collection[str] = ()) -> list[dict[str, Any]]:
+    """The decisions that are pending at this member. `connected` are the accounts of the node's peers."""
+    from bflnode.consensus.codec.keys import account_text
     from bflnode.node.config.account_names import with_names
     from bflnode.node.stewardship.decisions import described, member_names, named_summary
     from bflnode.node.stewardship.pending_decisions import awaits_signature, only_admits, stored_decisions
@@ -197,6 +198,8 @@ def pending_json(home: "Home", chain: "Decisions") -> list[dict[str, Any]]:
             "summary": named_summary(home, chain, file),
             "is_admission": only_admits(chain, file),
         }
+        new_sites = [account_text(action.account) for action in file.decision.actions if action.name]
+        entry["is_new_site_connected"] = bool(new_sites) and all(site in connected for site in new_sites)
         entry["addresses"] = address_notes(home, file)
         signed_by = [with_names(account, names) for account in entry["approvers"]]
         pending.append(entry | {"signed_by": signed_by, "awaits_signature": awaits_signature(home, chain, file)})
@@ -212,7 +215,8 @@ def show_pending(pending: list[dict[str, Any]]) -> None:
             show_action(text)
         if one["awaits_signature"]:
             click.echo(with_home(f"  To review and sign it: `bflnode decision approve {one['code'].split()[0]}`"))
-    codes = [one["code"].split()[0] for one in pending if one["awaits_signature"] and one.get("is_admission")]
+    admissions = [one for one in pending if one["awaits_signature"] and one.get("is_admission")]
+    codes = [one["code"].split()[0] for one in admissions if one.get("is_new_site_connected")]
     if len(codes) > 1:
         click.echo()
         click.echo(with_home(f"To admit these sites together: `bflnode decision approve {' '.join(codes)}`"))

@@ -58,7 +58,7 @@ DEFAULT_HOURS = 72
     help="Invite the member NAME again after it has lost its home. Its new key inherits its name, tokens, stake, "
     "vote and spent privacy budget; the old key loses all rights.",
 )
-@click.option("--revoke", is_flag=True, help="End the invitation of NAME, and discard its join request.")
+@click.option("--revoke", is_flag=True, help="End the invitation of NAME, and its join request at all members.")
 @click.option("-o", "--output", "out", type=OwnPath(dir_okay=False), help="Write the invitation to a file.")
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @local_options

@@ -324,8 +324,7 @@ async def test_one_approval_admits_several_sites(founder: Home) -> None:
         for name in ("south", "east", "west"):
             await join(name, await invite(north, name))
         whole = codes(founder)["south"].split()
-        listing = (await by_command(north, "decision", "list")).output
-        printed = listing.split("together: `bflnode ")[1].split()[:5]
+        printed = ["decision", "approve", *(code[:4] for code in codes(founder).values())]
 
         result = await by_command(north, *printed, *whole, "--yes", "--json")
         answer = json.loads(result.stdout)

@@ -36,6 +36,7 @@ from bflnode.node.state.chain import Chain
 from bflnode.node.state.results import best_model, description_files
 from bflnode.node.state.served_task import has_stopped_training
 from bflnode.node.state.task_history import TaskHistory, recent_tasks
+from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.node.workers.aggregation_jobs import stored_memory
 from bflnode.node.workers.job_files import combined_model, remove_results, write_result
@@ -91,6 +92,7 @@ class FinalScorer:
 
     async def run(self) -> None:
         """Follow the chain until cancelled."""
+        DOWNLOAD_TASK.set(BACKGROUND)
         pause_s = PAUSE_S
         while True:
             changed = self._chain.changed

@@ -22,6 +22,7 @@ from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.outputs.personal_models import keep_baseline
+from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import baseline_training, task_profile
 from bflnode.node.tasks.task_file import DEFAULTS
 from bflnode.node.workers.job_files import remove_results
@@ -90,6 +91,7 @@ class Controls:
 
     async def run(self) -> None:
         """Measure rounds until cancelled."""
+        DOWNLOAD_TASK.set(BACKGROUND)
         async for trained in self._receive:
             try:
                 if "control" not in self._tools.journal.entry(trained.slot).metrics:

@@ -28,6 +28,7 @@ from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
 from bflnode.node.privacy.outputs.personal_models import latest_model, personal_memory
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.task_history import recent_tasks
+from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import Personalisation, task_profile
 from bflnode.node.workers.aggregation_jobs import stored_memory
 from bflnode.node.workers.trainer import JobError, Trainer, TrainerError
@@ -79,6 +80,7 @@ class Scorer:
 
     async def run(self) -> None:
         """Follow the chain until cancelled."""
+        DOWNLOAD_TASK.set(BACKGROUND)
         pause_s = PAUSE_S
         while True:
             changed = self._chain.changed

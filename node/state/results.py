@@ -44,7 +44,7 @@ class KeptResult:
         name: the task's name, which another member may have chosen.
         is_own: whether this account published the task, or the genesis has it. Otherwise the node trained for it.
         files: final and best models, schema and manifest; not all of them need to be on this disk.
-        shared: the `files` that make up the result for every member, and that a node fetches if it lacks them.
+        shared: the `files` that make up the result for every member. A follower fetches those that it uses.
     """
 
     number: int
@@ -99,6 +99,15 @@ def result_models(reader: StateReader, task: Task) -> tuple[BlobId, ...]:
     outputs = final_outputs(reader, task)
     last = outputs[-1:] if has_solver_state(task.terms) else outputs
     return tuple(dict.fromkeys((*last, *best_outputs(reader, task))))
+
+
+def other_clusters_models(reader: StateReader, task: Task, account: AccountId) -> frozenset[BlobId]:
+    """The `result_models` that are neither global nor a site's own."""
+    used = set(final_outputs(reader, task)[-1:])
+    used.update(blob for key in lineage(reader, account) for blob in _personal_models(reader, task, key))
+    if task.best is not None:
+        used |= {task.best.model, best_model(reader, task, account)}
+    return frozenset(result_models(reader, task)) - used
 
 
 def has_cluster_models(settled: SettledRound | None) -> bool:

@@ -9,7 +9,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 
 import trio
@@ -33,7 +33,7 @@ from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import CorruptBlobError, MissingError
 
 from .bundles import Bundles
-from .scheduling import AdaptiveWindow, Progress, Slots
+from .scheduling import BACKGROUND, DOWNLOAD_TASK, AdaptiveWindow, Progress, Slots
 from .sharing import MAX_HOLDINGS_BYTES, Holdings, Sharing, Swarm
 from .transfer import PATIENCE_S, SLOWEST_CHUNK_S, Outlets, Transfer
 
@@ -60,6 +60,12 @@ RETRY_DELAY_S = 0.25
 MAX_PARALLEL_BLOBS = 8
 """Blobs fetched at once for one task: more only compete for the link, fewer could all wait for dead peers."""
 
+MAX_SMALL_BYTES = 2**20
+"""A download of at most this size is brief on any link: it is neither paused nor listed."""
+
+MAX_PAUSE_S = 1800.0
+"""A background download of this age no longer pauses, so that overlapping rounds cannot starve it."""
+
 MAX_REQUEST_BYTES = 256
 
 MAX_UNSYNCED = 1024
@@ -74,9 +80,15 @@ class _Wanted:
     """A blob for which `fetch` or `attempt` is waiting."""
 
     callers: int = 0
+    urgent_callers: int = 0
+    since_s: float = field(default_factory=trio.current_time)
     author: PeerId | None = None
     sharing: Sharing | None = None
     progress: Progress | None = None
+
+    @property
+    def is_large(self) -> bool:
+        return self.progress is not None and self.progress.size_bytes > MAX_SMALL_BYTES
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,10 +113,12 @@ class Exchange:
         """Fetch into `blobs`, and serve what is there or in one of `also_served`.
 
         `heard_s` is when the last chunk came, of whichever blob; `bundles` gathers small ones.
+        `are_sites_uploading` says whether a round needs the peers' uplinks for its updates.
         """
         reuse_large_buffers()
         self.bundles = Bundles(network, blobs)
         self.heard_s = float("-inf")
+        self.are_sites_uploading: Callable[[], bool] = lambda: False
         self._network = network
         self._blobs = blobs
         self._served = (blobs, *also_served)
@@ -152,11 +166,14 @@ class Exchange:
     @contextmanager
     def _wanting(self, blob: BlobId) -> Iterator[_Wanted]:
         wanted = self._wanted.setdefault(blob, _Wanted())
+        is_urgent = DOWNLOAD_TASK.get() != BACKGROUND
         wanted.callers += 1
+        wanted.urgent_callers += is_urgent
         try:
             yield wanted
         finally:
             wanted.callers -= 1
+            wanted.urgent_callers -= is_urgent
             if not wanted.callers:
                 del self._wanted[blob]
 
@@ -176,6 +193,21 @@ class Exchange:
     def progress(self, blob: BlobId) -> Progress | None:
         """The progress of a running download; None until a peer has sent the manifest."""
         return self._wanted[blob].progress if blob in self._wanted else None
+
+    def large_downloads(self) -> dict[BlobId, Progress]:
+        """The running downloads of models and other large files, except those that validators share."""
+        unshared = ((blob, one) for blob, one in self._wanted.items() if one.sharing is None)
+        return {blob: one.progress for blob, one in unshared if one.progress and one.is_large}
+
+    def is_paused(self, blob: BlobId) -> bool:
+        """Whether only background services want a blob, while the links are needed for something else."""
+        wanted = self._wanted.get(blob)
+        if wanted is None or wanted.urgent_callers or not wanted.is_large:
+            return False
+        if trio.current_time() > wanted.since_s + MAX_PAUSE_S:
+            return False
+        running = (self._wanted[other] for other in self._running)
+        return any(one.urgent_callers and one.is_large for one in running) or self.are_sites_uploading()
 
     def uploaded_bytes(self, blob: BlobId) -> int:
         """The bytes of a recent blob that this node has served in chunks."""
@@ -356,6 +388,7 @@ class Exchange:
             request_range=lambda peer, index, count: self._request_range(peer, blob, index, count, timeout_s(peer)),
             swarm=swarm,
             progress=wanted.progress,
+            is_paused=partial(self.is_paused, blob),
         )
         transfer = Transfer(download, peers, outlets)
         if swarm is not None:

@@ -9,14 +9,14 @@ from collections.abc import Iterator
 
 import trio
 
-from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB, manifest_id, plan_id
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.economy.scheduling import open_tasks, task_index
 from bflnode.consensus.lightclient.proof_file import analysis_files
 from bflnode.consensus.rounds.duties import last_settled
-from bflnode.consensus.store.tables import SETTLED, TASKS, current_rules, settled_key
+from bflnode.consensus.store.tables import SETTLED, TASKS, current_rules, running_rounds, settled_key
 from bflnode.consensus.store.task_tables import OPEN_TASKS
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
@@ -39,6 +39,7 @@ MAX_PAUSE_S = 10.0
 
 async def keep_manifests(chain: Chain, exchange: Exchange, account: AccountId | None = None) -> None:
     """Fetch missing manifests, and the results that `account` keeps, until cancelled."""
+    exchange.are_sites_uploading = lambda: any(one.phase is Phase.AVAILABLE for one in running_rounds(chain.tree))
     async with trio.open_nursery() as nursery:
         if account is not None:
             nursery.start_soon(ResultFetcher(chain, exchange, account).run)

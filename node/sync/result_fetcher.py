@@ -21,12 +21,13 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.state.chain import Chain
-from bflnode.node.state.results import description_files, kept_result, result_models
+from bflnode.node.state.results import description_files, kept_result, other_clusters_models, result_models
 from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.errors import MissingError, QuotaError
 
 from .exchange import Exchange
+from .scheduling import BACKGROUND, DOWNLOAD_TASK
 
 _log = logging.getLogger(__name__)
 
@@ -57,6 +58,7 @@ class ResultFetcher:
 
     async def run(self) -> None:
         """Follow the chain until cancelled."""
+        DOWNLOAD_TASK.set(BACKGROUND)
         pause_s, checked = PAUSE_S, None
         while True:
             stage = self._stage()
@@ -109,7 +111,9 @@ class ResultFetcher:
         result = kept_result(self._chain.genesis, reader, task, lineage(reader, self._account))
         model_bytes = task.specification.model_bytes
         if result is not None:
-            for blob in sorted(result.shared):
+            keeps_all = result.is_own or self._account in current_validators(reader)
+            unused = () if keeps_all else other_clusters_models(reader, task, self._account)
+            for blob in sorted(result.shared.difference(unused)):
                 is_model = profile_of(task).has_model and blob not in description_files(task)
                 max_bytes = model_bytes if is_model else max(MAX_MANIFEST_BYTES, MAX_SCHEMA_BYTES)
                 yield _Download(blob, max_bytes, spare_bytes=0 if result.is_own else model_bytes)

@@ -19,6 +19,9 @@ from bflnode.node.p2p.messages import MAX_RANGE_CHUNKS
 DOWNLOAD_TASK: ContextVar[Hashable] = ContextVar("download_task", default=None)
 """The id of the task for which the current trio task and its children download; None for the node's other files."""
 
+BACKGROUND = "background"
+"""The `DOWNLOAD_TASK` of results, scores and baselines, which no round needs. Their downloads pause for rounds."""
+
 INITIAL_WINDOW = 4
 """Chunks in flight from a peer whose link has not been measured: 1 MiB."""
 
@@ -43,6 +46,9 @@ STALLED_FACTOR = 4
 RATE_PERIOD_S = 30.0
 """A download's rate is the mean over this time, which spans several chunks on any usable link."""
 
+QUIET_S = 10.0
+"""A download without a chunk for this long is shown as stalled, whatever its mean rate."""
+
 
 class Progress:
     """The bytes that a download has received, and its recent rate."""
@@ -66,6 +72,11 @@ class Progress:
         while self._arrivals and self._arrivals[0][0] < since_s:
             self._arrivals.popleft()
         return sum(size_bytes for _, size_bytes in self._arrivals) / max(now_s - since_s, 1e-3)
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether no chunk has arrived within `QUIET_S`."""
+        return not self._arrivals or trio.current_time() > self._arrivals[-1][0] + QUIET_S
 
     @property
     def remaining_s(self) -> float:

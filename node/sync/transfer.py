@@ -62,6 +62,7 @@ class Outlets:
         request_range: like `request`, for a number of consecutive chunks. The answer may have fewer.
         swarm: the partners of a shared download.
         progress: counts the chunks that arrive.
+        is_paused: says whether further requests have to wait.
     """
 
     request: Callable[[PeerId, int], Awaitable[bytes]]
@@ -73,6 +74,7 @@ class Outlets:
     request_range: Callable[[PeerId, int, int], Awaitable[bytes]] | None = None
     swarm: Swarm | None = None
     progress: Progress | None = None
+    is_paused: Callable[[], bool] = lambda: False
 
 
 @dataclass(slots=True)
@@ -256,7 +258,8 @@ class Transfer:
         while not (self._is_complete or source.is_dropped):
             has_blob = source.chunks > 0 or source.id == self._outlets.holder
             trial_chunks = CHUNKS_IN_FLIGHT if self._swarm is None else 1
-            if self._next_chunk(source) is None or (not has_blob and source.requests >= trial_chunks):
+            awaits_trial = not has_blob and source.requests >= trial_chunks
+            if self._next_chunk(source) is None or awaits_trial or self._outlets.is_paused():
                 await self._wait()
                 continue
             window = self._outlets.window(source.id) if self._outlets.window else source.window

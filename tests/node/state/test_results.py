@@ -28,6 +28,7 @@ from bflnode.node.state.journal import Journal
 from bflnode.node.state.pruning import DOUBT_MS, Pruner
 from bflnode.node.state.results import kept_result
 from bflnode.node.state.served_task import write_choice
+from bflnode.node.sync import result_fetcher
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.ended import QUICK_TERMS, make_work, put_ended
 from tests.consensus.setups import make_keys, make_setup
@@ -211,3 +212,17 @@ def test_an_evaluation_round_does_not_keep_a_foreign_model_for_ever(site):
     site.forget()
     site.pruner.prune()
     assert site.left("foreign") == [set()]
+
+
+@pytest.mark.parametrize(
+    ("is_own", "validates", "received", "skipped"),
+    [(0, 0, "global", {"cluster"}), (0, 0, "cluster", set()), (1, 0, "global", set()), (0, 1, "global", set())],
+)
+def test_a_follower_does_not_fetch_another_clusters_model(site, monkeypatch, is_own, validates, received, skipped):
+    site.end("last", is_own=is_own, has_trained=True)
+    view, task, files = site.work.view, site.tasks["last"], site.files["last"]
+    key = participant_key(task.id, site.account)
+    PARTICIPANTS.put(view, key, replace(PARTICIPANTS.get(view, key), base=files[received]))
+    monkeypatch.setattr(result_fetcher, "current_validators", lambda _: [site.account] * validates)
+    fetcher = result_fetcher.ResultFetcher(site.work, None, site.account)
+    assert {one.blob for one in fetcher._wanted(view, task)} == {files[kind] for kind in RESULT - skipped}

@@ -149,9 +149,10 @@ class ClientWork(Work):
         if self._steps.masking not in steps:
             if duty.only_evaluates:
                 return Commit(duty.slot, await self._commitment(duty.slot, NO_BLOB, report))
-            model = await self._released_before(duty) or await self._steps.send(await source(duty, last), steps)
-            assert model is not None, "only masking holds an update"
-            await self._labels.check(duty)
+            async with self._labels.prefetching(duty):
+                model = await self._released_before(duty) or await self._steps.send(await source(duty, last), steps)
+                assert model is not None, "only masking holds an update"
+                await self._labels.check(duty)
             return Commit(duty.slot, await self._commitment(duty.slot, model, report))
         if await self._steps.is_held(duty):
             self._copy_measurements(duty.slot)

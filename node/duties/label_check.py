@@ -5,6 +5,8 @@ At most one report per round passes the gate. The privacy ledger has its value, 
 
 import logging
 from collections import defaultdict
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 
@@ -21,13 +23,14 @@ from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.label_check import LabelCheck, confusion_text
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.data.joint_model import JointSource
+from bflnode.node.exception_groups import unwrapped_errors
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.outputs.label_warnings import record_check, remedy_text
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.trainer import TrainerError
 from bflnode.node.workers.worker_protocol import JointModel, LabelJob
-from bflnode.storage.errors import MissingError, QuotaError
+from bflnode.storage.errors import MissingError, QuotaError, StorageError
 
 from .context import Tools, Work, look_at_data
 from .models import approved_recipe, fetch_task_model
@@ -37,8 +40,10 @@ _log = logging.getLogger(__name__)
 TIME_SHARE = 0.5
 """The part of the time until the deadline that the check may take, while the finished update waits."""
 
-MAX_DOWNLOAD_S = 60.0
-"""Once the others have committed, the round soon goes on without this site."""
+MAX_DOWNLOAD_S = 5.0
+"""How long the finished update, and so the round, waits for files that have not arrived during training."""
+
+POLL_S = 0.2
 
 
 class LabelChecking(Work):
@@ -47,6 +52,30 @@ class LabelChecking(Work):
     def __init__(self, tools: Tools) -> None:
         super().__init__(tools)
         self._locks: dict[bytes, trio.Lock] = defaultdict(trio.Lock)  # a training may outlive its attempt
+
+    @asynccontextmanager
+    async def prefetching(self, duty: Train) -> AsyncIterator[None]:
+        """Download the check's files during training, when the link is idle."""
+        source = self._source(duty)
+        if source is None or all(blob == duty.base or self._tools.blobs.has(blob) for blob in source.files()):
+            yield
+            return
+        with unwrapped_errors():
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._prefetch, duty, source)
+                yield
+                nursery.cancel_scope.cancel()
+
+    async def _prefetch(self, duty: Train, source: JointSource) -> None:
+        while not self._tools.blobs.has(duty.base):  # noqa: ASYNC110 - training fetches it, and needs the whole link
+            await trio.sleep(POLL_S)
+        with suppress(StorageError, Rejection):  # the check tries again, and reports the error
+            await self._download(duty, source)
+
+    async def _download(self, duty: Train, source: JointSource) -> None:
+        """Only the global model is usually missing, and only if there are several clusters."""
+        for blob in source.files():
+            await self._tools.exchange.attempt(blob, max_bytes=duty.specification.model_bytes)
 
     async def check(self, duty: Train) -> None:
         """Check the labels if the task and the round allow it. The update is sent even if that fails."""
@@ -94,6 +123,10 @@ class LabelChecking(Work):
 
     async def _check(self, duty: Train, source: JointSource) -> None:
         specification, joint = duty.specification, await self._fetch(duty, source)
+        if joint is None:
+            reason = "the global model did not arrive during training, and the round would have to wait for it"
+            _log.warning("learning round %d: the label check is skipped: %s", duty.slot.number, reason)
+            return
         model = await fetch_task_model(self._tools, specification, duty.terms)
         context, task = self._task(duty.slot.task, specification, duty.terms)
         plan = await look_at_data(specification, partial(self._gate.plan_model, context, task, duty.slot.number))
@@ -109,11 +142,11 @@ class LabelChecking(Work):
             context, task = self._task(duty.slot.task, specification, duty.terms)
             await look_at_data(specification, partial(self._gate.release, context, task, entry))
 
-    async def _fetch(self, duty: Train, source: JointSource) -> JointModel:
-        """Only the global model is usually missing, and only if there are several clusters."""
-        with trio.move_on_after(MAX_DOWNLOAD_S):
-            for blob in source.files():
-                await self._tools.exchange.attempt(blob, max_bytes=duty.specification.model_bytes)
+    async def _fetch(self, duty: Train, source: JointSource) -> JointModel | None:
+        with trio.move_on_after(MAX_DOWNLOAD_S) as limit:
+            await self._download(duty, source)
+        if limit.cancelled_caught:
+            return None
         return await trio.to_thread.run_sync(source.model, lambda blob: str(self._tools.blobs.path(blob)))
 
     async def _job(self, duty: Train, model: TaskModel, joint: JointModel, plan: Plan) -> LabelJob:

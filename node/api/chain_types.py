@@ -13,7 +13,7 @@ from typing import Literal, NotRequired, TypeAlias, TypedDict
 
 from .learning_types import JournalEntry, Json
 from .query_types import Query
-from .wait_types import Wait
+from .wait_types import FileDownload, Wait
 
 # The node
 
@@ -175,6 +175,8 @@ class RunningRoundLine(RoundProgress):
     """One of the learning rounds that run concurrently."""
 
     task_name: str
+    is_cancelled: NotRequired[bool]
+    """Whether the task was cancelled, which makes this round its last."""
 
 
 class ChainStatus(RoundProgress):
@@ -236,6 +238,7 @@ class Status(ChainStatus, PrivacyStatus):
     mempool: int
     network: Traffic | None
     waits: NotRequired[list[Wait]]
+    downloads: NotRequired[list[FileDownload]]
 
 
 class FailingDuty(TypedDict):

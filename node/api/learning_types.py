@@ -9,6 +9,7 @@ from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 from .attendance_types import Attendance, SiteCounts
 from .selection_types import Selection
 from .site_model_types import AppliedModel, SiteModels
+from .wait_types import FileDownload
 
 Json: TypeAlias = dict[str, Any]
 """A record of the chain: its fields by name, those that have their default left out."""
@@ -168,6 +169,8 @@ class TaskLine(Consequences):
     pay: str | None
     obstacle: str
     """The reason why the queried node cannot accept or join the task; otherwise empty."""
+    is_cancelled: bool
+    """A cancelled task still finishes its running round. Nodes before 0.6.0 omit the key in lists."""
     best_label: NotRequired[str]
     """The best pooled metric and its round, for people; only if a task with `select` has one."""
 
@@ -231,7 +234,6 @@ class TaskDetails(TaskLine):
     """The collusion threshold of secure aggregation; None if every member can read each update."""
     cohort: list[str]
     """The accounts to which a task with secure aggregation and without noise is pinned; otherwise empty."""
-    is_cancelled: bool
     is_converged: NotRequired[bool]
     """Whether the task has ended because two successive rounds changed no model."""
     remarks: NotRequired[list[str]]
@@ -741,6 +743,8 @@ class Model(Consequences):
     origin: str
     cautions: NotRequired[list[str]]
     """Sentences to read before using the model, such as that its task was cancelled."""
+    download: NotRequired[FileDownload]
+    """Added by commands that have waited for the file, if it is still arriving."""
     personalisation: str
     """How a site adapts the model to its data: `none`, `label-prior`, `fine-tuning`, `newton-steps` or `blend`."""
     has_prior: bool

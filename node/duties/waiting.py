@@ -14,7 +14,9 @@ from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.availability import has_quorum_voted
 from bflnode.consensus.store.tables import current_validators, round_of
 from bflnode.consensus.store.tree import StateReader
+from bflnode.node.api.wait_types import DownloadProgress, FileDownload
 from bflnode.node.sync.exchange import Exchange
+from bflnode.node.sync.scheduling import Progress
 from bflnode.node.sync.sharing import MAX_PARTNERS, Sharing
 
 from .context import Tools
@@ -157,9 +159,25 @@ def _update_transfer(account: AccountId, blob: BlobId, size_bytes: int, exchange
     progress = exchange.progress(blob)
     if progress is None:
         return UpdateTransfer(account, size_bytes)
-    remaining_s = progress.remaining_s
-    rounded_s = math.ceil(remaining_s) if math.isfinite(remaining_s) else None
-    return UpdateTransfer(account, size_bytes, progress.received_bytes, round(progress.bytes_per_s), rounded_s)
+    return UpdateTransfer(account, **_progress_json(progress))
+
+
+def file_downloads(exchange: Exchange) -> list[FileDownload]:
+    """The downloads of models and other large files, for `status`. Call it on the event loop."""
+    return [
+        {"id": blob.hex(), "is_paused": exchange.is_paused(blob), **_progress_json(progress)}
+        for blob, progress in exchange.large_downloads().items()
+    ]
+
+
+def _progress_json(progress: Progress) -> DownloadProgress:
+    is_stalled = progress.is_stalled
+    return {
+        "size_bytes": progress.size_bytes,
+        "received_bytes": progress.received_bytes,
+        "bytes_per_s": 0 if is_stalled else round(progress.bytes_per_s),
+        "remaining_s": None if is_stalled else math.ceil(progress.remaining_s),
+    }
 
 
 def _awaited(current: LearningRound) -> tuple[AccountId, ...]:

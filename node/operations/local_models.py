@@ -16,6 +16,7 @@ from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.site_model_text import choice_text, status_text
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, PERSONALISED
+from bflnode.node.api.wait_types import download_text
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import summary
@@ -47,6 +48,10 @@ def current_model(reader: Reader, **choice: Any) -> Model:
     while (found := reader.model(**choice))["path"] is None and reader.is_running and time.monotonic() < deadline:
         ask_peers(reader, found)
         time.sleep(POLL_S)
+    if found["path"] is None and reader.is_running:
+        for download in reader.status().get("downloads", ()):
+            if download["id"] == found["id"]:
+                found["download"] = download
     return found
 
 
@@ -67,6 +72,11 @@ def ask_peers(reader: Reader, found: Model) -> None:
 
 def stored_path(found: Model) -> str:
     """The file of a model; it must be on this disk."""
+    if found["path"] is None and "download" in found:
+        raise OperationError(
+            f"the {found['origin']} is still being downloaded ({download_text(found['download'])}): "
+            "try again when `bflnode status` no longer lists it"
+        )
     if found["path"] is None:
         raise OperationError(
             f"the {found['origin']} ({found['id']}) is not on this disk: it was never fetched or has been pruned; "

@@ -194,6 +194,8 @@ def task_state(task: TaskLine) -> str:
     status = task["status"]
     if status == "registration" and task["clients"]:
         return "queued"
+    if status == "running" and task.get("is_cancelled"):
+        return "cancelling"
     return STATES.get(status, status)
 
 

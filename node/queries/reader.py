@@ -426,6 +426,7 @@ class HomeReader(Reader):
             "syncing": False,
             "activity": [],
             "waits": [],
+            "downloads": [],
             "trainer": None,
             "mempool": 0,
             "network": None,

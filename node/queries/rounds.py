@@ -88,7 +88,10 @@ def running_json(state: StateReader) -> RoundProgress:
 def all_running_json(state: StateReader) -> list[RunningRoundLine]:
     """Every running learning round, in short."""
     running = ((current, _task_of(state, current)) for current in running_rounds(state))
-    return [{**_progress(current, task), "task_name": task.specification.name} for current, task in running]
+    return [
+        {**_progress(current, task), "task_name": task.specification.name, "is_cancelled": task.is_cancelled}
+        for current, task in running
+    ]
 
 
 def wait_json(state: StateReader, wait: "RoundWait") -> Wait:

@@ -99,6 +99,7 @@ def task_line(task: Task, blobs: BlobStore | None = None) -> learning_types.Task
         "requester": account_text(task.requester),
         "pay": None if task.terms is None else task.terms.pay.name.lower(),
         "obstacle": "",
+        "is_cancelled": task.is_cancelled,
     }
     if best := best_text(task):
         line["best_label"] = best
@@ -125,7 +126,6 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
         "closes_ms": task.header_ms + last.registration_deadline_ms - task.clock_ms if is_waiting else None,
         "colluders": profile_of(task).colluders,
         "cohort": [account_text(account) for account in task.cohort],
-        "is_cancelled": task.is_cancelled,
         "is_converged": task.is_converged,
         "remarks": task_remarks(state, task),
         "screen": screen_of(task.specification, task.terms).name.lower(),

@@ -26,7 +26,7 @@ from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import Names
 from bflnode.node.config.settings import shard_path
 from bflnode.node.data.datasets import DataSets
-from bflnode.node.duties.waiting import round_waits
+from bflnode.node.duties.waiting import file_downloads, round_waits
 from bflnode.node.formatting import SHORT_ID
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.owner.overview import privacy_status
@@ -249,6 +249,7 @@ class RpcMethods:
             "peers": len(node.peers.all()),
             "syncing": node.synchroniser.is_syncing,
             "waits": self._waits(),
+            "downloads": file_downloads(node.exchange),
             "activity": list(node.participant.activity),
             "trainer": cast(chain_types.Trainer, asdict(node.trainer.status())),
             "mempool": len(node.mempool),

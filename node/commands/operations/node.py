@@ -16,7 +16,7 @@ from bflnode.node.api.named_metrics import (
     has_custom_metrics,
     metric_names,
 )
-from bflnode.node.api.wait_types import wait_texts
+from bflnode.node.api.wait_types import download_text, wait_texts
 from bflnode.node.commands.console.addresses import change_address, request_dial_back, warn_of_lost_address
 from bflnode.node.commands.console.comparison import comparison_facts
 from bflnode.node.commands.console.measures import metric_facts
@@ -446,6 +446,7 @@ def _render_status(answer: "chain_types.Status", home: "Home", label: Labels, ti
         ("state root", answer["state_root"]),
         *(("learning round", label.in_text(text)) for text in _round_texts(answer)),
         *(("waiting", text) for wait in answer.get("waits", ()) for text in wait_texts(wait, label)),
+        *(("downloading", download_text(one)) for one in answer.get("downloads", ())),
         *(("note", text) for text in answer.get("task_notes", ())),
         ("verification", answer["verification"]),
     ]
@@ -500,7 +501,10 @@ def _idle_text(answer: "chain_types.Status") -> str:
 def _round_texts(answer: "chain_types.Status") -> list[str]:
     if answer["round"] is None:
         return [f"none running, {answer['settled_rounds']} settled"]
-    running = [f"{_round_text(one)}; task {one['task_name']}" for one in answer.get("running_rounds", ())]
+    running = [
+        f"{_round_text(one)}; task {one['task_name']}{', cancelled after this round' * one.get('is_cancelled', False)}"
+        for one in answer.get("running_rounds", ())
+    ]
     return running or [_round_text(answer)]  # nodes before version 0.3 send no list
 
 

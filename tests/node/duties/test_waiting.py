@@ -2,7 +2,9 @@
 
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
+import httpx
 import numpy as np
 import pytest
 import trio
@@ -10,12 +12,18 @@ import trio
 from bflnode.consensus.chain.genesis import format_genesis
 from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.codec.blob import CHUNK_BYTES
-from bflnode.node.duties.waiting import last_vote_ms, round_waits
+from bflnode.node.duties.waiting import file_downloads, last_vote_ms, round_waits
+from bflnode.node.formatting import size_text
+from bflnode.node.operations import local_models
+from bflnode.node.operations.errors import OperationError
 from bflnode.node.p2p.messages import RangeRequest
+from bflnode.node.rpc import server as rpc
 from tests.consensus.harness import at_phase
 from tests.consensus.rounds.test_availability import framed
 from tests.node.networks import eventually
-from tests.node.nodes import going, learning_round, opened, settled_rounds, small_network, until_done
+from tests.node.nodes import by_command, going, learning_round, opened, settled_rounds, small_network, until_done
+from tests.node.sync.simulated_links import SimulatedLinks
+from tests.waiting import DEADLINE_S
 
 
 def wide_dataset(folder: Path) -> Path:
@@ -71,3 +79,41 @@ async def test_an_update_that_is_completed_in_the_extension_is_included_and_its_
     assert 0 < update.received_bytes < update.size_bytes == specification.model_bytes
     assert own.uploaded_bytes >= update.received_bytes
     assert (settled.slot.attempt, [client.exclusion for client in settled.clients]) == (0, [Exclusion.NONE] * 3)
+
+
+async def test_a_model_that_is_arriving_is_not_called_pruned_and_a_stalled_one_has_no_rate(monkeypatch, autojump_clock):
+    async def inline(function, *arguments):
+        return function(*arguments)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", inline)
+    monkeypatch.setattr(local_models, "FETCH_WAIT_S", 0)
+    links = SimulatedLinks(3, 0.15)
+    west, blob = links.host("west"), links.blob("north", 2**24)
+    reader = SimpleNamespace(
+        is_running=True,
+        model=lambda: {"id": blob.hex(), "path": None, "origin": "model"},
+        status=lambda: {"downloads": file_downloads(west.exchange)},
+    )
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(west.fetch, blob, "north")
+        for progress in (r"2.\d+ Mbit/s, .* left", "nothing is arriving"):
+            await trio.sleep(15)
+            with pytest.raises(OperationError, match=f"still being downloaded .* of 16.0 MiB, {progress}"):
+                local_models.stored_path(local_models.current_model(reader))
+            links.rate = 1
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.slow
+async def test_status_and_the_dashboard_list_a_download(tmp_path, monkeypatch):
+    async with opened(small_network(tmp_path).homes[:2]) as [here, there], trio.open_nursery() as nursery:
+        blob = there.blobs.put(bytes(2**21))
+        monkeypatch.setattr(there.exchange, "answer_chunk", lambda *_: trio.Event().wait())
+        nursery.start_soon(lambda: here.exchange.fetch(blob, max_bytes=2**21))
+        await eventually(lambda: here.exchange.progress(blob) is not None)
+        text = f"{blob.hex()[:12]}: {size_text(0)} of 2.0 MiB, nothing is arriving"
+        assert text in (await by_command(here, "status")).output
+        address = await nursery.start(rpc.serve, here)
+        async with httpx.AsyncClient(trust_env=False, follow_redirects=True, timeout=DEADLINE_S) as browser:
+            assert text in (await browser.get(address)).text
+        nursery.cancel_scope.cancel()

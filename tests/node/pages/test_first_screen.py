@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from bflnode.node.pages.shown import Gain, gain
 from bflnode.node.state.journal import Journal
-from tests.consensus.economy.contract_harness import ordered
+from tests.consensus.economy.contract_harness import cancel, ordered
 from tests.node.stored_homes import home_of
 
 from .test_site import entry, visitor
@@ -49,3 +49,12 @@ def test_metrics_by_round_are_stacked_with_labels_for_phones(tmp_path):
 
     assert 'class="stacked compact"' in table
     assert table.count("<td") == table.count("<td data-label") == 21
+
+
+def test_a_pending_cancellation_is_shown(tmp_path):
+    harness = ordered()
+    cancel(harness)
+    with visitor(home_of(tmp_path, harness)) as browser:
+        page = browser.get("/").text
+    assert "The task is cancelled, so this round is its last." in page
+    assert '"status">cancelling<' in page

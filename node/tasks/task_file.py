@@ -159,8 +159,8 @@ DEFAULT_MIN_STEPS = 20
 
 DEFAULT_LINK_MBIT = 100
 
-LinkRate = Annotated[int, Field(ge=5, le=100_000)]
-"""Below 5 Mbit/s, a chunk times out when twenty peers share the link."""
+LinkRate = Annotated[int, Field(ge=1, le=100_000)]
+"""At 1 Mbit/s, chunks time out when more than about ten peers share the link."""
 
 
 class Times(Section):

@@ -60,7 +60,7 @@ def surface_changes(released: Description, present: Description) -> dict[str, st
     """What of the released surface is gone or has another type or default, by its path.
 
     Anything may be new but what an old call doesn't give: a required option, argument, setting or parameter. What was
-    required may be optional, and an upper limit may rise.
+    required may be optional, an upper limit may rise, and a lower one may fall.
     """
 
     def may_add(path: str, value: Any) -> bool:
@@ -79,9 +79,11 @@ def surface_changes(released: Description, present: Description) -> dict[str, st
 
 
 def _accepts_more(path: str, change: str) -> bool:
-    """Whether every input that was valid still is: a value is no longer required, or its upper limit has risen."""
+    """Whether every input that was valid still is: a value is no longer required, or its range has widened."""
     if path.endswith(("/max", "/maxItems")) and (limits := re.fullmatch(r"(\d+) is now (\d+)", change)):
         return int(limits[2]) > int(limits[1])
+    if path.endswith("/minimum") and (limits := re.fullmatch(r"(\d+) is now (\d+)", change)):
+        return int(limits[2]) < int(limits[1])
     if re.fullmatch(r"'(\w+)(?: bytes)?((?: = .*)?)' is now '\1 bytes-like\2'", change):
         return True  # a parameter takes views as well; older descriptions leave that union unnamed
     return path.endswith("/required") and change == "True is gone"

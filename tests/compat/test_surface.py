@@ -76,6 +76,10 @@ PLANTED: dict[str, tuple[Callable[[Description], object], str]] = {
         lambda surface: surface["settings"]["Configuration"]["storage.keep_rounds"].update(default=10),
         "/settings/Configuration/storage.keep_rounds/default",
     ),
+    "a higher minimum": (
+        lambda surface: surface["settings"]["Order"]["rounds"].update(minimum=2),
+        "/settings/Order/rounds/minimum",
+    ),
     "a removed key of the task file": (
         lambda surface: surface["settings"]["Order"].pop("times.approval"),
         "/settings/Order/times.approval",

@@ -69,6 +69,7 @@ def test_a_genesis_of_an_earlier_edition_keeps_the_released_deadlines(tmp_path):
         (2, 20, {}, 400, 10),  # each client uploads 20 times
         (20, 4, {"client_mbit": 20}, 2000, 200),
         (20, 4, {"client_mbit": 20, "validator_mbit": 1000}, 400, 50),
+        (4, 3, {"client_mbit": 2, "validator_mbit": 100}, 3000, 500),
         (200, 4, {"validator_mbit": 1000}, 400, 49),
     ],
 )

@@ -221,6 +221,7 @@ def test_a_refresh_keeps_the_scroll_position_of_a_table(visit: Callable[..., Any
     page = visit(width=360, height=640)
     page.goto("/me")
     page.evaluate("document.querySelector('details').open = true")
+    page.evaluate("document.styleSheets[0].insertRule('table { min-width: 800px }')")  # else it fits the screen
     table = "document.querySelector('details .wide')"
     page.evaluate(f"window.before = {table}; before.scrollLeft = 50; follow()")
 

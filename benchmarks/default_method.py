@@ -1,6 +1,5 @@
-"""Compare a default task with other methods in twelve settings, and measure its screen with faulty and honest sites.
+"""Compare a default task with its variants, and measure its screen with faulty and honest sites.
 
-    python -m benchmarks.default_method settings OUTPUT --cifar10 FOLDER
     python -m benchmarks.default_method editions OUTPUT --cifar10 FOLDER
     python -m benchmarks.default_method small OUTPUT --cifar10 FOLDER
     python -m benchmarks.default_method faults OUTPUT --fashion-mnist FOLDER
@@ -10,12 +9,10 @@ Each run is an experiment of ten rounds with `mlp` and the default training sett
 (digits: unchanged). Tasks run on a ledger. Finished runs in OUTPUT are reused. Cells are percentage points: the mean
 and standard deviation of differences that are paired by seed. Faulty sites never count in an accuracy.
 
-settings  Ten sites have label skew (alpha 0.1), IID data, four rotations or four permutations of the labels (both at
-          alpha 0.5). Five epochs are about 10 steps on digits, and 20 or 80 on CIFAR-10. The baselines are FedAvg
-          with local fine-tuning, local-only training, PAA and a default task of edition 5.
-editions  The same settings, against a default task of edition 6.
-small     Five sites have 50 or 200 images on average (alpha 1), also of Debian's Fashion-MNIST. Local-only takes about
-          350 steps.
+editions  Against a default task of edition 6. Ten sites have label skew (alpha 0.1), IID data, four rotations or four
+          permutations of the labels (both at alpha 0.5).
+small     Against `min_steps = 0`. Five sites have 50 or 200 images on average (alpha 1), also of Debian's
+          Fashion-MNIST.
 faults    Two of ten sites, or one of four, are faulty (alpha 0.5, 250 images per site on average). Ten sites are
           compared with a run in which all are honest, and four with a run without the faulty site.
 honest    No site is faulty. With unequal sizes, the sites have 50 to 1,000 images.
@@ -62,12 +59,6 @@ STRICT = {"task": {"screen": "strict"}}
 UNSCREENED = {"task": {"screen": "off"}}
 SHAPLEY = {"task": {"pay": "shapley"}}
 NO_LEDGER = {"chain": {"use": "never"}}
-BASELINES = {
-    "FedAvg": {"methods": [{"name": "fedavg"}], **NO_LEDGER},
-    "local-only": {"methods": [{"name": "local", "local_training": "plain"}]},
-    "PAA": {"methods": [{"name": "paa"}], **NO_LEDGER},
-    "edition 5": {**DEFAULT, "edition": 5},
-}
 
 SCALED = {"name": "scale", "strength": 100.0}
 FLIPPED = {"name": "sign-flip"}
@@ -316,17 +307,6 @@ def twelve_settings(cifar10: Shard) -> Iterator[Setting]:
         yield Setting(name=f"{dataset}: {partition}", data=data, samples=samples, **options)
 
 
-def settings_table(runner: Runner, cifar10: Shard) -> str:
-    rows = []
-    for setting in twelve_settings(cifar10):
-        found = {name: runner.results(setting, name, one) for name, one in {**BASELINES, "default": DEFAULT}.items()}
-        means = {name: fmean(one.accuracy("post", setting.sites) for one in runs) for name, runs in found.items()}
-        best = max(BASELINES, key=means.__getitem__)
-        lead = difference(found["default"], found[best], "post", setting.sites)
-        rows.append((setting.name, *(f"{mean:.1f}" for mean in means.values()), lead))
-    return table(("POST, %", *BASELINES, "default", "lead over the best"), rows)
-
-
 def editions_table(runner: Runner, cifar10: Shard) -> str:
     rows = []
     for setting in twelve_settings(cifar10):
@@ -345,13 +325,12 @@ def small_sites_table(runner: Runner, cifar10: Shard) -> str:
         "CIFAR-10": cifar10,
     }
     rows = []
-    for (name, data), (size, epochs) in product(datasets.items(), ((50, 35), (200, 10))):
+    for (name, data), size in product(datasets.items(), (50, 200)):
         setting = Setting(name=f"{name}, {size}", data=data, samples=5 * size, sites=5, alpha=1.0)
         found = runner.results(setting, "default", DEFAULT)
         short = runner.results(setting, "five epochs", {"task": {"min_steps": 0}})
-        alone = runner.results(setting, "local-only", {**BASELINES["local-only"], "training": {"epochs": epochs}})
-        rows.append((setting.name, *(difference(found, other, "post", setting.sites) for other in (short, alone))))
-    return table(("data, images per site", "over `min_steps = 0`", "over local-only"), rows)
+        rows.append((setting.name, difference(found, short, "post", setting.sites)))
+    return table(("data, images per site", "POST over `min_steps = 0`"), rows)
 
 
 def faults_table(runner: Runner, fashion: Shard) -> str:
@@ -387,7 +366,6 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     commands = parser.add_subparsers(required=True)
     for name, flag, kind, make_table in (
-        ("settings", "--cifar10", "imagefolder", settings_table),
         ("editions", "--cifar10", "imagefolder", editions_table),
         ("small", "--cifar10", "imagefolder", small_sites_table),
         ("faults", "--fashion-mnist", "fashion-mnist", faults_table),

@@ -14,7 +14,6 @@ from .result_tables import (
     PAPER_ROWS,
     TABLES,
     TOKEN,
-    alpha_title,
     published,
     read_payouts,
     read_runs,
@@ -24,35 +23,9 @@ from .result_tables import (
 def draw_all() -> None:
     """Write the page's plots to benchmarks/stored."""
     pyplot.switch_backend("Agg")
-    draw_accuracies(TABLES / "fashion-received.png", "received", "fashion")
     draw_beside_paper(TABLES / "bfln-full-data.png")
     draw_rewards(TABLES / "bfln-rewards.png", "bfln-rewards")
     draw_losses(TABLES / "wang-loss.png", ("wang-loss-cnn", "wang-loss-resnet"))
-
-
-def draw_accuracies(path: Path, metric: str, name: str) -> None:
-    """Accuracy by round, with one panel per alpha and one line per method."""
-    runs = read_runs(name)
-    alphas = sorted({alpha for _, alpha in runs})
-    figure, panels = pyplot.subplots(1, len(alphas), figsize=(5 * len(alphas), 4.5), squeeze=False, sharey=False)
-    colours = pyplot.get_cmap("tab20")
-    for alpha, axes in zip(alphas, panels[0], strict=True):
-        for place, (method, title) in enumerate(METHODS.items()):
-            by_round: dict[int, list[float]] = defaultdict(list)
-            for rows in runs.get((method, alpha), {}).values():
-                for row in rows:
-                    if row[metric]:
-                        by_round[int(row["round"])].append(float(row[metric]))
-            if not by_round:
-                continue
-            rounds = sorted(by_round)
-            means = [fmean(by_round[number]) for number in rounds]
-            width = 2.5 if method == "prior-rows" else 1.0
-            axes.plot(rounds, means, label=title.strip("*`"), color=colours(place % 20), linewidth=width)
-        axes.xaxis.get_major_locator().set_params(integer=True)
-        axes.set(xlabel="learning round", ylabel=metric.upper(), title=alpha_title(alpha))
-    panels[0][-1].legend(fontsize="x-small", loc="lower right")
-    save(figure, path)
 
 
 def draw_beside_paper(path: Path) -> None:
@@ -65,7 +38,7 @@ def draw_beside_paper(path: Path) -> None:
     for (setting, runs), column in zip(settings.items(), panels.T, strict=True):
         for place, (name, method, seeds) in enumerate(runs):
             (rows,) = seeds.values()
-            title, colour = METHODS[method].strip("*`"), f"C{place}"
+            title, colour = METHODS[method], f"C{place}"
             for metric, axes in zip(("post", "global"), column, strict=True):
                 points = {int(row["round"]): float(row[metric]) for row in rows if row[metric]}
                 axes.plot([*points], [*points.values()], marker=".", color=colour, label=title)

@@ -12,7 +12,7 @@ import csv
 import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from math import sqrt
 from pathlib import Path
 from statistics import correlation, fmean, stdev
@@ -21,7 +21,7 @@ from sklearn.metrics import adjusted_rand_score
 
 TABLES = Path(__file__).resolve().parent / "stored"
 
-BLOCK = re.compile(r"(<!-- (accuracies|baselines|paper) ([^\n]*) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
+BLOCK = re.compile(r"(<!-- (baselines|paper) ([^\n]*) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
 
 COMPARISONS: Mapping[str, Sequence[str]] = {
     "fashion": (
@@ -66,32 +66,12 @@ COMPARISONS: Mapping[str, Sequence[str]] = {
 """Experiments whose methods belong together. The first method is the one that the others are compared with."""
 
 METHODS: Mapping[str, str] = {
-    "prior-rows-uniform": "**`prior-rows`**, uniform prior",
-    "prior-rows": "**`prior-rows`**",
+    "prior-rows": "default",
     "local": "local-only",
     "fedavg": "FedAvg",
-    "fedprox": "FedProx",
-    "fedhkd": "FedHKD",
-    "fedproto": "FedProto",
-    "paa-2": "PAA (BFLN), 2 clusters",
-    "paa-4": "PAA (BFLN), 4 clusters",
     "paa-5": "PAA (BFLN), 5 clusters",
-    "paa-7": "PAA (BFLN), 7 clusters",
-    "ifca": "IFCA",
-    "ditto": "Ditto",
-    "apfl": "APFL",
-    "fedper": "FedPer",
-    "fedrep": "FedRep",
-    "fedrod-uniform": "FedRoD, uniform prior",
-    "fedrod": "FedRoD",
 }
-"""Methods and what the page calls them."""
-
-COMPARED = ("prior-rows-uniform", "prior-rows", "local", "fedavg", "paa-4", "paa-5")
-"""The methods that have a column in the page's tables, in this order."""
-
-PAPERS = tuple(method for method in METHODS if method != "local" and not method.startswith("prior-rows"))
-"""The papers' methods, of which the page's tables name the best."""
+"""The titles of the methods that ran with all images."""
 
 FULL_DATA: Mapping[str, tuple[str, str]] = {
     "full-cifar10-resnet": ("CIFAR-10, ResNet-18", "CIFAR10-0.1"),
@@ -151,17 +131,6 @@ class Column:
 
     values: Mapping[str, Mapping[int, float]]
 
-    @property
-    def shared_seeds(self) -> Sequence[int]:
-        """The seeds with which every method was run."""
-        return sorted(set.intersection(*(set(seeds) for seeds in self.values.values() if seeds)))
-
-    def on_shared_seeds(self, methods: Collection[str]) -> "Column":
-        """Restrict to some methods and their shared seeds: means over different seeds can reverse a ranking."""
-        values = {method: seeds for method, seeds in self.values.items() if method in methods and seeds}
-        shared = replace(self, values=values).shared_seeds
-        return replace(self, values={method: {seed: values[method][seed] for seed in shared} for method in values})
-
     def accuracy(self, method: str) -> str:
         """Mean and spread, with a mark unless the first method is better by more than the spread."""
         pairs = self.pairs(method)
@@ -169,13 +138,6 @@ class Column:
         if method == self.first or len(pairs) < 2 or fmean(pairs) > stdev(pairs):
             return cell
         return f"{cell} ≈" if fmean(pairs) >= -stdev(pairs) else f"{cell} ↑"
-
-    def best(self, methods: Collection[str]) -> str:
-        """The most accurate of some methods, with its name."""
-        best = max(
-            (method for method in methods if self.values.get(method)), key=lambda m: fmean(self.values[m].values())
-        )
-        return f"{METHODS[best]} {self.accuracy(best)}"
 
     def difference(self, method: str) -> str:
         """The first method minus this one."""
@@ -214,30 +176,6 @@ def accuracies(metrics: str, *names: str) -> str:
         ("method", *(column.title for column in shown)),
         [(method, *(column.accuracy(method) for column in shown)) for method in found],
     )
-
-
-def summary(metrics: str, *names: str) -> str:
-    """The methods that the page compares, and the best published baseline; one row per metric and alpha."""
-    shown = [column.on_shared_seeds({*COMPARED, *PAPERS}) for column in columns(metrics.split(","), names)]
-    methods = [method for method in COMPARED if any(method in column.values for column in shown)]
-    return table(
-        ("", *(METHODS[method] for method in methods), "best published baseline", "seeds"),
-        [
-            (
-                row.title,
-                *(row.accuracy(method) for method in methods),
-                row.best(PAPERS),
-                seed_list(row.shared_seeds),
-            )
-            for row in shown
-        ],
-    )
-
-
-def seed_list(seeds: Sequence[int]) -> str:
-    """Sorted seeds, as a range if three or more are consecutive."""
-    is_range = len(seeds) > 2 and seeds[-1] - seeds[0] == len(seeds) - 1
-    return f"{seeds[0]}-{seeds[-1]}" if is_range else " ".join(map(str, seeds))
 
 
 def differences(metrics: str, *names: str, methods: Mapping[str, str] | None = None) -> str:
@@ -331,7 +269,7 @@ def beside_paper(*names: str) -> str:
             own = [(float(row["post"]), int(row["test_samples"])) for row in clients if row["method"] == method]
             error = sqrt(sum(post * (1 - post) / size for post, size in own)) / len(own)
             post, received, general = (spread([float(last[one])] if last[one] else []) for one in METRICS)
-            place = (FULL_DATA[name][0], METHODS[method].strip("*"), last["round"])
+            place = (FULL_DATA[name][0], METHODS[method], last["round"])
             rows.append((*place, f"{post} ({spread([error])})", spread(published(name, method)), received, general))
     return table(("data, model", "method", "rounds", "POST (error)", "paper", "RECEIVED", "GLOBAL"), rows)
 
@@ -397,7 +335,6 @@ def baseline_rates(*parts: str, folder: Path = TABLES) -> str:
 KINDS: Mapping[str, Callable[..., str]] = {
     "baselines": baselines,
     "paper": beside_paper,
-    "accuracies": summary,
 }
 
 

@@ -99,39 +99,6 @@ def test_methods_are_compared_with_the_first_one_on_the_same_alpha_and_seed(
     ]
 
 
-def test_the_page_names_the_best_of_the_papers_methods(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    rows = [
-        "prior-rows,0.1,1,1,0,0.5,,1",
-        "fedavg,0.1,1,1,0,0.25,,1",
-        "ditto,0.1,1,1,0,0.4,,1",
-        "ours,0.1,1,1,0,0.9,,1",
-    ]
-    (tmp_path / "made.csv").write_text(HEADER + "\n".join(rows) + "\n")
-    monkeypatch.setattr(result_tables, "TABLES", tmp_path)
-
-    assert result_tables.summary("post", "made").splitlines() == [
-        "|  | **`prior-rows`** | FedAvg | best published baseline | seeds |",
-        "| --- | --- | --- | --- | --- |",
-        "| POST | .500 | .250 | Ditto .400 | 1 |",
-    ]
-
-
-def test_a_baseline_does_not_lead_by_lacking_the_hardest_seed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    runs = {"prior-rows": (0.8, 0.8, 0.2), "fedavg": (0.75, 0.75, 0.1), "fedper": (0.7, 0.7), "unlisted": (0.9,)}
-    rows = [f"{method},0.1,{seed},1,0,{post},,1" for method in runs for seed, post in enumerate(runs[method], 1)]
-    (tmp_path / "made.csv").write_text(HEADER + "\n".join(rows) + "\n")
-    monkeypatch.setattr(result_tables, "TABLES", tmp_path)
-
-    assert result_tables.summary("post", "made").splitlines()[2:] == [
-        "| POST | .800 ± .000 | .750 ± .000 | FedAvg .750 ± .000 | 1 2 |"
-    ]
-
-
-@pytest.mark.parametrize(("seeds", "shown"), [([1], "1"), ([1, 2], "1 2"), ([1, 2, 3], "1-3"), ([1, 2, 4], "1 2 4")])
-def test_only_consecutive_seeds_are_shown_as_a_range(seeds: list[int], shown: str) -> None:
-    assert result_tables.seed_list(seeds) == shown
-
-
 def test_comparisons_stand_side_by_side(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, rows in {
         "slow": ["ours,0.1,1,1,0,0.5,,1", "ours,0.3,1,1,0,0.25,,1"],

@@ -30,6 +30,9 @@ AGREEING = 1_000
 OPPOSED_TO_ALL, OPPOSED_TO_MOST = -1_000, -4_500
 """Strong opposition: to the closest peers, or in the median over all other sites."""
 
+OPPOSED_AT_FIRST = -1_500
+"""Weaker opposition in the median, which counts for a first update that has no similar peer."""
+
 REVERSED, STEADY = -2_500, 2_500
 """Cosines of an update and its site's reference sketch."""
 
@@ -82,8 +85,7 @@ def mark_opposed(sites: Sequence[SiteContext], tested: Sequence[ScreenedUpdate],
             continuing.discard(index)
             continue
         usual_agreement = median_low(peer.agreement for peer in peers)
-        is_against = update.agreement <= OPPOSED_TO_ALL or alignment <= OPPOSED_TO_MOST
-        starts_against = is_against and site.accepted_rounds < NEW_ROUNDS and usual_agreement >= AGREEING
+        starts_against = usual_agreement >= AGREEING and _starts_against(site, update, alignment)
         has_reversed = turns[index] <= REVERSED and median_low(turns[other] for other in others) >= STEADY
         if starts_against or (has_reversed and site.accepted_rounds):
             beginning.add(index)
@@ -97,6 +99,13 @@ def mark_opposed(sites: Sequence[SiteContext], tested: Sequence[ScreenedUpdate],
     for index in beginning | continuing:
         marked[index] = replace(tested[index], is_opposed=True, disagrees=True, is_confirmed=index in confirmed)
     return marked
+
+
+def _starts_against(site: SiteContext, update: ScreenedUpdate, alignment: int) -> bool:
+    """A first update has the stricter test, because an accepted flip would become its site's reference direction."""
+    if not site.accepted_rounds and update.agreement < 0 and alignment <= OPPOSED_AT_FIRST:
+        return True
+    return site.accepted_rounds < NEW_ROUNDS and (update.agreement <= OPPOSED_TO_ALL or alignment <= OPPOSED_TO_MOST)
 
 
 def _is_aligned(site: SiteContext, update: ScreenedUpdate, alignment: int, others: Sequence[ScreenedUpdate]) -> bool:

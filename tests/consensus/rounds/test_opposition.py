@@ -111,6 +111,15 @@ def test_resembling_a_single_class_site_does_not_excuse_a_flip():
     assert letters(judge(ScreenContext(sites, screens_mistakes=True), *measured(updates))) == "O..."
 
 
+@pytest.mark.parametrize(("accepted_rounds", "expected"), [(0, "OO"), (1, "DD")])
+def test_weak_opposition_counts_only_for_a_first_update(accepted_rounds, expected):
+    sites = tuple(SiteContext(at, 9, NO_BLOB, accepted_rounds=accepted_rounds) for at in range(10))
+    updates = np.hstack([np.full((10, 1), 0.55), np.eye(10)])
+    updates[:2] *= -1
+    found = measured(updates)._replace(agreements=(-630, -977, *[4_200] * 8))  # two flips on Fashion-MNIST
+    assert letters(judge(ScreenContext(sites, screens_mistakes=True), *found)) == expected + "." * 8
+
+
 def test_confused_classes_confirm_no_episode():
     found, others = measured(LONG_FLIP), [SiteContext(at, 9, NO_BLOB) for at in (1, 2, 3)]
     for is_confused in (False, True):

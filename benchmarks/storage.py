@@ -91,7 +91,7 @@ def times(harness: Harness, folder: Path) -> dict[str, Any]:
         ]
         with store.freeze() as reader:
             entries = Journal(folder / "journal").entries()
-            keep = lambda: Retention(reader, harness.account(0), entries, (), 50).removable(models)  # noqa: E731
+            keep = lambda: Retention(reader, entries, (), 50).removable(models)  # noqa: E731
             seconds["what pruning after a round reads"] = timed(keep)
     with ChainStore.create(copy, harness.genesis) as store, open_archive(archive) as reader:
         seconds["chain import"] = timed(lambda: import_chain(store, reader, lambda _height: None))

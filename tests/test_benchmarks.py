@@ -1,4 +1,4 @@
-"""Benchmarks run: the one for GPUs on a processor, and the one of faulty sites."""
+"""Benchmarks run: the one for GPUs on a processor, and those of faulty sites and storage."""
 
 import sys
 from argparse import Namespace
@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from benchmarks import clients_at_once, faulty_sites, frameworks, gpu, plain_app
+from benchmarks import clients_at_once, faulty_sites, frameworks, gpu, plain_app, storage
 from benchmarks.exercise import Exercise
 from benchmarks.round_times import Taken, run
 from bflnode.fl.data.samples import as_float
@@ -65,3 +65,9 @@ def test_the_result_of_an_experiment_survives_a_site_with_inputs_times_255(
     )
     assert old.score < 30 < 60 < new.score
     assert {update["site"] for update in new.updates if update["is_warned"]} == {3}
+
+
+def test_the_storage_benchmark_times_every_operation_on_a_small_chain(tmp_path):
+    harness, _ = storage.growth(4, 2)
+
+    assert {"what pruning after a round reads", "chain import"} <= set(storage.times(harness, tmp_path)["seconds"])

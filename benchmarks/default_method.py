@@ -373,7 +373,9 @@ def main() -> None:
     ):
         command = commands.add_parser(name)
         command.add_argument("output", type=Path)
-        command.add_argument(flag, dest="data", type=Path, required=True, metavar="FOLDER")
+        command.add_argument(
+            flag, dest="data", type=Path, required=True, metavar="FOLDER", help="see benchmarks/README.md"
+        )
         command.add_argument(
             "--seeds", type=int, default=5, choices=range(2, 101), metavar="N", help="run seeds 1 to N"
         )

@@ -27,6 +27,7 @@ from bflnode.node.config.home import HomeError, expanded
 from bflnode.node.config.toml_file import Section, TomlFileError, parse_table, parse_toml, read_bytes, shown
 from bflnode.node.tasks import task_file
 from bflnode.node.tasks.builder import uses_prototypes
+from bflnode.node.tasks.schema_file import with_inline_schema
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
     CombinationName,
@@ -114,7 +115,7 @@ class Data(Section):
     site: str = ""
     """Of `SITES` in one table: the column that names them."""
     target: str = ""
-    """The column to predict, in the tables of `SITES` or in a table of texts."""
+    """The column to predict, in one table or in those of `SITES`."""
     text: str = ""
     """The column that a text encoder reads."""
     cuts: Annotated[tuple[Annotated[float, Field(strict=False)], ...], Field(strict=False)] = ()
@@ -250,8 +251,8 @@ class Experiment(Section):
             raise ValueError(conflict)
         if self.has_sites:
             self._require_nothing_is_spread()
-        elif self.data.site or (self.data.target and not self.encoder) or self.data.cuts:
-            raise ValueError(f'data.site, data.target and data.cuts are for kind = "{SITES}"')
+        elif self.data.site or (self.data.target and not self.encoder and self.data.kind != "table") or self.data.cuts:
+            raise ValueError(f'data.site, data.target and data.cuts are for kind = "{SITES}"; a "table" takes a target')
         self._require_runs_have_names()
         if self.sample > self.clients:
             raise ValueError(f"sample is {self.sample} of {self.clients} clients: give at most as many, or 0 for all")
@@ -457,8 +458,12 @@ def read_experiment(path: Path, overrides: Mapping[str, str] | None = None) -> t
     """
     try:
         content = read_bytes(path, "experiment")
-        if overrides:
-            content = tomli_w.dumps({**parse_table(content, path, "experiment"), **overrides}).encode()
+        table = parse_table(content, path, "experiment")
+        changes: dict[str, Any] = dict(overrides or {})
+        if isinstance(task := table.get("task"), Mapping) and isinstance(task.get("schema"), str):
+            changes["task"] = with_inline_schema(task, path.parent)
+        if changes:
+            content = tomli_w.dumps({**table, **changes}).encode()
     except TomlFileError as error:
         raise ExperimentError(str(error)) from error
     return parse_experiment(content, path), content

@@ -46,6 +46,7 @@ from bflnode.storage.errors import InUseError, StorageError
 from bflnode.storage.home_lock import HomeLock
 
 from .classifier_run import Run
+from .data_digest import data_digest
 from .file import Experiment, ExperimentError, MethodEntry, RunPlan
 from .gpu_child import has_unused_gpu, in_child
 from .pool import Pool, make_pool
@@ -173,6 +174,7 @@ def _read_cohorts(
 
     encodes_apart = will_fork and experiment.encoder and experiment.training.device != "cpu" and has_unused_gpu()
     shards = in_child(read, progress) if encodes_apart else read(progress)
+    folder.pin("data", data_digest(shards))
     population = partial(population_of_sites, shards) if experiment.has_sites else partial(make_population, shards[0])
     if any(shard.train.targets is not None for shard in shards):
         raise DatasetError(NUMERIC_TARGET)
@@ -199,9 +201,13 @@ def _module_cohorts(
     module = resources.enter_context(loaded_module(folder, digest))
     sized, partition = with_input_shape(folder, module), None
     if not folder.experiment.has_sites:
-        partition = partial(make_population, read_data(sized, progress))
+        whole = read_data(sized, progress)
+        folder.pin("data", data_digest([whole]))
+        partition = partial(make_population, whole)
     elif not module.loads_data:
-        partition = partial(population_of_sites, read_sites(sized, progress))
+        sites = read_sites(sized, progress)
+        folder.pin("data", data_digest(sites))
+        partition = partial(population_of_sites, sites)
     return partial(module_population, folder, digest, module, partition)
 
 
@@ -272,8 +278,18 @@ def read_data(folder: ExperimentFolder, progress: ReadingProgress = silent) -> S
             table=TableOptions(target=data.target),
         )
         return load_embeddings(data.kind, path, options, data.samples, data.test_samples)
+    if data.kind == "table" and not data.target:
+        raise DatasetError("a table needs a built-in model, and its column to predict in data.target")
     shape = fixed_input_shape(folder.experiment.architecture)
-    return load_data(data.kind, path, download=data.download, input_shape=shape, progress=progress, intensity=intensity)
+    return load_data(
+        data.kind,
+        path,
+        download=data.download,
+        input_shape=shape,
+        progress=progress,
+        intensity=intensity,
+        target=data.target,
+    )
 
 
 def read_sites(folder: ExperimentFolder, progress: ReadingProgress) -> tuple[Shard, ...]:

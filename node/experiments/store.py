@@ -304,7 +304,7 @@ class ExperimentFolder:
         return _metadata(self.path)
 
     def pin(self, part: str, digest: str) -> None:
-        """Record the hash of the `encoder` or `recipe`; raises `ExperimentError` if rounds were run with another."""
+        """Record the hash of the `data`, `encoder` or `recipe`; raises `ExperimentError` if rounds used another."""
         key = f"{part}_sha256"
         if self.metadata().get(key, digest) != digest and any(self.run(plan).state() for plan in self.plans):
             raise ExperimentError(

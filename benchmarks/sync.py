@@ -9,9 +9,8 @@ Peers are real processes on this machine, connected over loopback. The tests' bu
 validators and transfers in every block. "Verification alone" reads, checks, executes and stores the same blocks without
 a network. CPU times are those of the receiving process; they vary less with other load than wall-clock times do.
 
-Recorded: block sync from three peers reaches 93 blocks per second. Verifying a
-state of 200,000 entries (25 MB) takes 0.85 s. A 45 MB model arrives at 101 MB/s from four freshly started peers on the
-same two cores, and one peer serves it to 20 others in 6.7 s.
+Recorded: verifying a state of 200,000 entries (25 MB) takes 1 s. A 45 MB model arrives at 101 MB/s from four freshly
+started peers on the same two cores, and one peer serves it to 20 others in 6.7 s.
 """
 
 import os

@@ -36,9 +36,9 @@ def draw_beside_paper(path: Path) -> None:
             settings[setting] += [(name, method, seeds) for (method, _), seeds in read_runs(name).items()]
     figure, panels = pyplot.subplots(2, len(settings), figsize=(4.5 * len(settings), 7), sharex="col")
     for (setting, runs), column in zip(settings.items(), panels.T, strict=True):
-        for place, (name, method, seeds) in enumerate(runs):
+        for name, method, seeds in runs:
             (rows,) = seeds.values()
-            title, colour = METHODS[method], f"C{place}"
+            title, colour = METHODS[method], f"C{list(METHODS).index(method)}"
             for metric, axes in zip(("post", "global"), column, strict=True):
                 points = {int(row["round"]): float(row[metric]) for row in rows if row[metric]}
                 axes.plot([*points], [*points.values()], marker=".", color=colour, label=title)

@@ -42,7 +42,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from benchmarks import encoders, served_model
-from benchmarks.default_method import DEFAULT, NO_LEDGER, halved, with_permuted_labels
+from benchmarks.default_method import DEFAULT, halved, with_permuted_labels
 from benchmarks.result_tables import TUNING_SEED, baseline_rates, baselines
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.partition import HeldOut, Spread, dirichlet, iid, subset
@@ -65,6 +65,7 @@ RATES = (0.00001, 0.00003, 0.0001, 0.0003, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1
 TEST_SAMPLES = 4_000
 MIN_TEST_SAMPLES = 10
 
+NO_LEDGER = {"chain": {"use": "never"}}
 METHODS: Mapping[str, Mapping[str, Any]] = {
     "default": DEFAULT,
     **{

@@ -58,7 +58,6 @@ DEFAULT = {"task": {}}
 STRICT = {"task": {"screen": "strict"}}
 UNSCREENED = {"task": {"screen": "off"}}
 SHAPLEY = {"task": {"pay": "shapley"}}
-NO_LEDGER = {"chain": {"use": "never"}}
 
 SCALED = {"name": "scale", "strength": 100.0}
 FLIPPED = {"name": "sign-flip"}

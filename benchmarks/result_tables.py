@@ -2,8 +2,6 @@
 
 A table in docs/results.md stands between `<!-- KIND ARGUMENTS -->` and `<!-- end -->`:
 
-    accuracies METRIC,... NAME...     mean ± standard deviation over seeds, of the last round: the methods in COMPARED,
-                                      and the best published baseline, on the seeds that all of them share
     baselines PART...                 the served model's and the result's accuracy in parts of `benchmarks.baselines`
     paper NAME...                     the last stored round of each run of `FULL_DATA`, beside BFLN's table 2
 """

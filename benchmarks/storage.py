@@ -91,8 +91,9 @@ def times(harness: Harness, folder: Path) -> dict[str, Any]:
         ]
         with store.freeze() as reader:
             entries = Journal(folder / "journal").entries()
-            keep = lambda: Retention(reader, entries, (), 50).removable(models)  # noqa: E731
-            seconds["what pruning after a round reads"] = timed(keep)
+            seconds["what pruning after a round reads"] = timed(
+                lambda: Retention(reader, entries, (), 50).removable(models)
+            )
     with ChainStore.create(copy, harness.genesis) as store, open_archive(archive) as reader:
         seconds["chain import"] = timed(lambda: import_chain(store, reader, lambda _height: None))
     return {

@@ -191,6 +191,10 @@ class LabelledData:
         """Number of samples of each class."""
         return tuple(np.bincount(self.labels, minlength=self.classes).tolist())
 
+    def record_digests(self) -> NDArray[np.uint64]:
+        """A hash of each sample: of its original record if that is known, and otherwise of its inputs."""
+        return input_digests(self.inputs) if self.digests is None else self.digests
+
     def batch(self, indices: NDArray[np.int64]) -> tuple[NDArray[Any], NDArray[Any]]:
         """Copies of the inputs at the indices, and of their numeric targets or else their labels."""
         return self.inputs[indices], (self.labels if self.targets is None else self.targets)[indices]
@@ -418,7 +422,7 @@ def concatenated(parts: Sequence[LabelledData]) -> LabelledData:
             start += len(part)
     digests = None
     if any(part.digests is not None for part in parts):
-        digests = np.concatenate([input_digests(one.inputs) if one.digests is None else one.digests for one in parts])
+        digests = np.concatenate([part.record_digests() for part in parts])
     labels = np.concatenate([part.labels for part in parts])
     stacked = ("targets", "exact", "text_flags", "changes", "person_keys", "row_keys", "trees")
     others = {name: _stacked([getattr(part, name) for part in parts]) for name in stacked}

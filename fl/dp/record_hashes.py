@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from bflnode.fl.data.samples import Shard, content_digest, input_digests
+from bflnode.fl.data.samples import Shard, content_digest
 from bflnode.fl.data.splitting import all_records
 
 from .linkage import Tokens, Trace, row_values
@@ -30,8 +30,7 @@ def row_hashes(trace: Trace, columns: Columns) -> Tokens | None:
 
 def sample_hashes(shard: Shard) -> Tokens:
     """An unkeyed hash of each sample of `all_records`."""
-    data = all_records(shard)
-    return input_digests(data.inputs) if data.digests is None else data.digests
+    return all_records(shard).record_digests()
 
 
 def identifying_records(hashes: Tokens, persons: Sequence[int]) -> dict[int, int]:

@@ -21,7 +21,6 @@ from bflnode.fl.data.samples import (
     LabelledData,
     Shard,
     content_digest,
-    input_digests,
     naming,
 )
 from bflnode.fl.data.text_flags import text_warnings
@@ -129,10 +128,7 @@ def _pixel_records(encoder: Encoder, shard: Shard, preprocessing: Preprocessing,
         raise EncoderError(
             f"the dataset holds rows of numbers, and {encoder.spec.name} encodes images: omit the encoder"
         )
-    train, test = (
-        replace(part, digests=input_digests(part.inputs)) if part.digests is None else part
-        for part in (shard.train, shard.test)
-    )
+    train, test = (replace(part, digests=part.record_digests()) for part in (shard.train, shard.test))
     shard = replace(shard, train=train, test=test)
     images = dict(zip(_digests(shard), (*train.inputs, *test.inputs), strict=True))
     return Records(

@@ -19,7 +19,7 @@ from bflnode.node.api.learning_types import NO_CLIENT
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import from_os_error
 
-from .file import Experiment, ExperimentError
+from .file import Experiment, ExperimentError, Training
 from .results import (
     BESIDE_ACCURACY,
     METRICS,
@@ -141,6 +141,8 @@ def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
         f"{experiment.training.learning_rate:g}, batch {experiment.training.batch_size}), "
         f"seeds {', '.join(map(str, experiment.seeds))}."
     ]
+    if architecture := metadata.get("architecture", experiment.architecture):
+        parts.append(f"The model is {architecture}.")
     for part, name in (("encoder", experiment.encoder), ("recipe", experiment.recipe)):
         if name:
             parts.append(f"The {part} is {name} ({str(metadata.get(f'{part}_sha256', ''))[:12]}).")
@@ -166,7 +168,7 @@ def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
 
 
 def _training_sentences(experiment: Experiment, metadata: dict[str, Any]) -> list[str]:
-    """The resolved training settings, and a caution if the baseline is weaker than a node's."""
+    """The resolved training settings, and cautions if a model may be undertrained."""
     may_have_tables = experiment.model.defines_inputs and not experiment.encoder
     is_tabular = metadata.get("is_tabular", experiment.data.kind == "table" and may_have_tables)
     is_unknown = "is_tabular" not in metadata and experiment.has_sites and may_have_tables  # an older folder
@@ -184,6 +186,11 @@ def _training_sentences(experiment: Experiment, metadata: dict[str, Any]) -> lis
             sentences.append(
                 f"Caution: {entry.title} trains less than a node's local-only baseline, which can overstate the gain."
             )
+    if is_tabular and experiment.training.learning_rate == Training().learning_rate:
+        sentences.append(
+            "Caution: this learning rate is the preset for images, and often undertrains a model of a table. "
+            "Compare larger values of training.learning_rate, such as 0.01 and 0.1."
+        )
     return sentences
 
 

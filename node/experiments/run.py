@@ -7,7 +7,7 @@ import platform
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from importlib.metadata import PackageNotFoundError, version
 from itertools import groupby, product
@@ -52,6 +52,7 @@ from .gpu_child import has_unused_gpu, in_child
 from .pool import Pool, make_pool
 from .results import combine_tables
 from .round import RoundRecord, Simulation, training_config
+from .run_task import BASELINE_EDITION
 from .store import ExperimentFolder
 from .task import warn_of_other_solver
 
@@ -308,7 +309,12 @@ def read_sites(folder: ExperimentFolder, progress: ReadingProgress) -> tuple[Sha
     if folder.experiment.intensity:
         settings["intensity"] = list(folder.experiment.intensity)
     wish = Wish(target=data.target, cuts=data.cuts, settings=settings | ({"architecture": model} if model else {}))
-    return tuple(data_of_all(folder.source / expanded(data.path), data.site, wish, progress).values())
+    path = folder.source / expanded(data.path)
+    sites = data_of_all(path, data.site, wish, progress).values()
+    if folder.experiment.edition < BASELINE_EDITION and not path.is_dir():
+        # Stored runs trained one table's sites with the defaults for images, and must resume that way.
+        return tuple(replace(site, schema=b"") for site in sites)
+    return tuple(sites)
 
 
 def population_options(experiment: Experiment, alpha: float, seed: int) -> PopulationOptions:

@@ -314,8 +314,9 @@ class ExperimentFolder:
 
     def save_metadata(self, **facts: object) -> None:
         """Add facts to `experiment.json`."""
-        content = json.dumps({**self.metadata(), **facts}, indent=2) + "\n"
-        write_durably(self.path / "experiment.json", content.encode())
+        stored = self.metadata()
+        if (updated := stored | facts) != stored:
+            write_durably(self.path / "experiment.json", (json.dumps(updated, indent=2) + "\n").encode())
 
 
 def make_folder(path: Path, file: Path, experiment: Experiment, content: bytes) -> ExperimentFolder:

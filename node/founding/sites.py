@@ -308,6 +308,8 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
         HomeError, DatasetError: they can't learn together; it says why.
     """
     if place.is_dir():
+        if column:
+            _log.warning("%s is a folder, so each entry is one site: the site column does not split them", place)
         agreed, sites = agreed_by(place, sites_in(place), wish, progress)
         agreed = {**agreed, **drafted_intensity(site.read for site in sites if site.read is not None)}
         network = parse_toml(NetworkFile, tomli_w.dumps(agreed).encode(), place / NETWORK_FILE, "network")
@@ -327,7 +329,8 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
     log_questions(whole.table, whole.check(schema).findings)
     if given is not None:
         _check_sites(tables, given)
-    return {name: split_off_tests(encoded(read.table, schema, read.answers)) for name, read in tables.items()}
+    shards = {name: split_off_tests(encoded(read.table, schema, read.answers)) for name, read in tables.items()}
+    return {name: replace(shard, schema=schema.to_bytes()) for name, shard in shards.items()}
 
 
 def _refuse_dictionary(schema: Schema | None, place: Path) -> None:

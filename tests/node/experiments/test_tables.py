@@ -1,9 +1,13 @@
 """Experiments on CSV files, and their refusal to resume on changed data."""
 
 import numpy as np
+import pandas as pd
 import pytest
 
+from bflnode.fl.data.samples import LabelledData, Shard
+from bflnode.node.experiments.data_digest import data_digest
 from bflnode.node.experiments.file import ExperimentError, read_experiment
+from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.run import Workers, run_experiment
 from bflnode.node.experiments.store import make_folder, open_folder
 
@@ -18,6 +22,7 @@ path = "rows.csv"
 """
 PARTITIONED = FILE + 'kind = "table"\ntarget = "size"\n'
 SITES = FILE + 'kind = "sites"\ntarget = "size"\nsite = "site"\n'
+PRESET_RATE = SITES.replace("training = { learning_rate = 0.1 }", "")
 SCHEMA = """
 [schema]
 target = "size"
@@ -72,3 +77,45 @@ def test_a_schema_file_is_stored_with_the_experiment(tmp_path):
     (tmp_path / "schema.toml").unlink()
 
     assert list(open_folder(folder.path).experiment.task["schema"]["columns"]) == ["width"]
+
+
+def test_a_changed_numeric_target_changes_the_data_digest():
+    def digest(target):
+        inputs, labels = np.ones((1, 1, 1, 2), np.float32), np.zeros(1, np.int64)
+        data = LabelledData(inputs, labels, ("value",), targets=np.array([target], np.float32))
+        return data_digest([Shard(data, data)])
+
+    assert digest(1.5) == digest(1.5) != digest(2.5)
+
+
+def test_the_report_names_the_model_and_its_advice_on_the_learning_rate_works(tmp_path):
+    def run(name, text):
+        (tmp_path / name).mkdir()
+        folder = begun(tmp_path / name, text)
+        accuracy = accuracies(folder)[-1]
+        write_report([folder], folder.path, with_plots=False)
+        return accuracy, (folder.path / "report.md").read_text()
+
+    preset_accuracy, preset_report = run("preset", PRESET_RATE)
+    accuracy, report = run("advised", SITES)
+
+    assert "The model is linear/1x1x2/2." in report
+    assert "undertrains" in preset_report
+    assert "undertrains" not in report
+    assert accuracy > preset_accuracy
+
+
+@pytest.mark.parametrize(("edition", "is_same"), [(7, True), (6, False)])
+def test_a_site_column_trains_like_one_file_per_site_except_in_older_editions(tmp_path, edition, is_same):
+    text = f"edition = {edition}" + PRESET_RATE.replace("fedavg", "prior-rows")
+    (tmp_path / "apart" / "sites").mkdir(parents=True)
+    together = begun(tmp_path, text)
+    apart = begun(tmp_path / "apart", text.replace("rows.csv", "sites").replace('site = "site"', ""))
+    for site, rows in pd.read_csv(tmp_path / "rows.csv").groupby("site"):
+        rows.drop(columns="site").to_csv(tmp_path / "apart" / "sites" / f"{site}.csv", index=False)
+
+    def losses(folder):
+        accuracies(folder)
+        return pd.read_csv(folder.path / "rounds.csv")["loss"].tolist()
+
+    assert (losses(together) == losses(apart)) is is_same

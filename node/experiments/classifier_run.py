@@ -71,7 +71,9 @@ class Run(Simulation):
         manifest = TaskManifest(class_names=classes, preprocessing=preprocessing).to_bytes() if preprocessing else b""
         is_table = folder.experiment.data.kind == "table" and not folder.experiment.encoder
         is_tabular = is_table or bool(population.held.rest.schema)
-        folder.save_metadata(is_tabular=is_tabular, architecture=self._architecture.id)  # the report reads no data
+        tests = {"local": len(population.held.rest.test), "global": len(population.held.global_test)}
+        # For the report, which reads no data.
+        folder.save_metadata(is_tabular=is_tabular, architecture=self._architecture.id, test_samples=tests)
         method = with_task_defaults(method, folder.experiment, plan.entry, is_tabular=is_tabular)
         super().__init__(folder, plan, method, population, pool, task_model(self._architecture.id, manifest))
         data = replace(population.held.rest, preprocessing=preprocessing)

@@ -143,6 +143,10 @@ def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
     ]
     if architecture := metadata.get("architecture", experiment.architecture):
         parts.append(f"The model is {architecture}.")
+    if tests := metadata.get("test_samples"):
+        parts.append(f"The local test sets come from {tests['local']} samples; the global one has {tests['global']}.")
+    if experiment.has_sites:
+        parts.append("All seeds use the same test sets, so the standard deviations leave out their sampling error.")
     for part, name in (("encoder", experiment.encoder), ("recipe", experiment.recipe)):
         if name:
             parts.append(f"The {part} is {name} ({str(metadata.get(f'{part}_sha256', ''))[:12]}).")
@@ -186,12 +190,22 @@ def _training_sentences(experiment: Experiment, metadata: dict[str, Any]) -> lis
             sentences.append(
                 f"Caution: {entry.title} trains less than a node's local-only baseline, which can overstate the gain."
             )
-    if is_tabular and experiment.training.learning_rate == Training().learning_rate:
-        sentences.append(
+    return sentences + (_table_cautions(experiment) if is_tabular else [])
+
+
+def _table_cautions(experiment: Experiment) -> list[str]:
+    cautions = [
+        "By default, a network trains on tables with Newton's method and differential privacy: "
+        "try that with `bflnode testnet run`."
+    ]
+    if experiment.training.learning_rate == Training().learning_rate:
+        cautions.append(
             "Caution: this learning rate is the preset for images, and often undertrains a model of a table. "
             "Compare larger values of training.learning_rate, such as 0.01 and 0.1."
         )
-    return sentences
+        if (task := experiment.task_settings).epsilon:
+            cautions.append(f"Then keep DP-SGD's with task.training.learning_rate = {task.training.learning_rate:g}.")
+    return cautions
 
 
 def _accuracies(experiment: Experiment, last: dict[tuple[str, float], dict[str, Spread]], metric: str) -> list[str]:

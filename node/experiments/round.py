@@ -48,7 +48,7 @@ from .results import (
     payout_rows,
     round_row,
 )
-from .run_task import method_settings, run_settings
+from .run_task import BASELINE_EDITION, method_settings, run_settings
 from .screening import screen_updates
 from .store import ExperimentFolder, RunFolder, RunState
 from .task import TASK_EDITION, TASK_LABEL
@@ -170,7 +170,7 @@ class Simulation(ABC):
         started = time.perf_counter()
         clients = self._clients(number)
         results: dict[int, ClientResult] = {}
-        kept = dict(self._state.kept)
+        kept, unshared = dict(self._state.kept), []
         owners = [clients] if self._is_centralised else [(client,) for client in clients]
         jobs = self._jobs(number, owners)
         if self._labels is not None:
@@ -179,6 +179,8 @@ class Simulation(ABC):
             if self._has_something(result.kept):
                 self._folder.put_kept(own[0], number, result.kept)
                 kept[own[0]] = number
+                if not self._has_something(result.sent):
+                    unshared.append(model_id(result.kept))
             results[own[0]] = replace(result, kept=b"")
         if self._labels is not None:
             self._labels.collect(self._plan.name, results)
@@ -188,6 +190,8 @@ class Simulation(ABC):
                 self._format, sent, Residuals(self._folder, kept, self._experiment.clients, number)
             )
         given, head, settled = self._aggregate(number, sent)
+        if unshared and self._experiment.edition >= BASELINE_EDITION:  # older runs keep their heads
+            head = tagged_hash("experiment-round", head, *unshared)
         retained, final = self._retain_models(number, sent), []
         if self.chain is not None:
             if self._validation and number == self._experiment.rounds:

@@ -294,7 +294,7 @@ def read_data(folder: ExperimentFolder, progress: ReadingProgress = silent) -> S
 
 
 def read_sites(folder: ExperimentFolder, progress: ReadingProgress) -> tuple[Shard, ...]:
-    """The data of each site.
+    """The data of each site. Their names are recorded in the order of the clients.
 
     Raises:
         DatasetError: it can't be read, or they can't learn together.
@@ -310,11 +310,12 @@ def read_sites(folder: ExperimentFolder, progress: ReadingProgress) -> tuple[Sha
         settings["intensity"] = list(folder.experiment.intensity)
     wish = Wish(target=data.target, cuts=data.cuts, settings=settings | ({"architecture": model} if model else {}))
     path = folder.source / expanded(data.path)
-    sites = data_of_all(path, data.site, wish, progress).values()
+    sites = data_of_all(path, data.site, wish, progress)
+    folder.save_metadata(sites=list(sites))
     if folder.experiment.edition < BASELINE_EDITION and not path.is_dir():
         # Stored runs trained one table's sites with the defaults for images, and must resume that way.
-        return tuple(replace(site, schema=b"") for site in sites)
-    return tuple(sites)
+        return tuple(replace(site, schema=b"") for site in sites.values())
+    return tuple(sites.values())
 
 
 def population_options(experiment: Experiment, alpha: float, seed: int) -> PopulationOptions:
@@ -369,7 +370,7 @@ def _locked(path: Path) -> HomeLock:
         return HomeLock(path)
     except InUseError as error:
         raise ExperimentError(
-            f"{path} is being run by {error.holder}: wait for it, stop it, or choose another folder with -o"
+            f"{path} is being run by {error.holder}: wait for it, stop it, or use `experiment run FILE -o NEW`"
         ) from error
 
 

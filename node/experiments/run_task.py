@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from bflnode.fl.methods.method import Method
 
 BASELINE_EDITION = 7
-"""From this edition on, `local` defaults to a node's baseline instead of the papers'."""
+"""From this edition on, `local` defaults to a node's baseline instead of the papers', and its models count in
+the head. The sites of one table get the defaults for tables."""
 
 _LOCAL = "local"
 

@@ -308,7 +308,7 @@ class ExperimentFolder:
         key = f"{part}_sha256"
         if self.metadata().get(key, digest) != digest and any(self.run(plan).state() for plan in self.plans):
             raise ExperimentError(
-                f"the {part} has changed since {self.path} was begun: restore it, or choose another folder with -o"
+                f"the {part} has changed since {self.path} was begun: restore it, or use `experiment run FILE -o NEW`"
             )
         self.save_metadata(**{key: digest})
 

@@ -36,7 +36,7 @@ from bflnode.fl.tables.loading import SiteTable, TableOptions, read_site
 from bflnode.fl.tables.readers.formats import table_name
 from bflnode.fl.tables.schemas.columns import text_of
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.fl.tables.schemas.schema_text import PLACES, schema_beside
+from bflnode.fl.tables.schemas.schema_text import PLACES, schema_beside, schema_file_beside
 from bflnode.fl.tables.sites import common_schema, parted
 from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tables.views.roles import with_indicators
@@ -321,6 +321,10 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
         raise DatasetError(f"{place}: name the column that identifies the site, or give a folder with a file for each")
     given = Schema.from_document(wish.settings["schema"]) if "schema" in wish.settings else schema_beside(place)
     _refuse_dictionary(given, place)
+    if given is not None:
+        _warn_of_unused_target(wish, given.target)
+        if "schema" not in wish.settings:
+            _log.warning("%s is read with the schema in %s", place, schema_file_beside(place))
     whole = read_site(place, TableOptions(schema=given), progress)
     # Parsed columns refer to the file's columns, so each part keeps all of them once there is a schema.
     parts = parted(whole.table, column, keep_column=given is not None)

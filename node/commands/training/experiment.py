@@ -4,6 +4,7 @@ import shlex
 import signal
 import sys
 from collections.abc import Callable
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -189,7 +190,8 @@ def _play(
     emit(describe(folder), as_json, _show_runs)
     if not as_json:
         quoted = shlex.quote(str(folder.path))
-        click.echo(f"tables are in {folder.path}; `bflnode experiment report {quoted}` writes a report")
+        option = "" if find_spec("matplotlib") else " --no-plots"
+        click.echo(f"tables are in {folder.path}; `bflnode experiment report {quoted}{option}` writes a report")
 
 
 def _show_progress(progress: "Progress") -> None:

@@ -100,6 +100,7 @@ def test_the_report_names_the_model_and_its_advice_on_the_learning_rate_works(tm
     accuracy, report = run("advised", SITES)
 
     assert "The model is linear/1x1x2/2." in report
+    assert "The local test sets come from 40 samples; the global one has 40." in report
     assert "undertrains" in preset_report
     assert "undertrains" not in report
     assert accuracy > preset_accuracy
@@ -119,3 +120,26 @@ def test_a_site_column_trains_like_one_file_per_site_except_in_older_editions(tm
         return pd.read_csv(folder.path / "rounds.csv")["loss"].tolist()
 
     assert (losses(together) == losses(apart)) is is_same
+
+
+def test_a_schema_beside_the_table_and_the_order_of_sites_are_named(tmp_path, caplog):
+    (tmp_path / "schema.toml").write_text(SCHEMA)
+    folder = begun(tmp_path, SITES.replace('target = "size"', 'target = "depth"'))
+
+    accuracies(folder)
+
+    assert f"is read with the schema in {tmp_path / 'schema.toml'}" in caplog.text
+    assert "the schema defines the target size" in caplog.text
+    assert folder.metadata()["sites"] == ["a", "b"]
+
+
+@pytest.mark.parametrize(("edition", "distinct_heads"), [(7, 2), (6, 1)])
+def test_the_head_of_training_alone_depends_on_its_models(tmp_path, edition, distinct_heads):
+    heads = set()
+    for run, rate in enumerate(["0.1", "0.1", "0.2"]):
+        (path := tmp_path / str(run)).mkdir()
+        folder = begun(path, f"edition = {edition}" + SITES.replace("fedavg", "local").replace("0.1", rate))
+        accuracies(folder)
+        heads.add(pd.read_csv(folder.path / "rounds.csv")["head"].iloc[-1])
+
+    assert len(heads) == distinct_heads

@@ -24,6 +24,8 @@ from .population import Cohort
 MAX_KEPT_CLIENTS = 64
 """Further clients start a process in every round: each kept one costs a worker a socket and two children."""
 
+_OWN_MODEL = "model"
+
 
 @dataclass(frozen=True)
 class RecipeCohort(Cohort):
@@ -86,7 +88,7 @@ class RecipePlayer:
     def _play(self, job: ClientJob, folder: Path) -> ClientResult:
         cohort, client, config = self._cohort, job.owners[0], _config(job)
         learner = recipe_learner(replace(cohort.installations[client], state=str(folder / "state")), cohort.spec)
-        data, own_model, is_local = cohort.datasets[client], folder / "model", isinstance(job.method, LocalOnly)
+        data, own_model, is_local = cohort.datasets[client], folder / _OWN_MODEL, isinstance(job.method, LocalOnly)
         model = own_model.read_bytes() if own_model.exists() else job.received
         start = read_tensors(model)
         received = learner.measure(start, data, config)
@@ -140,6 +142,12 @@ class RecipePlayer:
     def _release(self, installation: Installation, *, may_stay: bool = True) -> None:
         if not (may_stay and self._cohort.has_spare_memory()):
             stop_processes(installation.log, installation.client)
+
+
+def local_model(kept: bytes) -> bytes:
+    """The model in the archive of a client that trains alone. The archive itself varies with its files' times."""
+    with zipfile.ZipFile(io.BytesIO(kept)) as archive:
+        return archive.read(_OWN_MODEL)
 
 
 def _config(job: ClientJob) -> RecipeConfig:

@@ -22,7 +22,7 @@ from bflnode.fl.recipes.installation import Installation, RecipeConfig
 from bflnode.fl.recipes.learner import count_samples, describe, stop_processes
 from bflnode.fl.recipes.runner.apps import is_nvflare
 from bflnode.fl.simulation.population import Population, PopulationOptions, require_one_client_per_site
-from bflnode.fl.simulation.recipe_round import RecipeCohort, client_installations
+from bflnode.fl.simulation.recipe_round import RecipeCohort, client_installations, local_model
 from bflnode.fl.support.devices import visible_gpus
 from bflnode.fl.tensors.weights import Tensors, parse, serialize
 from bflnode.node.config.home import expanded
@@ -134,6 +134,9 @@ class RecipeRun(Simulation):
 
     def _start(self) -> Tensors:
         return parse(self._initial, self._model.table)
+
+    def _local_model(self, kept: bytes) -> bytes:
+        return local_model(kept)
 
     def _registration(self, client: int) -> Registration:
         samples = self._cohort.sample_count(client)

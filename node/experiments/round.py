@@ -180,7 +180,7 @@ class Simulation(ABC):
                 self._folder.put_kept(own[0], number, result.kept)
                 kept[own[0]] = number
                 if not self._has_something(result.sent):
-                    unshared.append(model_id(result.kept))
+                    unshared.append(model_id(self._local_model(result.kept)))
             results[own[0]] = replace(result, kept=b"")
         if self._labels is not None:
             self._labels.collect(self._plan.name, results)
@@ -473,6 +473,10 @@ class Simulation(ABC):
         from bflnode.fl.simulation.client_round import tensor_bytes
 
         return tensor_bytes(sent) if self._format is None else self._format.size_bytes
+
+    def _local_model(self, kept: bytes) -> bytes:
+        """The model within the state of a client that sends nothing."""
+        return kept
 
     def _has_something(self, kept: bytes) -> bool:
         from bflnode.fl.simulation.client_round import tensor_bytes

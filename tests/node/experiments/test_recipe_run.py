@@ -53,9 +53,10 @@ def test_methods_are_compared_by_the_recipes_metrics(tmp_path):
 
 
 @pytest.mark.slow
-def test_resuming_on_other_workers_keeps_state_and_head_but_needs_the_same_recipe(tmp_path):
+@pytest.mark.parametrize("method", [{"name": "paa", "momentum": 0.5}, {"name": "local"}])
+def test_resuming_on_other_workers_keeps_state_and_head_but_needs_the_same_recipe(tmp_path, method):
     recipe = tiny_recipe(tmp_path / "recipe", in_train=COUNTING)
-    whole, stopped = (make(tmp_path, name, methods=[{"name": "paa", "momentum": 0.5}]) for name in "ab")
+    whole, stopped = (make(tmp_path, name, methods=[method]) for name in "ab")
     with pytest.raises(KeyboardInterrupt):
         run_experiment(stopped, Workers(), interrupt)
     (recipe / "new.py").touch()

@@ -59,7 +59,7 @@ COMPARISONS: Mapping[str, Sequence[str]] = {
         "label-skew-cifar10-others-seeds",
     ),
     "uniform": ("default-uniform", "uniform-test", "uniform-test-rate-10"),
-    "parts": ("default-fashion", "ablation"),
+    "parts": ("ablation",),
 }
 """Experiments whose methods belong together. The first method is the one that the others are compared with."""
 

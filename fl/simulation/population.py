@@ -44,7 +44,7 @@ from bflnode.fl.loaders.options import TEST_SHARE, LoadOptions
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.support.extensions import entry_points
 from bflnode.fl.support.progress import Progress, silent
-from bflnode.fl.tables.loading import TableOptions
+from bflnode.fl.tables.loading import UNKNOWN, TableOptions
 
 from .attacks import Attack, AttackError
 
@@ -227,7 +227,7 @@ def load_data(
     input_shape: tuple[int, int, int] | None = None,
     progress: Progress = silent,
     intensity: tuple[float, float] | None = None,
-    target: str = "",
+    table: TableOptions = UNKNOWN,
 ) -> Shard:
     """Read the data of an experiment: a kind of `datasets`, or one that an installed package offers.
 
@@ -240,7 +240,7 @@ def load_data(
         input_shape: as in `LoadOptions`.
         progress: as in `LoadOptions`.
         intensity: as in `Preprocessing`.
-        target: the column to predict in a table.
+        table: as in `LoadOptions`.
 
     Raises:
         DatasetError: names the path, what is wrong and what to do.
@@ -253,7 +253,7 @@ def load_data(
         progress=progress,
         is_for_new_model=True,
         preprocessing=Preprocessing(intensity=intensity),
-        table=TableOptions(target=target),
+        table=table,
     )
     offered = {entry.name: entry for entry in entry_points(group=ENTRY_POINTS)}
     if kind in KINDS or kind not in offered:

@@ -146,7 +146,10 @@ def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
     if tests := metadata.get("test_samples"):
         parts.append(f"The local test sets come from {tests['local']} samples; the global one has {tests['global']}.")
     if experiment.has_sites:
-        parts.append("All seeds use the same test sets, so the standard deviations leave out their sampling error.")
+        parts.append(
+            "Each site's test set (sizes in measures.csv) is the same for all seeds, so the standard deviations "
+            "leave out its sampling error."
+        )
     for part, name in (("encoder", experiment.encoder), ("recipe", experiment.recipe)):
         if name:
             parts.append(f"The {part} is {name} ({str(metadata.get(f'{part}_sha256', ''))[:12]}).")
@@ -196,7 +199,7 @@ def _training_sentences(experiment: Experiment, metadata: dict[str, Any]) -> lis
 def _table_cautions(experiment: Experiment) -> list[str]:
     cautions = [
         "By default, a network trains on tables with Newton's method and differential privacy: "
-        "try that with `bflnode testnet run`."
+        "try that with `bflnode testnet run --sites FOLDER --outcome COLUMN`."
     ]
     if experiment.training.learning_rate == Training().learning_rate:
         cautions.append(

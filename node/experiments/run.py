@@ -37,11 +37,14 @@ from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY, device_setting, gpu_er
 from bflnode.fl.support.progress import Progress as ReadingProgress
 from bflnode.fl.support.progress import silent
 from bflnode.fl.tables.loading import TableOptions
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import schema_file_beside, schema_text
 from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.config.home import expanded
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.conflicts import NUMERIC_TARGET
 from bflnode.node.tasks.publish import fixed_input_shape
+from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import InUseError, StorageError
 from bflnode.storage.home_lock import HomeLock
 
@@ -176,6 +179,8 @@ def _read_cohorts(
     encodes_apart = will_fork and experiment.encoder and experiment.training.device != "cpu" and has_unused_gpu()
     shards = in_child(read, progress) if encodes_apart else read(progress)
     folder.pin("data", data_digest(shards))
+    if shards[0].schema:
+        write_durably(folder.path / "used-schema.toml", schema_text(Schema.from_bytes(shards[0].schema)).encode())
     population = partial(population_of_sites, shards) if experiment.has_sites else partial(make_population, shards[0])
     if any(shard.train.targets is not None for shard in shards):
         raise DatasetError(NUMERIC_TARGET)
@@ -289,8 +294,15 @@ def read_data(folder: ExperimentFolder, progress: ReadingProgress = silent) -> S
         input_shape=shape,
         progress=progress,
         intensity=intensity,
-        target=data.target,
+        table=_table_options(path, data.target) if data.kind == "table" and path else TableOptions(),
     )
+
+
+def _table_options(path: Path, target: str) -> TableOptions:
+    from bflnode.node.founding.sites import Wish, given_schema
+
+    schema = given_schema(path, Wish(target=target))
+    return TableOptions(schema=schema, target=target if schema is None else "", schema_file=schema_file_beside(path))
 
 
 def read_sites(folder: ExperimentFolder, progress: ReadingProgress) -> tuple[Shard, ...]:

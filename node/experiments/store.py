@@ -2,6 +2,7 @@
 
     DIR/experiment.toml          the file, as it was run
     DIR/experiment.json          versions, machine, where the file was, its SHA-256
+    DIR/used-schema.toml         for tables, the given or drafted schema
     DIR/clients.csv …            tables over all runs (see `results`), written when a command ends
     DIR/runs/NAME/state.json     after which learning round the run is, and with what
     DIR/runs/NAME/clients.csv    rows of each client and round; rounds.csv, payouts.csv likewise

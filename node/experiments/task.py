@@ -75,7 +75,10 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
     settings = with_recipe_kind(parse_settings(table), document.get("recipe_kind"))
     refuse(EXPERIMENT.unsupported, settings)
     if settings.columns is not None and outer.get("data.kind") != "sites":
-        raise OrderError('a schema describes the sites\' tables: set data.kind = "sites", or leave it out')
+        raise OrderError(
+            'a schema here describes the sites\' tables: set data.kind = "sites", or leave it out. '
+            "A partitioned table uses the schema.toml beside it"
+        )
     if outer.get("chain.use") == "never":
         raise OrderError('a task runs on a ledger: leave out chain.use = "never", or list a method instead')
     inherited_only = frozenset(setting_schemas().keys() - given.keys())  # other methods may use these

@@ -318,13 +318,10 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
         read = {site.name: founders_data(network, learnt, site.source_with(wish), progress) for site in sites}
         return {name: shard for name, (shard, _) in read.items() if shard is not None}
     if not column:
-        raise DatasetError(f"{place}: name the column that identifies the site, or give a folder with a file for each")
-    given = Schema.from_document(wish.settings["schema"]) if "schema" in wish.settings else schema_beside(place)
-    _refuse_dictionary(given, place)
-    if given is not None:
-        _warn_of_unused_target(wish, given.target)
-        if "schema" not in wish.settings:
-            _log.warning("%s is read with the schema in %s", place, schema_file_beside(place))
+        raise DatasetError(
+            f"{place}: name the column with the site in data.site, or give a folder with a file for each"
+        )
+    given = given_schema(place, wish)
     whole = read_site(place, TableOptions(schema=given), progress)
     # Parsed columns refer to the file's columns, so each part keeps all of them once there is a schema.
     parts = parted(whole.table, column, keep_column=given is not None)
@@ -335,6 +332,17 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
         _check_sites(tables, given)
     shards = {name: split_off_tests(encoded(read.table, schema, read.answers)) for name, read in tables.items()}
     return {name: replace(shard, schema=schema.to_bytes()) for name, shard in shards.items()}
+
+
+def given_schema(table: Path, wish: Wish) -> Schema | None:
+    """The schema for an experiment on one table: from the settings, or else from a file beside the table."""
+    given = Schema.from_document(wish.settings["schema"]) if "schema" in wish.settings else schema_beside(table)
+    _refuse_dictionary(given, table)
+    if given is not None:
+        _warn_of_unused_target(wish, given.target)
+        if "schema" not in wish.settings:
+            _log.warning("%s is read with the schema in %s", table, schema_file_beside(table))
+    return given
 
 
 def _refuse_dictionary(schema: Schema | None, place: Path) -> None:

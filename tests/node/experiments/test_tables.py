@@ -143,3 +143,19 @@ def test_the_head_of_training_alone_depends_on_its_models(tmp_path, edition, dis
         heads.add(pd.read_csv(folder.path / "rounds.csv")["head"].iloc[-1])
 
     assert len(heads) == distinct_heads
+
+
+@pytest.mark.parametrize("text", [PARTITIONED, SITES], ids=["partitioned", "sites"])
+def test_the_used_schema_repeats_a_run_and_another_one_changes_the_model(tmp_path, text):
+    def run(name, schema):
+        (tmp_path / name).mkdir()
+        if schema:
+            (tmp_path / name / "schema.toml").write_text(schema)
+        accuracies(folder := begun(tmp_path / name, text))
+        return folder.metadata()
+
+    drafted = run("drafted", "")
+    repeated = run("repeated", (tmp_path / "drafted" / "results" / "used-schema.toml").read_text())
+
+    assert repeated["data_sha256"] == drafted["data_sha256"]
+    assert drafted["architecture"] != run("narrow", SCHEMA)["architecture"] == "linear/1x1x1/2"

@@ -173,12 +173,15 @@ def _read_cohorts(
         if experiment.has_sites:
             return partial(recipe_cohort, folder, digest, data=None)
 
-    def read(report: ReadingProgress) -> tuple[Shard, ...]:
-        return read_sites(folder, report) if experiment.has_sites else (read_data(folder, report),)
+    def read(report: ReadingProgress) -> Mapping[str, Shard]:
+        return _sites_by_name(folder, report) if experiment.has_sites else {"": read_data(folder, report)}
 
     encodes_apart = will_fork and experiment.encoder and experiment.training.device != "cpu" and has_unused_gpu()
-    shards = in_child(read, progress) if encodes_apart else read(progress)
+    named = in_child(read, progress) if encodes_apart else read(progress)
+    shards = tuple(named.values())
     folder.pin("data", data_digest(shards))
+    if experiment.has_sites:
+        folder.save_metadata(sites=list(named))
     if shards[0].schema:
         write_durably(folder.path / "used-schema.toml", schema_text(Schema.from_bytes(shards[0].schema)).encode())
     population = partial(population_of_sites, shards) if experiment.has_sites else partial(make_population, shards[0])
@@ -306,11 +309,15 @@ def _table_options(path: Path, target: str) -> TableOptions:
 
 
 def read_sites(folder: ExperimentFolder, progress: ReadingProgress) -> tuple[Shard, ...]:
-    """The data of each site. Their names are recorded in the order of the clients.
+    """The data of each site.
 
     Raises:
         DatasetError: it can't be read, or they can't learn together.
     """
+    return tuple(_sites_by_name(folder, progress).values())
+
+
+def _sites_by_name(folder: ExperimentFolder, progress: ReadingProgress) -> Mapping[str, Shard]:
     from bflnode.node.founding.sites import Wish, data_of_all
 
     data, model = folder.experiment.data, folder.experiment.architecture
@@ -323,11 +330,10 @@ def read_sites(folder: ExperimentFolder, progress: ReadingProgress) -> tuple[Sha
     wish = Wish(target=data.target, cuts=data.cuts, settings=settings | ({"architecture": model} if model else {}))
     path = folder.source / expanded(data.path)
     sites = data_of_all(path, data.site, wish, progress)
-    folder.save_metadata(sites=list(sites))
     if folder.experiment.edition < BASELINE_EDITION and not path.is_dir():
         # Stored runs trained one table's sites with the defaults for images, and must resume that way.
-        return tuple(replace(site, schema=b"") for site in sites.values())
-    return tuple(sites.values())
+        return {name: replace(site, schema=b"") for name, site in sites.items()}
+    return sites
 
 
 def population_options(experiment: Experiment, alpha: float, seed: int) -> PopulationOptions:

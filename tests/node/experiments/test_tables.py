@@ -159,3 +159,32 @@ def test_the_used_schema_repeats_a_run_and_another_one_changes_the_model(tmp_pat
 
     assert repeated["data_sha256"] == drafted["data_sha256"]
     assert drafted["architecture"] != run("narrow", SCHEMA)["architecture"] == "linear/1x1x1/2"
+
+
+def test_the_advised_setting_keeps_the_learning_rate_of_private_training(tmp_path):
+    (tmp_path / "schema.toml").write_text(SCHEMA)
+    task, advice = 'task.schema = "schema.toml"\n', "task.training.learning_rate = 0.3"
+    accuracies(folder := begun(tmp_path, task + PRESET_RATE))
+    write_report([folder], tmp_path, with_plots=False)
+    assert advice in (tmp_path / "report.md").read_text()
+
+    (tmp_path / "advised.toml").write_text(task + advice + SITES)
+    advised, _ = read_experiment(tmp_path / "advised.toml")
+
+    assert (advised.training.learning_rate, advised.task_settings.training.learning_rate) == (0.1, 0.3)
+
+
+def test_sites_in_one_table_are_refused_without_their_column(tmp_path):
+    with pytest.raises(ExperimentError, match=r"the site in data\.site"):
+        accuracies(begun(tmp_path, SITES.replace('site = "site"', "")))
+
+
+def test_a_site_column_gives_a_warning_for_a_folder_of_sites(tmp_path, caplog):
+    folder = begun(tmp_path, SITES.replace("rows.csv", "sites"))
+    (tmp_path / "sites").mkdir()
+    for site, rows in pd.read_csv(tmp_path / "rows.csv").groupby("site"):
+        rows.to_csv(tmp_path / "sites" / f"{site}.csv", index=False)
+
+    accuracies(folder)
+
+    assert "the site column does not split them" in caplog.text

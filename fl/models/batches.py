@@ -108,10 +108,13 @@ def map_tensors(function: Callable[[torch.Tensor], Any], tree: Tree) -> Tree:
 
 
 def mixed_precision(device: torch.device) -> AbstractContextManager[object]:
-    """The site's autocast, for one forward pass and its loss. bfloat16 has float32's range, so it needs no scaler."""
+    """The site's autocast, for a batch's loss. bfloat16 has float32's range, so it needs no scaler.
+
+    Casts of weights are not cached, because a user's step may change the weights between two forward passes.
+    """
     if current_batching().precision == "float32":
         return nullcontext()
-    return torch.autocast(device.type, torch.bfloat16)
+    return torch.autocast(device.type, torch.bfloat16, cache_enabled=False)
 
 
 def full_precision(tensor: torch.Tensor) -> torch.Tensor:

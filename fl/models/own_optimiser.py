@@ -8,6 +8,7 @@ therefore has the same learning rate as the others.
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import product
 from typing import Any
 
 import torch
@@ -32,9 +33,16 @@ class TaskProgress:
 
 
 class OptimiserConfig:
-    """The `config` argument of a recipe's `optimiser`. `round_steps` includes any epochs that a small site adds."""
+    """The `config` argument of a recipe's `optimiser`. `round_steps` includes any epochs that a small site adds.
 
-    def __init__(self, progress: TaskProgress, learning_rate: float, round_steps: int) -> None:
+    With `has_legacy_schedules`, a task keeps the schedules of version 0.6: they ignore Lightning's rules, and timm's do
+    not run.
+    """
+
+    def __init__(
+        self, progress: TaskProgress, learning_rate: float, round_steps: int, *, has_legacy_schedules: bool = False
+    ) -> None:
+        self.has_legacy_schedules = has_legacy_schedules
         self.learning_rate, self.settings = learning_rate, dict(progress.settings)
         self.round = max(1, progress.round)
         self.rounds = max(self.round, progress.rounds)
@@ -47,6 +55,21 @@ class OptimiserConfig:
         """This site's optimiser steps in the whole task. A schedule that is built from it advances with each step."""
         self.counts_steps = True
         return self.rounds * self.round_steps
+
+
+@dataclass(frozen=True, slots=True)
+class LightningRules:
+    """The parts of a `LightningModule` and its data that decide when Lightning's `Trainer` steps a scheduler.
+
+    Attributes:
+        epoch_steps: the batches of an epoch, within which a `frequency` counts steps.
+        step: runs the module's own `lr_scheduler_step` on a scheduler, after so many batches of the task.
+        hooks: the module's hooks that do not run, and may step a scheduler under manual optimisation.
+    """
+
+    epoch_steps: int
+    step: Callable[[Any, int], None] | None
+    hooks: tuple[str, ...]
 
 
 @dataclass(slots=True)
@@ -62,6 +85,9 @@ class OwnOptimiser:
 
     Attributes:
         optimisers: the user's.
+        schedulers: the user's.
+        schedules: those of them that this class advances.
+        lightning: the rules that they follow, if they are a `LightningModule`'s.
         fallback: the built-in optimiser, if the user has none.
         steps: taken since the task began.
         notes: the parts that do not run.
@@ -74,7 +100,11 @@ class OwnOptimiser:
         self.needs_closure = False
         self.steps = (config.round - 1) * config.round_steps
         self.optimisers: list[Any] = []
+        self.schedulers: list[Any] = []
         self.schedules: list[_Schedule] = []
+        self.lightning: LightningRules | None = None
+        self._advanced_steps = 0
+        self._guessed: list[str] = []
         self.notes: list[str] = []
         self.fallback: Any = None
         self._parameters, chosen = list(model.parameters()), set(map(id, trained))
@@ -83,7 +113,16 @@ class OwnOptimiser:
     @property
     def epoch(self) -> int:
         """The task's completed epochs. Where a site adds epochs to a round, several of them count as one."""
-        return self.steps * self.config.epochs // self.config.round_steps
+        return self.epoch_after(self.steps)
+
+    @property
+    def has_manual_schedulers(self) -> bool:
+        """Whether the user's step advances the schedulers."""
+        return self.is_manual and self.lightning is not None
+
+    def epoch_after(self, steps: int) -> int:
+        """`epoch` after so many steps of the task."""
+        return steps * self.config.epochs // self.config.round_steps
 
     def adopt(self, result: object) -> None:
         """Take the result of `optimiser` or `configure_optimizers`; raises `OwnModelError`."""
@@ -106,7 +145,25 @@ class OwnOptimiser:
                     "the optimiser has parameters outside the model: build it from its first argument, and make any "
                     "trained part of the loss a part of the model"
                 )
-        self._advance()
+        if self._guessed and len(self.schedules) > 1:
+            self.notes.append(
+                f"{self._guessed[0]} advances with each batch, because config.total_steps was read: to choose, return "
+                'each scheduler as {"scheduler": scheduler, "interval": "epoch"} or with "step"'
+            )
+        if not self.config.has_legacy_schedules:
+            self._reset_unscheduled_rates()
+        if self.lightning is not None:
+            self.schedules.sort(key=lambda schedule: not schedule.is_per_step)
+        if not self.has_manual_schedulers:
+            self.advance_schedules(self.steps)
+
+    def advance_schedules(self, steps: int) -> None:
+        """Bring the schedules to so many steps of the task. They take turns, because one may scale another's rate."""
+        first = steps if self.config.has_legacy_schedules else self._advanced_steps + 1
+        self._advanced_steps = steps
+        with warnings.catch_warnings(action="ignore"):  # torch expects an optimiser step before each
+            for done, schedule in product(range(first, steps + 1), self.schedules) if self.schedules else ():
+                self._advance(schedule, done)
 
     def base_rates(self) -> list[float]:
         """The learning rate of each parameter group before any schedule."""
@@ -150,7 +207,7 @@ class OwnOptimiser:
     def _count_step(self) -> None:
         self.steps += 1
         if self.steps < self.config.round * self.config.round_steps:
-            self._advance()
+            self.advance_schedules(self.steps)
 
     def _collect(self, result: Any) -> None:
         if isinstance(result, torch.optim.Optimizer):
@@ -171,24 +228,86 @@ class OwnOptimiser:
             raise OwnModelError(f"a {name} is no optimiser or scheduler: return those of torch.optim")
         if interval not in (None, "step", "epoch"):
             raise OwnModelError(f'the scheduler\'s interval is {interval!r}: give "step" or "epoch"')
-        if not Parameters.of(scheduler.step).accept(0):
+        self.schedulers.append(scheduler)
+        if self.has_manual_schedulers:
+            self._add_manual_schedule(scheduler, interval)
+        elif self._can_step(scheduler):
+            is_per_step = interval == "step" if interval else self._is_per_step(scheduler)
+            self.schedules.append(_Schedule(scheduler, is_per_step, frequency))
+            if _is_timm(scheduler) and hasattr(scheduler, "lr_scheduler"):
+                self.notes.append(f"{name} only warms up, because it gets no metric: use a fixed schedule")
+        else:
             self.notes.append(f"{name} does not run, because its step needs an argument: use a fixed schedule")
-            return
-        is_per_step = interval == "step" if interval else self.config.counts_steps or _counts_steps(scheduler)
-        self.schedules.append(_Schedule(scheduler, is_per_step, frequency))
 
-    def _advance(self) -> None:
-        for schedule in self.schedules:
-            wanted = (self.steps if schedule.is_per_step else self.epoch) // schedule.frequency
-            if wanted >= getattr(schedule.scheduler, "total_steps", wanted + 1):
-                raise OwnModelError(
-                    "the schedule ends before the task: give it config.total_steps, or in Lightning "
-                    "self.trainer.estimated_stepping_batches"
+    def _add_manual_schedule(self, scheduler: Any, interval: str | None) -> None:
+        """The user steps it, possibly in a hook that does not run. A schedule then takes that hook's place."""
+        name, hooks = type(scheduler).__name__, self.lightning.hooks if self.lightning else ()
+        if needs_metric(scheduler):
+            self.notes.append(f"{name} runs only if training_step steps it, and restarts in each round")
+        elif hooks and self._can_step(scheduler):
+            self.schedules.append(_Schedule(scheduler, interval == "step", 1))
+            self.notes.append(
+                f"until training_step steps {name}, it advances with each {interval or 'epoch'}, in place of "
+                f"{', '.join(hooks)}"
+            )
+
+    def _can_step(self, scheduler: Any) -> bool:
+        if Parameters.of(scheduler.step).accept(0):
+            return True
+        if self.config.has_legacy_schedules or needs_metric(scheduler):
+            return False
+        return _is_timm(scheduler) or bool(self.lightning and self.lightning.step)
+
+    def _is_per_step(self, scheduler: Any) -> bool:
+        """The interval of a scheduler for which the user gives none."""
+        if self.lightning is not None:
+            if _counts_steps(scheduler):
+                self.notes.append(
+                    f"{type(scheduler).__name__} advances once per epoch, as in Lightning: for each batch, return "
+                    '{"scheduler": scheduler, "interval": "step"} in its place'
                 )
-            with warnings.catch_warnings(action="ignore"):  # torch expects an optimiser step before each
-                for _ in range(schedule.position, wanted):
-                    schedule.scheduler.step()
-            schedule.position = wanted
+            return False
+        if _counts_steps(scheduler):
+            return True
+        if self.config.counts_steps:
+            self._guessed.append(type(scheduler).__name__)
+        return self.config.counts_steps
+
+    def _reset_unscheduled_rates(self) -> None:
+        """A scheduler that does not run may have set its warm-up rate when it was built."""
+        if self.schedulers and not self.schedules and not self.has_manual_schedulers:
+            for group in (group for one in self.optimisers for group in one.param_groups if "initial_lr" in group):
+                group["lr"] = group["initial_lr"]
+
+    def _advance(self, schedule: _Schedule, steps: int) -> None:
+        scheduler, wanted = schedule.scheduler, self._position(schedule, steps)
+        if wanted >= getattr(scheduler, "total_steps", wanted + 1):
+            raise OwnModelError(
+                "the schedule ends before the task: give it config.total_steps, or in Lightning "
+                "self.trainer.estimated_stepping_batches"
+            )
+        while schedule.position < wanted:
+            schedule.position += 1
+            if self.lightning and self.lightning.step:
+                self.lightning.step(scheduler, steps)
+            elif _is_timm(scheduler):
+                (scheduler.step if scheduler.t_in_epochs else scheduler.step_update)(schedule.position)
+            else:
+                scheduler.step()
+
+    def _position(self, schedule: _Schedule, steps: int) -> int:
+        """The scheduler's steps after so many of the optimiser."""
+        if not schedule.is_per_step:
+            return self.epoch_after(steps) // schedule.frequency
+        if self.lightning is None:
+            return steps // schedule.frequency
+        epochs, batches = divmod(steps, self.lightning.epoch_steps)
+        return epochs * (self.lightning.epoch_steps // schedule.frequency) + batches // schedule.frequency
+
+
+def needs_metric(scheduler: object) -> bool:
+    """Whether the scheduler follows a metric, whose values in earlier rounds are unknown."""
+    return isinstance(scheduler, lr_scheduler.ReduceLROnPlateau)
 
 
 def call_optimiser(
@@ -204,8 +323,14 @@ def call_optimiser(
     return function(first, config) if parameters.required > 1 or "config" in parameters.names[1:2] else function(first)
 
 
-def _counts_steps(scheduler: object) -> bool:
+def _counts_steps(scheduler: Any) -> bool:
     """Whether the scheduler is one of those that are documented to follow each batch."""
     functions = (getattr(one, "func", one) for one in getattr(scheduler, "lr_lambdas", ()))
     is_hugging_face = any(one.__module__.startswith("transformers.") for one in functions)
-    return is_hugging_face or isinstance(scheduler, lr_scheduler.OneCycleLR | lr_scheduler.CyclicLR)
+    is_cyclic = isinstance(scheduler, lr_scheduler.OneCycleLR | lr_scheduler.CyclicLR)
+    return is_hugging_face or is_cyclic or (_is_timm(scheduler) and not scheduler.t_in_epochs)
+
+
+def _is_timm(scheduler: object) -> bool:
+    """The schedulers of timm, and copies of them, are given the number of the epoch or of the step."""
+    return hasattr(scheduler, "step_update") and hasattr(scheduler, "t_in_epochs")

@@ -77,6 +77,12 @@ def is_tensor(value: object) -> bool:
     return "torch" in sys.modules and isinstance(value, sys.modules["torch"].Tensor)
 
 
+def is_graph(value: object) -> bool:
+    """Whether this is a graph or a batch of PyTorch Geometric; does not import that library."""
+    library = sys.modules.get("torch_geometric.data.data")
+    return library is not None and isinstance(value, library.BaseData)
+
+
 def tensor_values(tensor: Any) -> NDArray[Any]:
     """A tensor from any device as an array. NumPy has no bfloat16, whose values float32 holds exactly."""
     try:

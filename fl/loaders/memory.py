@@ -19,14 +19,17 @@ from bflnode.fl.data.sample_trees import (
     ClassSlot,
     Row,
     encode_sample,
+    is_graph,
     is_tensor,
     record_array,
 )
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, content_digest, numbered_classes
 
 from .arrays import Classes, as_array, classification_data, fits_built_in, input_array, is_pandas, read_classes
+from .memory_units import Units, columns_without_unit, samples_without_unit
 from .options import split_off_tests
-from .torch_datasets import declared_classes, read_dataset
+from .own_split import SPLIT_FORM, explicit_shard, own_split
+from .torch_datasets import declared_classes, is_dataset, read_dataset
 
 _log = logging.getLogger(__name__)
 
@@ -42,6 +45,10 @@ class MemoryData:
         targets: None unless each sample has one value as its target.
         classes: None unless the targets are classes.
         columns: the names of the columns of its DataFrames.
+        declared: the class names that a `Dataset` has for its labels.
+        unit: the column that identifies a person, or empty.
+        units: the hash of each sample's value in that column.
+        train_count: the number of training samples, which come first; None if the program gave no test set.
     """
 
     count: int
@@ -50,39 +57,120 @@ class MemoryData:
     targets: NDArray[Any] | None
     classes: Classes | None
     columns: tuple[str, ...] = ()
+    declared: tuple[str, ...] = ()
+    unit: str = ""
+    units: Units | None = None
+    train_count: int | None = None
 
     def to_shard(self, seed: int) -> Shard:
-        """With a seeded train/test split; raises `DatasetError`."""
+        """With the program's own train/test split, or else a seeded one; raises `DatasetError`."""
+        classes = self.classes or _one_class(self)
         if self.inputs is None or self.targets is None or self.classes is None:
-            return split_off_tests(_as_trees(self), seed)
-        return split_off_tests(classification_data(self.inputs, self.targets, self.classes), seed)
+            data = _as_trees(self, classes)
+        else:
+            data = classification_data(self.inputs, self.targets, classes)
+        kept = np.flatnonzero(classes.is_labelled)
+        if self.units is not None:
+            data = replace(data, units=self.units[kept])
+        if self.train_count is None:
+            return replace(split_off_tests(data, seed), unit=self.unit)
+        train, test = np.flatnonzero(kept < self.train_count), np.flatnonzero(kept >= self.train_count)
+        return replace(explicit_shard(data.take(train), data.take(test)), unit=self.unit)
 
 
-def load_memory(data: Any, seed: int = 0) -> Shard:
+def load_memory(data: Any, seed: int = 0, unit: str = "") -> Shard:
     """Read and split one dataset; raises `DatasetError`."""
-    return read_memory(data, seed).to_shard(seed)
+    return read_memory(data, seed, unit).to_shard(seed)
 
 
-def read_memory(data: Any, seed: int) -> MemoryData:
-    """A tuple, a dict or a list of two holds columns; another list holds samples. Raises `DatasetError`."""
-    if isinstance(data, list) and len(data) == 2:
+def read_memory(data: Any, seed: int, unit: str = "") -> MemoryData:
+    """One dataset, or the two of `own_split`. `unit` names the person's column. Raises `DatasetError`."""
+    halves = own_split(data)
+    found = _joined(*(_read_part(half, seed, unit) for half in halves)) if halves else _read_part(data, seed, unit)
+    classes = _classes(found.targets)
+    if classes is None:
+        return found
+    if classes.names == numbered_classes(len(classes.names)) and len(found.declared) >= len(classes.names):
+        classes = replace(classes, names=found.declared)
+    return replace(found, classes=classes)
+
+
+def _read_part(data: Any, seed: int, unit: str) -> MemoryData:
+    """A tuple, a dict or a list of two columns holds columns; another list holds samples."""
+    if isinstance(data, list) and len(data) == 2 and not is_graph(data[0]):
         data = tuple(data)
+    if is_pandas(data, "DataFrame"):
+        raise DatasetError('name the target of the DataFrames with outcome="COLUMN", or give frame.to_numpy()')
+    units = None
     if isinstance(data, tuple | Mapping | np.ndarray) or is_tensor(data) or is_pandas(data, "Series"):
-        return _read_columns(data)
-    samples = read_dataset(data, seed)
+        if unit:
+            data, units = columns_without_unit(data, unit)
+        part = _read_columns(data)
+    else:
+        samples = read_dataset(data, seed)
+        if unit:
+            samples, units = samples_without_unit(samples, unit)
+        part = _read_samples(samples)
+        part = part if part.targets is None else replace(part, declared=declared_classes(data))
+    if units is not None and len(units) != part.count:
+        raise DatasetError(f"{unit!r} has {len(units)} values for {part.count} samples: give one for each")
+    return replace(part, unit=unit, units=units)
+
+
+def _read_samples(samples: Sequence[Any]) -> MemoryData:
     structure, key = _structure(samples[0]), _target_key(samples[0])
     for index, sample in enumerate(samples):
         if _target_key(sample) != key:
             raise DatasetError(f"sample {index} is {_structure(sample)}, but sample 0 is {structure}: make them alike")
     targets = None if key is None else _single_values(as_array([sample[key] for sample in samples]))
-    classes, inputs = _classes(targets), None
-    if classes is not None:
-        names, count = declared_classes(data), len(classes.names)
-        if classes.names == numbered_classes(count) and len(names) >= count:
-            classes = replace(classes, names=names)
-        if all(type(one) in (tuple, list) and len(one) == 2 and hasattr(one[0], "shape") for one in samples):
-            inputs = _built_in_inputs(as_array([sample[0] for sample in samples]))
-    return MemoryData(len(samples), samples.__getitem__, inputs, targets, classes)
+    are_pairs = all(type(one) in (tuple, list) and len(one) == 2 and hasattr(one[0], "shape") for one in samples)
+    inputs = None
+    if are_pairs and targets is not None:
+        inputs = _built_in_inputs(as_array([sample[0] for sample in samples]))
+    return MemoryData(len(samples), samples.__getitem__, inputs, targets, None)
+
+
+def _joined(train: MemoryData, test: MemoryData) -> MemoryData:
+    """Both halves as one, so that they get the same classes and the same stored form."""
+    _require_alike(train, test)
+    declared = (*train.declared, *(name for name in test.declared if name not in train.declared))
+    inputs = targets = units = None
+    if train.inputs is not None and test.inputs is not None and train.inputs.shape[1:] == test.inputs.shape[1:]:
+        inputs = np.concatenate([train.inputs, test.inputs])
+    if train.targets is not None and test.targets is not None:
+        test_targets = _renumbered(test.targets, test.declared, declared)
+        targets = np.concatenate([train.targets, test_targets.reshape(-1, *train.targets.shape[1:])])
+    if train.units is not None and test.units is not None:
+        units = np.concatenate([train.units, test.units])
+
+    def sample(index: int) -> Any:
+        return train.sample(index) if index < train.count else test.sample(index - train.count)
+
+    joined = replace(train, count=train.count + test.count, sample=sample, inputs=inputs, targets=targets)
+    return replace(joined, declared=declared, units=units, train_count=train.count)
+
+
+def _require_alike(train: MemoryData, test: MemoryData) -> None:
+    def traits(part: MemoryData) -> Iterator[str]:
+        yield _structure(part.sample(0))
+        if train.columns and test.columns:
+            yield f"a row of {', '.join(part.columns)}"
+        if train.inputs is not None and test.inputs is not None and part.inputs is not None:
+            yield "uint8" if part.inputs.dtype == np.uint8 else "float"
+            yield f"of shape {part.inputs.shape[1:]}" if part.inputs.ndim == 2 else f"of {part.inputs.ndim - 1} axes"
+        if train.targets is not None and test.targets is not None and part.targets is not None:
+            yield "labelled by name" if any(isinstance(one, str) for one in part.targets.flat) else "labelled by number"
+
+    for trained, tested in zip(traits(train), traits(test), strict=True):
+        if trained != tested:
+            raise DatasetError(f"a training sample is {trained}, but a test sample is {tested}: make them alike")
+
+
+def _renumbered(labels: NDArray[Any], own: tuple[str, ...], names: tuple[str, ...]) -> NDArray[Any]:
+    """Labels that index `names` instead of `own`: an `ImageFolder` numbers only the classes that it finds."""
+    if own == names[: len(own)] or not np.isin(labels, np.arange(len(own))).all():
+        return labels
+    return np.array([names.index(name) for name in own], labels.dtype)[labels.astype(np.int64)]
 
 
 def in_common_form(sites: Mapping[str, MemoryData]) -> dict[str, MemoryData]:
@@ -110,7 +198,7 @@ def _read_columns(data: Any) -> MemoryData:
     if len({shape[:1] for shape in shapes}) != 1 or shapes[0][:1] in ((), (0,)):
         raise DatasetError(
             f"the arrays have the shapes {', '.join(map(str, shapes[:10])) or '()'}: give one input, and one "
-            "target or one class for each sample, along the first axis"
+            f"target or one class for each sample, along the first axis. Your own split is {SPLIT_FORM}"
         )
     frames = [one for one in given if is_pandas(one, "DataFrame")]
     indices = [one.index for one in given if is_pandas(one, "DataFrame") or is_pandas(one, "Series")]
@@ -119,7 +207,7 @@ def _read_columns(data: Any) -> MemoryData:
     targets = None if key is None else _single_values(columns[key])
     inputs = _built_in_inputs(columns[0]) if key == 1 else None
     names = tuple(str(name) for frame in frames for name in frame.columns)
-    return MemoryData(shapes[0][0], lambda index: _row(columns, index), inputs, targets, _classes(targets), names)
+    return MemoryData(shapes[0][0], lambda index: _row(columns, index), inputs, targets, None, names)
 
 
 def _leaves(columns: Any, *, is_root: bool = True) -> Iterator[Any]:
@@ -136,8 +224,8 @@ def _converted(columns: Any, target: int | str | None) -> Any:
     def convert(key: object, column: Any) -> Any:
         if isinstance(column, Mapping):
             return _converted(column, None)
-        if any(base.__name__ == "Dataset" for base in type(column).__mro__):
-            raise DatasetError("several datasets were given as one: give one Dataset, or one for each site in `sites`")
+        if is_dataset(column):
+            raise DatasetError("several datasets were given as one: give one, (train, test), or one for each site")
         return as_array(column) if key == target else input_array(column)
 
     if isinstance(columns, Mapping):
@@ -189,8 +277,7 @@ def _classes(targets: NDArray[Any] | None) -> Classes | None:
     return None if classes is None or len(np.unique(classes.labels)) == len(classes.labels) > 0 else classes
 
 
-def _as_trees(data: MemoryData) -> LabelledData:
-    classes = data.classes or _one_class(data)
+def _as_trees(data: MemoryData, classes: Classes) -> LabelledData:
     records: list[bytes] = []
     for index in np.flatnonzero(classes.is_labelled).tolist():
         sample = data.sample(index)

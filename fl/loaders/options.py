@@ -13,6 +13,11 @@ from bflnode.fl.tables.loading import UNKNOWN, TableOptions
 TEST_SHARE = 0.2
 """The share that is held out for testing, if data comes without a test set."""
 
+RANDOM_SPLIT = "the test samples are drawn at random, so scores are too good if a person has several samples"
+
+FILE_SPLIT_ADVICE = "put images into train/ and test/, and save arrays as x_train, y_train, x_test and y_test"
+"""How to avoid `RANDOM_SPLIT` with files."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadOptions:

@@ -18,6 +18,11 @@ REPEATED_READS = 200
 _log = logging.getLogger(__name__)
 
 
+def is_dataset(value: object) -> bool:
+    """Whether this is a `Dataset` or a `DataLoader` of torch or another library; imports none."""
+    return any(base.__name__ in ("Dataset", "DataLoader") for base in type(value).__mro__)
+
+
 def read_dataset(dataset: Any, seed: int) -> list[Any]:
     """Copies of the samples. Warns if they are random, since only one draw is kept; raises `DatasetError`."""
     if hasattr(dataset, "batch_sampler"):

@@ -29,7 +29,7 @@ from bflnode.fl.data.manifest import (
     Preprocessing,
     TaskManifest,
 )
-from bflnode.fl.data.samples import DatasetError, Shard, load_shard
+from bflnode.fl.data.samples import EXPLICIT_SPLIT, DatasetError, Shard, load_shard
 from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.images.file_tree import is_image_file
 from bflnode.fl.images.formats import refuse_unsupported
@@ -115,6 +115,11 @@ class Summary:
     def is_table(self) -> bool:
         """Whether this is a registered table. `DatasetStore.misfit` decides which tasks it fits."""
         return bool(self.dictionary)
+
+    @property
+    def has_random_split(self) -> bool:
+        """Whether test samples were drawn without regard to people. A table has its own warning about that."""
+        return self.folder is None and self.schema == NO_BLOB and not self.unit and self.split != EXPLICIT_SPLIT
 
     def shape_misfit(self, model: Architecture) -> str:
         """Why a built-in network cannot take these inputs and labels; empty if it can."""

@@ -23,6 +23,7 @@ from bflnode.node.testnets.site_data import (
     SiteDatasets,
     is_site_mapping,
     partition_dataset,
+    random_split_note,
     read_sites,
     with_outcome,
 )
@@ -143,14 +144,15 @@ def start_testnet(
 
     Args:
         data: a dataset to partition: arrays, tensors or pandas objects, alone, in a dict, or in a tuple such as
-            (inputs, targets); a torch `Dataset`; an image folder, an .npz file, or "digits".
+            (inputs, targets); a torch `Dataset`; an image folder, an .npz file, or "digits". Objects may come as
+            (train, test) or {"train": ..., "test": ...}; otherwise a random fifth becomes test data.
         sites: the number of parts. Without `data`: each site's dataset in a dict, a list or a folder.
         alpha: the Dirichlet concentration of the partition's label skew, 0.5 by default; 0 partitions evenly.
         seed: the random seed of the partition and the train/test split. If it is given, training is repeatable
             too, except with differential privacy or a recipe's own training loop.
         outcome: the target column or columns, if each dataset is one DataFrame.
         dictionary: the file of the tables' data dictionary.
-        unit: the tables' column that identifies a person.
+        unit: the column or key that identifies a person, whose samples then stay on one side of the split.
         config: settings of every node by section, such as `{"training": {"sandbox": True}}`.
         directory: a new folder in which the homes are kept; by default a temporary one.
         report: as for `connect`.
@@ -163,11 +165,13 @@ def start_testnet(
         raise SettingsError(f"seed is {seed!r}: give a whole number from 0 on")
     with translated(), ExitStack() as scratch, ExitStack() as stack:
         schema = None if dictionary is None else read_schema(expanded(dictionary))
-        datasets = _datasets(data, sites, alpha, seed, TableOptions(schema=schema, unit=unit), outcome)
+        datasets, sources = _datasets(data, sites, alpha, seed, TableOptions(schema=schema, unit=unit), outcome)
         root = expanded(directory or scratch.enter_context(TemporaryDirectory(prefix="bflnode-"))).absolute()
         if root.is_dir() and any(entry.name != folder.RUN_FOLDER for entry in root.iterdir()):
             raise StudyError(f"{root} is not empty: remove it, or give another `directory` or none")
         report(f"Starting {len(datasets)} nodes in {root}")
+        if note := random_split_note(datasets, sources):
+            report(note)
         make = partial(make_consortium, root, datasets, config or {}, report, None if seed is _DEFAULT_SEED else seed)
         testnet, _ = stack.enter_context(launched(root, make))
         processes.up(testnet)
@@ -181,20 +185,24 @@ def _datasets(
     seed: int,
     table: TableOptions,
     outcome: str | Sequence[str] | None,
-) -> SiteDatasets:
+) -> tuple[SiteDatasets, Mapping[str, Data]]:
+    """Each site's dataset, and the data that it was read from."""
     if outcome is not None and table.schema is not None:
         raise SettingsError("with a `dictionary`, each task names its own outcome: give `outcome` to train()")
     if isinstance(sites, list):
         sites = {f"node{index}": one for index, one in enumerate(sites)}
     if data is not None and not is_site_mapping(data) and isinstance(sites, int):
-        if table.schema is not None or table.unit:
+        if table.schema is not None:
             raise SettingsError("a table cannot be partitioned: give a table for each site in `sites`")
         skew = DEFAULT_ALPHA if alpha is None else alpha
-        return partition_dataset(with_outcome(data, outcome), sites, skew, seed, is_chosen=alpha is not None)
+        whole, is_chosen = with_outcome(data, outcome), alpha is not None
+        parts = partition_dataset(whole, sites, skew, seed, is_chosen=is_chosen, unit=table.unit)
+        return parts, dict.fromkeys(parts, whole)
     if data is not None or not isinstance(sites, str | os.PathLike | Mapping):
         raise SettingsError('give a dataset and a number of sites, or only sites={"north": DATA, ...} or sites=FOLDER')
     if alpha is not None:
         raise SettingsError("`alpha` partitions one dataset, but these sites have their own: leave it out")
     if not isinstance(sites, Mapping):
         sites = {site.name: site.path.absolute() for site in sites_in(expanded(Path(sites)))}
-    return read_sites({name: with_outcome(one, outcome) for name, one in sites.items()}, table, seed)
+    sources = {name: with_outcome(one, outcome) for name, one in sites.items()}
+    return read_sites(sources, table, seed), {str(name): one for name, one in sources.items()}

@@ -33,7 +33,7 @@ from .data_policy import (
     recipe_hint,
     unprotected_hint,
 )
-from .data_source import class_list, parse_source, source_options
+from .data_source import class_list, parse_source, source_options, split_facts
 from .data_tables import STORED, offer_options, pop_offer, table_json
 
 if TYPE_CHECKING:
@@ -91,7 +91,7 @@ def _list_data(home: "Home", as_json: bool) -> None:
         try:
             rows.append({**row, **_summary_json(summary(path), path), "fault": None})
         except DatasetError as error:
-            unknown = dict.fromkeys(("input_shape", "encoder", "intensity", "folder", "table"))
+            unknown = dict.fromkeys(("input_shape", "encoder", "intensity", "folder", "table", "has_random_split"))
             rows.append({**row, **unknown, "class_names": [], "train": 0, "test": 0, "fault": str(error)})
     emit(rows, as_json, _render_list)
 
@@ -278,6 +278,7 @@ def _render_added(answer: dict[str, Any], home: "Home") -> None:
             ("shape", "x".join(map(str, answer["input_shape"]))),
             ("classes", class_list(answer["class_names"])),
             ("samples", f"{answer['train']} for training, {answer['test']} for testing"),
+            *split_facts(answer),
         ]
     inherited = [
         ("inherited", f"{', '.join(fields)} from dataset {other}, which has some of the same people")
@@ -368,6 +369,7 @@ def _summary_json(found: "Summary", path: Path) -> dict[str, Any]:
         "class_names": [] if found.is_table else list(found.class_names),
         "train": sum(found.histogram),
         "test": found.tests,
+        "has_random_split": found.has_random_split,
         "encoder": encoder and {"name": encoder.name, "digest": encoder.digest},
         "intensity": intensity and list(intensity),
         "folder": found.folder and str(found.folder),

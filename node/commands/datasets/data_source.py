@@ -72,3 +72,10 @@ def class_list(names: list[str]) -> str:
     """Class names in one line."""
     more = len(names) - MAX_LISTED_CLASSES
     return ", ".join(names[:MAX_LISTED_CLASSES]) + (f" and {more} more" if more > 0 else "")
+
+
+def split_facts(answer: dict[str, Any]) -> list[tuple[str, str]]:
+    """The line about an imported dataset's random train/test split, if it has one."""
+    from bflnode.fl.loaders.options import FILE_SPLIT_ADVICE, RANDOM_SPLIT
+
+    return [("split", f"{RANDOM_SPLIT}: {FILE_SPLIT_ADVICE}")] if answer.get("has_random_split") else []

@@ -15,7 +15,7 @@ from bflnode.node.commands.console.options import CommandError, require_terminal
 from bflnode.node.commands.console.output import facts, notify, reading_bar, table
 from bflnode.node.commands.datasets.approval import approval_facts, approval_json
 from bflnode.node.commands.datasets.data_policy import print_warnings, recipe_hint, unprotected_hint
-from bflnode.node.commands.datasets.data_source import SOURCE_OPTIONS, class_list, parse_source
+from bflnode.node.commands.datasets.data_source import SOURCE_OPTIONS, class_list, parse_source, split_facts
 from bflnode.node.commands.datasets.data_tables import pop_offer, table_json
 from bflnode.node.formatting import listed, short
 
@@ -289,7 +289,7 @@ def dataset_json(home: "Home", context: "Context") -> dict[str, Any]:
     from bflnode.node.privacy.owner.report import policy_json
 
     if not home.shard.is_file():
-        return {**dict.fromkeys(("encoder", "folder", "table", "policy")), "text_warnings": []}
+        return {**dict.fromkeys(("encoder", "folder", "table", "policy", "has_random_split")), "text_warnings": []}
     found = summary(home.shard)
     encoder = found.preprocessing.encoder
     return {
@@ -297,6 +297,7 @@ def dataset_json(home: "Home", context: "Context") -> dict[str, Any]:
         "folder": found.folder and str(found.folder),
         "table": table_json(found, home.shard),
         "policy": policy_json(Gate(DatasetStore(home)), context, FIRST),
+        "has_random_split": found.has_random_split,
         "text_warnings": stored_text_warnings(home.shard),
     }
 
@@ -308,10 +309,11 @@ def dataset_facts(answer: dict[str, Any], data: str) -> list[tuple[str, str]]:
         return [("data", f"folder {answer['folder']}, read only by recipes"), ("recipe", recipe_hint(policy))]
     if answer["encoder"]:
         rule = "differential privacy is required" if policy["requires_privacy"] else "tasks may train without noise"
-        return [("data", data), ("encoder", answer["encoder"]["name"]), ("policy", unprotected_hint(policy) or rule)]
+        encoding = [("encoder", answer["encoder"]["name"]), ("policy", unprotected_hint(policy) or rule)]
+        return [("data", data), *split_facts(answer), *encoding]
     if answer["table"]:
         return [("data", data), ("offers", class_list(answer["table"]["columns"]))]
-    return [("data", data)]
+    return [("data", data), *split_facts(answer)]
 
 
 def classes_text(answer: dict[str, Any]) -> str:

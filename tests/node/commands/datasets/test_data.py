@@ -41,6 +41,19 @@ def test_images_are_read_in_the_order_and_size_of_a_task(home: Home, tmp_path: P
     assert data.inputs[data.labels == 0].min() > data.inputs[data.labels == 1].max(), "newts are the lighter ones"
 
 
+def test_a_random_split_is_named_with_a_remedy_that_works(home: Home, tmp_path: Path) -> None:
+    x, y = np.random.default_rng(0).random((20, 1, 6, 5), np.float32), np.arange(20) % 2
+    np.savez(tmp_path / "whole.npz", x=x, y=y)
+    np.savez(tmp_path / "own.npz", x_train=x[:12], y_train=y[:12], x_test=x[12:], y_test=y[12:])
+
+    whole = run("data", "add", "whole", tmp_path / "whole.npz", "--home", home.root)
+    own = read("data", "add", "own", tmp_path / "own.npz", "--home", home.root)
+
+    assert "drawn at random" in " ".join(whole.output.split())
+    assert "x_train" in whole.output
+    assert (own["has_random_split"], own["test"]) == (False, 8)
+
+
 def test_data_sets_are_listed_and_removed_by_name(home: Home) -> None:
     assert read("data", "list", "--home", home.root) == []
     read("data", "add", "digits", "digits", "--home", home.root)

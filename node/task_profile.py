@@ -225,15 +225,21 @@ def site_training(specification: TaskSpecification, terms: Terms | None) -> Site
     """The techniques with which a site trains in each round of a task whose terms are in force."""
     profile, options = task_profile(specification, terms), _training_options(terms)
     if not profile.trains_with_prior:
-        return SiteTraining()
+        return _with_version(SiteTraining(), terms)
     training = (options if profile.keeps_personal_model else replace(options, local_training=PLAIN)).for_task()
-    return replace(training, smooths_rates=profile.smooths_rates)
+    return _with_version(replace(training, smooths_rates=profile.smooths_rates), terms)
 
 
 def baseline_training(terms: Terms | None, *, is_first: bool) -> SiteTraining:
     """The techniques of a round of the task's local-only baseline."""
     is_tabular = terms is not None and terms.schema != NO_BLOB
-    return baseline_options(_training_options(terms), is_tabular=is_tabular).for_baseline(warms_up=is_first)
+    options = baseline_options(_training_options(terms), is_tabular=is_tabular)
+    return _with_version(options.for_baseline(warms_up=is_first), terms)
+
+
+def _with_version(training: SiteTraining, terms: Terms | None) -> SiteTraining:
+    is_first_version = trains_module(terms) and training_version(terms) < SECOND_TRAINING_VERSION
+    return replace(training, is_first_version=is_first_version)
 
 
 def _training_options(terms: Terms | None) -> TrainingOptions:

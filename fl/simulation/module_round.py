@@ -30,7 +30,7 @@ from bflnode.fl.train.fitting import TrainingError
 from bflnode.fl.train.interpolation import share_of_training
 from bflnode.fl.train.own_classes import with_model_labels
 from bflnode.fl.train.own_data import LazyData, LazyInputs, as_dataset, imported_data, lazy_data
-from bflnode.fl.train.own_site import mean_loss
+from bflnode.fl.train.own_site import own_loss_metrics
 
 from .client_round import ClientJob, ClientResult, Player, read_tensors
 from .population import Population
@@ -41,13 +41,18 @@ EXPLAINED_ERRORS = (DatasetError, MethodError, OwnModelError, TrainingError, tor
 
 @dataclass(frozen=True)
 class LoadedModule:
-    """An imported recipe with the task's values for its settings, and its network."""
+    """An imported recipe with the task's values for its settings, and its network.
+
+    Attributes:
+        has_second_training_version: whether it is trained and measured as at the sites of an edition-8 task.
+    """
 
     code: ModuleType
     settings: Mapping[str, Any]
     network: OwnNetwork
     _labelled: dict[tuple[Path, str], LazyData] = field(default_factory=dict)
     bounds_batches: bool = False
+    has_second_training_version: bool = False
 
     @property
     def loads_data(self) -> bool:
@@ -135,13 +140,15 @@ def unchecked_shard(train: LabelledData, test: LabelledData) -> Shard:
 
 
 class ModulePlayer(Player):
-    """Plays rounds with a user's module. With its own loss, named metrics replace the accuracies."""
+    """Plays rounds with a user's module. With its own loss, only a classifier has accuracies."""
 
     _population: ModulePopulation
 
     def play_all(self, jobs: Sequence[ClientJob]) -> list[ClientResult]:
         """Play the jobs in turn; also raises `RecipeError`."""
         module, play = self._population.module, super().play_all
+        if not module.has_second_training_version:
+            jobs = [replace(job, config=replace(job.config, is_first_version=True)) for job in jobs]
         limits = Batching(jobs[0].config.batch_size) if jobs and module.bounds_batches else current_batching()
         with running(module.code, *EXPLAINED_ERRORS), repeatable_torch(1), batching(limits):
             return [self._play_with_loss(job) if module.network.head is None else play([job])[0] for job in jobs]
@@ -156,34 +163,36 @@ class ModulePlayer(Player):
     def _play_with_loss(self, job: ClientJob) -> ClientResult:
         local = self._local(job, read_tensors(job.received))
         before = job.method.personal_model(local)
-        received = self._metrics(before, job, local)
+        received = self._measured_clients(before, job, local)
         (update,), seconds = self._timed_training([job], [local])
         start = before if update.start is None else update.start
         after = interpolated(start, update.model, share_of_training(job.method.interpolation, job.round))
-        metrics = {"received": received, "training": {"loss": update.loss}, "post": self._metrics(after, job, local)}
+        post = self._measured_clients(after, job, local)
+        metrics = {"received": _finite_means(received), "training": {"loss": update.loss}, "post": _finite_means(post)}
         if job.measures_global:
-            general = cast(OwnClassifier, job.method.general_model(local))
-            metrics["global"] = {"loss": mean_loss(general, self._population.held.global_test)}
+            general = job.method.general_model(local)
+            metrics["global"] = self._loss_metrics(general, self._population.held.global_test, {})
         sent, kept = self._travelling(job, update)
         return ClientResult(
             sent=sent,
             kept=kept,
             samples=len(local.shard.train),
             histogram=(len(local.shard.train),),
-            received_accuracies=(nan,) * len(job.measured),
-            post_accuracies=(nan,) * len(job.measured),
-            global_accuracy=None,
+            received_accuracies=tuple(map(self._accuracy, received)),
+            post_accuracies=tuple(map(self._accuracy, post)),
+            global_accuracy=metrics.get("global", {}).get("accuracy"),
             loss=update.loss,
             seconds=seconds,
             device=str(next(update.model.parameters()).device),
             metrics=metrics,
         )
 
-    def _metrics(self, model: nn.Module, job: ClientJob, local: Local) -> Metrics:
-        """The finite means over the measured clients, of which only the centralised baseline has several."""
-        found = [self._client_metrics(model, replace(local, client=client)) for client in job.measured]
-        means = {name: float(np.mean([one.get(name, nan) for one in found])) for name in found[0]}
-        return {name: value for name, value in means.items() if isfinite(value)}
+    def _accuracy(self, metrics: Metrics) -> float:
+        return metrics.get("accuracy", nan) if self._population.module.has_second_training_version else nan
+
+    def _measured_clients(self, model: nn.Module, job: ClientJob, local: Local) -> list[Metrics]:
+        """The metrics of each measured client. Only the centralised baseline has several."""
+        return [self._client_metrics(model, replace(local, client=client)) for client in job.measured]
 
     def _client_metrics(self, model: nn.Module, local: Local) -> Metrics:
         population, module, metrics = self._population, self._population.module, {}
@@ -201,4 +210,15 @@ class ModulePlayer(Player):
                 )
                 seed_all(own.seed)
                 metrics = metric_numbers(evaluate(getattr(model, "model", model), samples, config))
-        return metrics if "loss" in metrics else {"loss": mean_loss(cast(OwnClassifier, model), test), **metrics}
+        return self._loss_metrics(model, test, metrics)
+
+    def _loss_metrics(self, model: nn.Module, test: LabelledData, own: Metrics) -> Metrics:
+        """A mixture of models has no single layer with class scores, and so only a loss."""
+        module = self._population.module
+        has_scores = module.has_second_training_version and isinstance(model, OwnClassifier)
+        return own_loss_metrics(cast(OwnClassifier, model), test, module.network.scores if has_scores else None, own)
+
+
+def _finite_means(found: Sequence[Metrics]) -> Metrics:
+    means = {name: float(np.mean([one.get(name, nan) for one in found])) for name in found[0]}
+    return {name: value for name, value in means.items() if isfinite(value)}

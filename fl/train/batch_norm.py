@@ -1,11 +1,12 @@
-"""Recalibration of BatchNorm statistics after local training. Importing this imports torch.
+"""BatchNorm with single samples, and its recalibration after local training. Importing this imports torch.
 
 BatchNorm's running averages assume many steps. A learning round may have five, after which 59 % of the initial variance
 is left, and the model predicts at chance although its weights have learned. Private training must not recalibrate:
 the statistics would publish the data without noise.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import numpy as np
@@ -47,19 +48,33 @@ def recalibrate(
         estimate_statistics(module, forward, order)
 
 
-def calibration_order(module: nn.Module, samples: int, batch_size: int, seed: int) -> list[NDArray[np.int64]]:
-    """Batches of nearly equal size; none if the module needs no recalibration."""
-    if not _layers(module) or min(samples, batch_size) < 2:
+def calibration_order(
+    module: nn.Module, samples: int, batch_size: int, seed: int, *, normalises_single_samples: bool = False
+) -> list[NDArray[np.int64]]:
+    """Batches of nearly equal size; none if the module needs no recalibration.
+
+    Training on single samples needs it only with `normalises_single_samples`; see `skipping_single_values`.
+    """
+    has_single_samples = min(samples, batch_size) < 2
+    if not _layers(module) or (has_single_samples and not normalises_single_samples):
         return []
     chosen = np.random.default_rng(seed).permutation(samples)[:MAX_SAMPLES]
+    if has_single_samples:
+        return list(chosen.reshape(-1, 1))
     if batch_limit(module):
         return [batch for batch in np.array_split(chosen, -(-len(chosen) // batch_size)) if len(batch) > 1]
     return np.array_split(chosen, max(1, len(chosen) // batch_size))
 
 
-def estimate_statistics(module: nn.Module, forward: Callable[[Tree], object], batches: Iterable[Tree]) -> None:
-    """`recalibrate` on the batches of `calibration_order`."""
-    module.train()
+def estimate_statistics(
+    module: nn.Module,
+    forward: Callable[[Tree], object],
+    batches: Iterable[Tree],
+    enter_training_mode: Callable[[], object] | None = None,
+) -> None:
+    """`recalibrate` on the batches of `calibration_order`. `enter_training_mode` replaces `module.train`."""
+    enter_training_mode = enter_training_mode or module.train
+    enter_training_mode()
     layers = [layer for layer in _layers(module) if layer.training and layer.track_running_stats]
     if not layers:
         return
@@ -68,19 +83,44 @@ def estimate_statistics(module: nn.Module, forward: Callable[[Tree], object], ba
     for layer in layers:
         layer.training = True
     try:
-        for number, batch in enumerate(batches, 1):
-            for layer in layers:
-                layer.momentum, layer.num_batches_tracked = 1 / number, None
-            with torch.no_grad(), mixed_precision(next(module.parameters()).device):
-                forward(batch)
+        with skipping_single_values(module):
+            for number, batch in enumerate(batches, 1):
+                for layer in layers:
+                    layer.momentum, layer.num_batches_tracked = 1 / number, None
+                with torch.no_grad(), mixed_precision(next(module.parameters()).device):
+                    forward(batch)
     finally:
-        module.train()
+        enter_training_mode()
         for layer, own in zip(layers, settings, strict=True):
             layer.momentum, layer.num_batches_tracked = own
 
 
+@contextmanager
+def skipping_single_values(module: nn.Module) -> Iterator[None]:
+    """A layer uses its running statistics for an input with one value per channel, which torch would refuse.
+
+    A single image or bag has many values per channel, and is normalised as usual.
+    """
+    skipped: list[nn.Module] = []
+
+    def skip(layer: nn.Module, inputs: tuple[torch.Tensor, ...]) -> None:
+        if layer.training and inputs and inputs[0].numel() == inputs[0].shape[1]:
+            layer.training = False
+            skipped.append(layer)
+
+    def resume(*_: object) -> None:
+        while skipped:
+            skipped.pop().training = True
+
+    with ExitStack() as hooks:
+        for layer in _layers(module):
+            hooks.enter_context(layer.register_forward_pre_hook(skip))
+            hooks.enter_context(layer.register_forward_hook(resume, always_call=True))
+        yield
+
+
 def set_training_mode(module: nn.Module, batch_size: int) -> None:
-    """BatchNorm cannot normalise a single sample, so such a batch uses the running statistics. Dropout stays on."""
+    """Training mode of a built-in network: a batch of one sample uses the running statistics. Dropout stays on."""
     module.train()
     for layer in _layers(module) if batch_size == 1 else ():
         layer.training = False

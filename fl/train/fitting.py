@@ -7,7 +7,7 @@ Importing this imports torch.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from itertools import compress
 from math import isfinite
@@ -21,12 +21,12 @@ from torch import nn
 from bflnode.fl.data.samples import Inputs, LabelledData, as_float
 from bflnode.fl.models.batches import Tree, load_batches, mixed_precision
 from bflnode.fl.models.networks import laid_out_for_training
-from bflnode.fl.models.own_network import OwnClassifier
 from bflnode.fl.models.own_optimiser import OptimiserConfig, OwnOptimiser
 
 from .augmentation import shift_images
-from .batch_norm import recalibrate_on, set_training_mode
+from .batch_norm import recalibrate_on, set_training_mode, skipping_single_values
 from .optimisers import Adam, GradientDescent, Optimiser
+from .own_modes import OwnModes, own_part
 from .prior import WithPrior
 from .stacked import Stack, dense_parameters, slopes
 
@@ -72,6 +72,7 @@ class TrainingConfig:
         threads: of the CPU kernels; busy processes that share cores do best with one each.
         label_smoothing: the part of each label that `local.learning` spreads over the label prior; 0 to below 1.
         shifts_images: whether each step sees randomly shifted images; see `augmentation`.
+        is_first_version: an own model gets the modes and BatchNorm rules of a built-in network, as up to edition 7.
     """
 
     optimiser: Literal["adam", "sgd"] = "adam"
@@ -83,6 +84,7 @@ class TrainingConfig:
     threads: int = 1
     label_smoothing: float = 0.0
     shifts_images: bool = False
+    is_first_version: bool = False
 
     def __post_init__(self) -> None:
         if not (isfinite(self.learning_rate) and self.learning_rate > 0.0):
@@ -353,6 +355,11 @@ class _Course:
                 self._one.on_progress(epoch, config.epochs, mean_loss)
 
 
+def follows_pytorch(module: nn.Module, config: TrainingConfig) -> bool:
+    """Whether the module is a user's own, whose layers are trained in the modes that a PyTorch loop gives them."""
+    return not config.is_first_version and own_part(module) is not None
+
+
 def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     """Train any module; with `otherwise`, also returns whether that has changed it."""
     module, device = one.module, one.device
@@ -361,6 +368,7 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     layers = list(module.modules())
     course = _Course(one, min(one.config.batch_size, len(one.data)))
     sizes = course.sizes.tolist()
+    own_modes = OwnModes(module) if follows_pytorch(module, one.config) else None
 
     def order() -> Iterator[NDArray[np.int64]]:
         while course.left:
@@ -372,20 +380,29 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     def objective(batch: Tree) -> torch.Tensor:
         return one.objective(module, *batch)
 
+    def set_modes(step: int) -> None:
+        if own_modes is None:
+            if not step or sizes[step] == 1 or not all(layer.training for layer in layers):
+                set_training_mode(module, sizes[step])  # slow beside a small model's step
+        elif not step:
+            own_modes.train()
+
+    single_values = skipping_single_values(module) if own_modes and 1 in sizes else nullcontext()
     # The distance from an anchor in another memory layout would take half as long as the rest of a step.
     anchors = [one.objective.anchor] if isinstance(one.objective, Near) else []
     with laid_out_for_training(nn.ModuleList([module, *anchors]), one.data.input_shape[1:]):
-        with _round_optimiser(one, len(sizes)) as optimiser:
+        with _round_optimiser(one, len(sizes)) as optimiser, single_values:
             losses: list[torch.Tensor] = []
             for batch in load_batches(one.data, order(), device, shifted if one.config.shifts_images else None):
-                size = sizes[len(losses)]
-                if not losses or size == 1 or not all(layer.training for layer in layers):
-                    set_training_mode(module, size)  # slow beside a small model's step
+                set_modes(len(losses))
                 losses.append(_step(optimiser, objective, batch, device))
                 if len(losses) == len(sizes):
                     course.add(torch.stack(losses).double().cpu().numpy())
                     losses.clear()
-        recalibrate_on(module, objective, one.data, one.config.batch_size, one.config.seed)
+        if own_modes is None:
+            recalibrate_on(module, objective, one.data, one.config.batch_size, one.config.seed)
+        else:
+            own_modes.recalibrate(objective, one.data, one.config.batch_size, one.config.seed)
     return tuple(course.losses), not all(map(torch.equal, before, one.trained))
 
 
@@ -411,7 +428,7 @@ def _step(
 @contextmanager
 def _round_optimiser(one: Fit, epoch_steps: int) -> Iterator[Optimiser | OwnOptimiser]:
     """The user's optimiser, or else the built-in one."""
-    own = next((part for part in one.module.modules() if isinstance(part, OwnClassifier)), None)
+    own = own_part(one.module)
     if own is None or not own.hooks.names:
         yield _new_optimiser(one.trained, one.config)
         return

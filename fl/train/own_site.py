@@ -3,7 +3,7 @@
 They only unpack arguments and pack results. Training is that of `site_round`. Importing this imports torch.
 """
 
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack
 from dataclasses import asdict, dataclass, replace
 from math import nan
 from pathlib import Path
@@ -13,7 +13,6 @@ import numpy as np
 import torch
 from numpy.typing import NDArray
 from torch import nn
-from torch.utils.hooks import RemovableHandle
 
 from bflnode.fl.data.samples import LabelledData, read_npz
 from bflnode.fl.models.architectures import MASKED_BIAS
@@ -29,10 +28,10 @@ from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import Tensors, parse
 
 from .clipping import bounded
-from .fitting import TrainingConfig, fit, together
+from .fitting import TrainingConfig, together
 from .interpolation import between
 from .local import measure, measured_round
-from .own_data import LazyInputs, evaluation_batches, lazy_data
+from .own_data import evaluation_batches, lazy_data
 from .personal import MovingAverage
 from .prior import with_site_rates
 from .settings import SiteTraining
@@ -125,9 +124,7 @@ def evaluate_model(
     with repeatable_torch(site.config.threads):
         metrics = _own_metrics(site, module, training) if site.has_evaluate else {}
         if site.network.head is None:
-            if "loss" not in metrics or site.network.scores:
-                metrics = own_loss_pass(module, test, site.network.scores).metrics() | metrics
-            return {"metrics": metrics, "samples": len(test)}, {}
+            return {"metrics": own_loss_metrics(module, test, site.network.scores, metrics), "samples": len(test)}, {}
         model = with_site_rates(module, site.data("train"), smooths_rates=smooths_rates) if has_prior else module
         report = _report(measure(model, test))
     return report | {"metrics": metrics | report["metrics"]}, {}
@@ -171,6 +168,11 @@ class OwnLossPass:
         """The loss, and a classifier's accuracy and AUC."""
         evaluation = evaluation_of(finite(self.scored[0]), self.scored[1]) if self.scored else None
         return metrics_of(evaluation) | {"loss": self.loss}
+
+
+def own_loss_metrics(module: OwnClassifier, test: LabelledData, scores: ClassScores | None, own: Metrics) -> Metrics:
+    """The test metrics of a model with its own loss. `own` has those of the recipe's `evaluate`, which prevail."""
+    return own if "loss" in own and not scores else own_loss_pass(module, test, scores).metrics() | own
 
 
 def mean_loss(module: OwnClassifier, data: LabelledData) -> float:
@@ -217,37 +219,16 @@ def _measured_by_own_loss(site: OwnSite, current: SiteRound, start: Tensors, bef
     received, _ = evaluate_model(site, before)
     module, personalises = _loaded(site, start), current.training.personalises
     with repeatable_torch(site.config.threads):
-        restriction = _restrict_softmax(site.network, module, current)
-        with restriction or nullcontext():
-            losses = together([current.work(module, start)])[0].losses
-        personal = trained = parse(site.network.dump(module), site.network.table)
-        logged = _logged(site, module)
-        if restriction:  # the site's own model should learn that those classes are absent
-            fit(module, current.data, replace(site.config, epochs=1))
-            personal = parse(site.network.dump(module), site.network.table)
-    del module  # with its gradients, before another copy is loaded
+        (outcome,) = together([current.work(module, start)])
+    losses, logged = outcome.losses, _logged(site, module)
+    module.zero_grad()  # frees the gradients before the weights are copied
+    personal = parse(site.network.dump(module), site.network.table)
+    trained = outcome.trained if outcome.is_fine_tuned else personal
+    del module, outcome  # before another copy is loaded
     post, _ = evaluate_model(site, personal if personalises else between(start, trained, share))
     outputs = {"trained": trained} | dict.fromkeys(("personal", "average") if personalises else (), personal)
     training = {"metrics": logged | {"loss": losses[-1]}, "samples": len(current.data)}
     return {"received": received, "training": training, "post": post}, bundled(outputs)
-
-
-def _restrict_softmax(network: OwnNetwork, module: OwnClassifier, current: SiteRound) -> RemovableHandle | None:
-    """A hook that leaves the site's absent classes out of the softmax, or None.
-
-    The site's update would otherwise erase them from the global model. Unlike a label prior, this does not reweight the
-    present classes, which the user's loss may do.
-    """
-    scores, data, training = network.scores, current.data, current.training
-    if not (network.restricts_softmax and scores and scores.softmax and training.personalises) or training.warms_up:
-        return None
-    present = data.inputs.present_classes(scores.classes) if isinstance(data.inputs, LazyInputs) else set(data.labels)
-    flags = [label in present for label in range(scores.classes)]
-    if all(flags) or sum(flags) < 2:  # a softmax over one class has no gradient
-        return None
-    is_present = torch.tensor(flags, device=current.config.device)
-    layer = module.model.get_submodule(scores.layer)
-    return layer.register_forward_hook(lambda _, __, output: scores.restricted(output, is_present))
 
 
 def _logged(site: OwnSite, module: OwnClassifier) -> Metrics:

@@ -23,7 +23,7 @@ from bflnode.fl.tensors.weights import Tensors
 
 from .batch_norm import calibration_order, estimate_statistics
 from .fine_tuning import MAX_SAMPLES
-from .fitting import TrainingConfig
+from .fitting import TrainingConfig, follows_pytorch
 from .interpolation import between
 from .prior import WithPrior
 
@@ -99,7 +99,9 @@ class _Passes:
     def __init__(self, model: WithPrior, data: LabelledData, config: TrainingConfig) -> None:
         device, size = model.log_prior.device, inference_batch(model, data.inputs)
         chosen = _subsample(model, len(data), config.seed)
-        calibration = calibration_order(model, len(data), config.batch_size, config.seed)
+        calibration = calibration_order(
+            model, len(data), config.batch_size, config.seed, normalises_single_samples=follows_pytorch(model, config)
+        )
         shared = calibration if is_lazy(data) and batch_limit(model) and len(chosen) == len(data) else []
         rest = np.setdiff1d(chosen, np.concatenate(shared)) if shared else chosen
         order = [*shared, *(rest[start : start + size] for start in range(0, len(rest), size))]

@@ -44,6 +44,8 @@ class SiteTraining:
         min_steps: epochs are added until they have this many optimiser steps. They do not turn shifts on.
         warms_up: this is a baseline's longer first round.
         smooths_rates: predictions use the smoothed class rates in place of the prior; see `prior.with_site_rates`.
+        is_first_version: an own model trains as in tasks up to edition 7. A batch of one sample turns BatchNorm off,
+            and with an own loss and `personalises`, absent classes are left out of the softmax.
     """
 
     has_prior: bool = False
@@ -53,6 +55,7 @@ class SiteTraining:
     min_steps: int = 0
     warms_up: bool = False
     smooths_rates: bool = False
+    is_first_version: bool = False
 
     def configured(self, config: "TrainingConfig", architecture: Architecture, samples: int) -> "TrainingConfig":
         """The settings of the optimiser loop at a site with so many training samples.
@@ -64,6 +67,8 @@ class SiteTraining:
 
         shape = list(architecture.input_shape)  # of any length for a user's own model
         has_images = len(shape) == 3 and shape[1] > 1
+        if self.is_first_version:
+            config = replace(config, is_first_version=True)
         if self.warms_up:
             config = _with_steps(config, samples, _warm_up_steps(architecture))
         if uses_shifts(self.image_shifts, architecture, samples, config.epochs, config.batch_size):

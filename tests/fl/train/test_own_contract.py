@@ -357,12 +357,17 @@ def test_a_site_that_lacks_a_class_numbers_its_labels_as_the_task_does(tmp_path)
         (nn.Identity(), lambda outputs, labels: (outputs - functional.one_hot(labels, 3)).square().mean(), False),
     ],
 )
-def test_a_softmax_update_does_not_erase_a_class_that_the_site_lacks(tmp_path, last, loss, stays):
+@pytest.mark.parametrize("is_first_version", [True, False])
+def test_only_older_tasks_leave_absent_classes_out_of_the_softmax(tmp_path, last, loss, stays, is_first_version):
     task = Task(tmp_path, partial(mlp, 3, last), (X, Y), loss=loss, optimiser=SGD)
+    settings = {"has_prior": True, "personalises": True, "is_first_version": is_first_version}
+    start = bundled({"start": task.weights})
+    report, models = task.call("train.own_site:run_round", start, settings=settings, share=1, age=1)
     before = task.weights["2.weight"][2]
-    task.train()
-    assert np.allclose(task.weights["2.weight"][2], before, atol=1e-6) == stays
-    assert task.report["post"]["metrics"]["accuracy"] > 0.9
+    sent, personal = (unbundled(models)[name]["2.weight"][2] for name in ("trained", "personal"))
+    assert np.allclose(sent, before, atol=1e-6) == (stays and is_first_version)
+    assert np.array_equal(sent, personal) != (stays and is_first_version)
+    assert report["post"]["metrics"]["accuracy"] > 0.9
 
 
 def convolution():

@@ -36,18 +36,18 @@ import torch
 
 from benchmarks.result_tables import table
 from bflnode.consensus.chain.task import Exclusion
+from bflnode.consensus.chain.transaction import AggregateBody
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.fl.data.samples import LabelledData, Shard, as_float
 from bflnode.fl.methods.method import Sent
 from bflnode.fl.models.networks import load_classifier
 from bflnode.fl.simulation.client_round import ClientResult, read_tensors
 from bflnode.fl.simulation.population import MAX_GROUPS, Population, PopulationOptions, load_data, make_population
-from bflnode.node.experiments.chain import ChainSetup, VirtualChain
+from bflnode.node.experiments.chain import ChainSetup, Offer, VirtualChain
 from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.module_run import ModuleRun, Partition, loaded_module, module_population
 from bflnode.node.experiments.pool import make_pool
-from bflnode.node.experiments.round import Aggregate
 from bflnode.node.experiments.run import _pin_recipe, checked_methods, population_options
 from bflnode.node.experiments.store import ExperimentFolder, RunFolder, make_folder
 
@@ -185,10 +185,10 @@ class ScoredRun(Run):
             return sent
         return {site: replace(one, tensors=read_tensors(results[site].sent)) for site, one in sent.items()}
 
-    def _combine_offer(self, *arguments: Any) -> Aggregate:
-        matrix, outputs = super()._combine_offer(*arguments)
-        self._result = outputs[-1]
-        return matrix, outputs
+    def _aggregate_offer(self, offer: Offer) -> AggregateBody:
+        body = super()._aggregate_offer(offer)
+        self._result = self._tensors(body.outputs[-1].hex())
+        return body
 
     def summary(self) -> dict[str, Any]:
         """The fields of a `Result`."""

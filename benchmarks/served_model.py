@@ -116,10 +116,10 @@ class RecordingPool(SamePool):
 class RecordingRun(Run):
     """Keeps the latest global model."""
 
-    def _combine_offer(self, *arguments: Any) -> Any:
-        matrix, models = super()._combine_offer(*arguments)
-        self.result = load_classifier(self._architecture, models[-1])
-        return matrix, models
+    def _aggregate_offer(self, offer: Any) -> Any:
+        body = super()._aggregate_offer(offer)
+        self.result = load_classifier(self._architecture, self._tensors(body.outputs[-1].hex()))
+        return body
 
 
 def train(

@@ -27,7 +27,6 @@ from bflnode.consensus.chain.transaction import (
 from bflnode.consensus.codec.bitmaps import bitmap
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.rounds.aggregation import round_clusters
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
 from bflnode.consensus.store.tables import round_of
 from bflnode.fl.models.task_model import manifest_bytes
@@ -44,6 +43,8 @@ from bflnode.node.workers.round_schemes import (
     RoundScheme,
     SimilarityJob,
     UpdateCheck,
+    round_inputs,
+    round_labels,
     round_scheme,
     with_measurements,
     wrong_measurement,
@@ -237,7 +238,7 @@ class ValidatorWork(Work):
         if scheme.opens_probe:
             samples = await self._own_samples(duty.slot, duty.specification)
             opening = ProbeOpening(samples, await self.derive_salt("probe", duty.slot))
-        inputs = _round_inputs(duty, opening)
+        inputs = round_inputs(duty, opening)
         await self._fetch_inputs(duty, scheme, inputs)
         await self._fetch_probe(scheme, inputs)
         has_inputs()
@@ -246,8 +247,7 @@ class ValidatorWork(Work):
         triangle, labels = b"", (0,) * len(duty.models)
         if job is not None:
             triangle = (await self._tools.trainer.run(job)).triangle
-            accounts, clusters = [offered.account for offered in duty.models], duty.specification.clusters
-            labels, _ = round_clusters(triangle, accounts, inputs.verdicts, clusters, duty.cluster_history)
+            labels = round_labels(duty, inputs, triangle)
         computed = await self._outputs(scheme, inputs, triangle, labels, purpose)
         if not scheme.is_exact:
             return computed
@@ -283,7 +283,7 @@ class ValidatorWork(Work):
             if not duty.decides_alone:
                 await trio.sleep(min(self._aggregated_in_s, self._share_of_time_left_s(duty.deadline_ms)))
             return Fault.NONE, set()
-        inputs = _round_inputs(duty, aggregation.opening)
+        inputs = round_inputs(duty, aggregation.opening)
         await self._fetch_inputs(duty, scheme, inputs)
         inputs = await self._screen(scheme, inputs)
         if wrong_measurement(inputs, aggregation):
@@ -392,17 +392,3 @@ class ValidatorWork(Work):
         """The files of a round. Blocks on the disk: a blob is read and checked on its first use."""
         needed = (*inputs.updates, *scheme.input_files(inputs), *probes)
         return {blob: str(self._tools.blobs.path(blob)) for blob in needed}
-
-
-def _round_inputs(duty: Aggregate | AttestTo, opening: ProbeOpening | None) -> RoundInputs:
-    return RoundInputs(
-        slot=duty.slot,
-        clients=duty.models,
-        updates=tuple(offered.model for offered in duty.models),
-        bases=tuple(offered.base for offered in duty.models),
-        probe_seed=duty.probe_seed,
-        opening=opening,
-        state=duty.state,
-        has_global_model=duty.is_contract,
-        screen=duty.screen,
-    )

@@ -136,22 +136,31 @@ class Offer:
         probe_seed: decides the probe.
         probe_owner: the client whose data supplies the probe; None for the public probe set.
         screen: None if the updates are not screened.
+        duty: the ledger's request, as a validator gets it.
+        opening: the id and salt of the aggregator's own probe; None for the public probe set.
     """
 
     clients: tuple[int, ...]
     probe_seed: Hash
     probe_owner: int | None = None
     screen: ScreenContext | None = None
+    duty: owed.Aggregate | None = None
+    opening: ProbeOpening | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What the aggregator publishes: the strict upper triangle of similarities, and an output for each cluster."""
+    """A short form of `AggregateBody`: the strict upper triangle of similarities, and an output for each cluster."""
 
     triangle: bytes
     outputs: tuple[BlobId, ...]
     measurements: Measurements | FullMeasurements | None = None
     """Only in a screened round, whose similarities and outputs are those of the accepted updates."""
+
+    def body(self, slot: Slot, opening: ProbeOpening | None) -> AggregateBody:
+        """The body of the aggregator's transaction."""
+        body = AggregateBody(slot, self.triangle, self.outputs, opening)
+        return body if self.measurements is None else screened_body(body, *self.measurements)
 
 
 @dataclass(frozen=True, slots=True)
@@ -255,7 +264,7 @@ class VirtualChain:
         self,
         models: Mapping[int, tuple[BlobId, int]],
         next_clients: Sequence[int],
-        aggregate: Callable[[Offer], Outcome],
+        aggregate: Callable[[Offer], AggregateBody | Outcome],
         reports: Mapping[int, int] | None = None,
     ) -> SettledRound:
         """Play a learning round to its settlement.
@@ -374,7 +383,7 @@ class VirtualChain:
         self,
         current: LearningRound,
         models: Mapping[int, tuple[BlobId, int]],
-        aggregate: Callable[[Offer], Outcome],
+        aggregate: Callable[[Offer], AggregateBody | Outcome],
     ) -> list[Transaction]:
         """What everybody who may owe something does about it."""
         members = {client.account for client in current.clients}
@@ -398,7 +407,7 @@ class VirtualChain:
         client: int,
         duty: Duty,
         models: Mapping[int, tuple[BlobId, int]],
-        aggregate: Callable[[Offer], Outcome],
+        aggregate: Callable[[Offer], AggregateBody | Outcome],
     ) -> Body | None:
         account = self._accounts[client]
         match duty:
@@ -419,12 +428,9 @@ class VirtualChain:
             case owed.Aggregate(slot):
                 opening = None if duty.probe is None else self._probe_opening(client, slot)
                 owner = client if opening else None
-                outcome = aggregate(Offer(self._clients_of(duty.models), duty.probe_seed, owner, duty.screen))
-                if outcome.measurements is None:
-                    return AggregateBody(slot, outcome.triangle, outcome.outputs, opening)
-                return screened_body(
-                    AggregateBody(slot, outcome.triangle, outcome.outputs, opening), *outcome.measurements
-                )
+                offer = Offer(self._clients_of(duty.models), duty.probe_seed, owner, duty.screen, duty, opening)
+                result = aggregate(offer)
+                return result.body(slot, opening) if isinstance(result, Outcome) else result
             case owed.AttestTo(slot):
                 rows = bitmap(set(), len(duty.aggregation.labels))
                 return Attest(slot, duty.aggregation.transaction, Fault.NONE, rows)

@@ -1,20 +1,17 @@
 """Runs of a built-in classifier: its initial model, probes and validation set, and aggregation by a method."""
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import TYPE_CHECKING
 
-from bflnode.consensus.chain.specification import MAX_ADAPTIVE_CLUSTERS, PERMILLE
+from bflnode.consensus.chain.specification import MAX_ADAPTIVE_CLUSTERS
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, BlobId
-from bflnode.consensus.rounds.cluster_choice import choose_clusters, cluster_history
+from bflnode.consensus.rounds.cluster_choice import choose_clusters
 from bflnode.consensus.rounds.clustering import triangle_from_matrix
-from bflnode.consensus.store.tables import all_tasks, current_round
 from bflnode.consensus.store.task_tables import ClusterHistory
 from bflnode.fl.aggregate.prototypes import CorrelationMatrix, choose_probe, own_probe, serialize_samples
-from bflnode.fl.aggregate.strategies import AggregationRule
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.data.partition import subset
 from bflnode.fl.data.samples import LabelledData
@@ -25,10 +22,10 @@ from bflnode.node.data.datasets import uniform_histogram
 from bflnode.node.tasks.builder import OrderError, adapts_clusters
 from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, initial_weights, samples_for
 
-from .chain import ChainSetup, Offer, Registration, VirtualChain
+from .chain import ChainSetup, Offer, Registration
 from .file import CHAIN_METHODS, RunPlan
 from .pool import Pool
-from .round import Aggregate, Simulation, architecture_of, cluster_exactly, drawn_seed, model_id
+from .round import Simulation, architecture_of, cluster_exactly, drawn_seed, model_id
 from .run_task import method_settings, with_table_defaults, with_task_defaults
 from .store import ExperimentFolder, RunState
 
@@ -36,6 +33,7 @@ if TYPE_CHECKING:
     from bflnode.fl.methods.method import Gathered, Given, Method, Sent
     from bflnode.fl.simulation.client_round import ClientResult
 
+    from .aggregation import Aggregator
     from .round import _Given
 
 _log = logging.getLogger(__name__)
@@ -98,34 +96,18 @@ class Run(Simulation):
         return replace(setup, inputs=replace(setup.inputs, probe_set=probe_set))
 
     def _combine(self, number: int, sent: "tuple[Sent, ...]", /) -> "Given":
-        seed = tagged_hash("experiment-probe", *self._place(number))
-        return self._method.aggregate(self._gathered(number, sent, seed))
+        return self._method.aggregate(self._gathered(number, sent))
 
-    def _combine_offer(self, chain: VirtualChain, number: int, sent: "tuple[Sent, ...]", offer: Offer, /) -> Aggregate:
-        from bflnode.fl.methods.paa import correlations
+    def _aggregator(self) -> "Aggregator":
+        return replace(super()._aggregator(), probe_file=self._probe_file)
 
-        gathered = self._gathered(number, sent, offer.probe_seed, offer.probe_owner)
-        if offer.screen is not None:
-            gathered = replace(gathered, uses_median_statistics=offer.screen.uses_median_statistics)
-        matrix = correlations(gathered, self._similarity)
-        given = self._method.aggregate(replace(gathered, matrix=matrix))
-        labels = gathered.clustered(matrix, chain.clusters) if given.labels is None else given.labels
-        by_label = dict(zip(labels, given.received, strict=True))
-        models = [by_label[label] for label in sorted(by_label)]
-        if chain.task.terms is not None:
-            step = chain.task.specification.step_permille / PERMILLE
-            rule = AggregationRule(name=self._method.name, combination=gathered.combine, server_step=step, shared=1.0)
-            models.append(gathered.outputs(rule, [0] * len(sent))[0])
-        return matrix, models
+    def _probe_file(self, offer: Offer) -> bytes:
+        number = self._state.round + 1
+        probe = self._probe if offer.probe_owner is None else self._own_probe(offer.probe_owner, number)
+        return serialize_samples(probe.inputs, probe.labels)
 
     def _adaptive_clustering(self, sent: "tuple[Sent, ...]") -> _AdaptiveClustering | None:
-        """The clustering with the ledger's history, or else the checkpoint's; None for a fixed number of clusters."""
-        if (chain := self.chain) is not None:
-            history, current = cluster_history(chain.tree, all_tasks(chain.tree)[0]), current_round(chain.tree)
-            if history is None or current is None:
-                return None
-            account_of = {chain.number_of(client.account): client.account for client in current.clients}
-            return _AdaptiveClustering(history, tuple(account_of[one.client] for one in sent))
+        """The clustering of a run without a ledger, with the checkpoint's history; None for a fixed number."""
         entry = self._plan.entry
         if entry.name not in CHAIN_METHODS:
             return None
@@ -137,7 +119,7 @@ class Run(Simulation):
 
     def _next_state(self, number: int, results: "Mapping[int, ClientResult]", given: "_Given") -> RunState:
         state = super()._next_state(number, results, given)
-        if self.chain is not None or self._clustering is None or self._clustering.updated is None:
+        if self._clustering is None or self._clustering.updated is None:
             return state
         return replace(state, cluster_history=self._clustering.updated.to_bytes().hex())
 
@@ -159,28 +141,20 @@ class Run(Simulation):
         probe = self._own_probe(client, number)
         return model_id(serialize_samples(probe.inputs, probe.labels))
 
-    def _gathered(
-        self, number: int, sent: "tuple[Sent, ...]", probe_seed: bytes, probe_owner: int | None = None
-    ) -> "Gathered":
+    def _drawn_probe(self, seed: bytes) -> LabelledData:
+        return self._probe.take(choose_probe(seed, self._probe.labels, self._experiment.probe.psi).indices)
+
+    def _gathered(self, number: int, sent: "tuple[Sent, ...]") -> "Gathered":
         from bflnode.fl.methods.method import Gathered
 
-        from .task_aggregation import TaskAggregationInput
-
-        gather: Callable[..., Gathered] = Gathered
-        if self._task is not None and self.chain is not None:
-            gather = partial(TaskAggregationInput, specification=self.chain.task.specification)
-        if probe_owner is None:
-            probe = self._probe.take(choose_probe(probe_seed, self._probe.labels, self._experiment.probe.psi).indices)
-        else:
-            probe = self._own_probe(probe_owner, number)
         self._clustering = self._adaptive_clustering(sent)
-        return gather(
+        return Gathered(
             round=number,
             seed=drawn_seed("aggregation", self._plan.seed, number),
             architecture=self._architecture,
             clients=self._experiment.clients,
             sent=sent,
-            probe=probe,
+            probe=self._drawn_probe(tagged_hash("experiment-probe", *self._place(number))),
             cluster=self._clustering or cluster_exactly,
             combine=self._combination,
         )

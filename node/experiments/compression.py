@@ -1,6 +1,6 @@
-"""Compressed updates in an experiment: the aggregator gets what a validator would decode."""
+"""Compressed updates in an experiment: the 8-bit files that nodes would reveal, or their decoded models."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -30,9 +30,25 @@ class Residuals:
     number: int
 
 
+def encoded_updates(layout: UpdateFormat, sent: "Mapping[int, Sent]", residuals: Residuals) -> dict[int, bytes]:
+    """The clients' files after compression with error feedback. As on a node, the base model replaces a zero update."""
+    return {
+        client: serialize(dict(sent[client].received)) if layout.is_zero(update) else bytes(update)
+        for client, update in _compressed(layout, sent, residuals)
+    }
+
+
 def compressed_updates(layout: UpdateFormat, sent: "Mapping[int, Sent]", residuals: Residuals) -> "dict[int, Sent]":
     """The clients' models after compression with error feedback, and decoding."""
-    decoded = {}
+    return {
+        client: replace(sent[client], tensors=dict(DecodedModel(layout, update, sent[client].received)))
+        for client, update in _compressed(layout, sent, residuals)
+    }
+
+
+def _compressed(
+    layout: UpdateFormat, sent: "Mapping[int, Sent]", residuals: Residuals
+) -> Iterator[tuple[int, memoryview]]:
     for client, entry in sent.items():
         key, before = residuals.clients + client, None
         if key in residuals.kept:
@@ -40,5 +56,4 @@ def compressed_updates(layout: UpdateFormat, sent: "Mapping[int, Sent]", residua
         update, error = compress(layout, entry.tensors, entry.received, before)
         residuals.folder.put_kept(key, residuals.number, serialize(error))
         residuals.kept[key] = residuals.number
-        decoded[client] = replace(entry, tensors=dict(DecodedModel(layout, update, entry.received)))
-    return decoded
+        yield client, update

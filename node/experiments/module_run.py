@@ -10,6 +10,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from bflnode.consensus.chain.edition import rules_of
+from bflnode.fl.aggregate.prototypes import correlation_matrix, prototypes, upper_triangle
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec
 from bflnode.fl.data.partition import HeldOut, subset
 from bflnode.fl.data.recipe_settings import setting_values
@@ -33,8 +34,10 @@ from bflnode.node.config.home import expanded
 from bflnode.node.task_profile import recipe_training
 from bflnode.node.tasks.publish import MOST_PROBE_SAMPLES, MOST_VALIDATION_SAMPLES, recipe_samples
 from bflnode.node.tasks.recipe_task import with_recipe
-from bflnode.node.workers.worker_protocol import RecipeRun
+from bflnode.node.workers.job_files import model_bytes, read_models
+from bflnode.node.workers.worker_protocol import MatrixJob, MatrixResult, PublicProbe, RecipeRun
 
+from .aggregation import Aggregator
 from .chain import ChainSetup, FinalPayout, VirtualChain
 from .classifier_run import Run
 from .file import ExperimentError, RunPlan
@@ -227,6 +230,17 @@ class ModuleRun(Run):
             manifest, training = model_id(manifest_bytes(self._model)), recipe_training(self._model.manifest.recipe)
             inputs = replace(inputs, manifest=manifest, recipe_training=training)
         return replace(setup, inputs=inputs)
+
+    def _aggregator(self) -> Aggregator:
+        return replace(Simulation._aggregator(self), compare_prototypes=self._compare_prototypes)
+
+    def _compare_prototypes(self, job: MatrixJob) -> MatrixResult:
+        """Run the job on the imported module: a process for the recipe would take seconds to start."""
+        assert isinstance(job.probe, PublicProbe), "a recipe's prototypes need a public probe set"
+        models, _ = read_models(job.model_paths, self._model, job.base_paths, job.clips)
+        files = [model_bytes(model, self._model) for model in models]
+        values = prototypes(self._architecture, files, self._drawn_probe(job.probe.seed).inputs)
+        return MatrixResult(upper_triangle(correlation_matrix(values)))
 
     def _pay_contributions(self, chain: VirtualChain, _approved: RecipeRun | None = None, /) -> list[FinalPayout]:
         with trial(self._code) as installation:

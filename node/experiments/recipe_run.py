@@ -8,9 +8,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from bflnode.consensus.chain.specification import PERMILLE
-from bflnode.fl.aggregate.prototypes import CorrelationMatrix
-from bflnode.fl.aggregate.strategies import AggregationRule, outputs
+from bflnode.fl.aggregate.strategies import AggregationRule, Contribution, outputs
 from bflnode.fl.aggregate.updates import update_correlations
 from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.methods.controls import LocalOnly
@@ -28,12 +26,11 @@ from bflnode.fl.tensors.weights import Tensors, parse, serialize
 from bflnode.node.config.home import expanded
 from bflnode.node.config.memory import memory_limits
 
-from .chain import Offer, Registration, VirtualChain
+from .chain import Registration
 from .file import ExperimentError, RunPlan
 from .pool import Pool
-from .round import Aggregate, Simulation, cluster_exactly
+from .round import Simulation, cluster_exactly
 from .store import ExperimentFolder
-from .task_aggregation import contributions
 
 _log = logging.getLogger(__name__)
 
@@ -144,24 +141,15 @@ class RecipeRun(Simulation):
 
     def _combine(self, _number: int, sent: tuple[Sent, ...], /) -> Given:
         if isinstance(self._method, Paa):
-            _, labels = self._clusters(sent, self._method.clusters)
+            labels = self._clusters(sent, self._method.clusters)
             return by_cluster(labels, self._outputs(sent, labels))
         model = sent[0].received if isinstance(self._method, LocalOnly) else self._outputs(sent, [0] * len(sent))[0]
         return Given(received=(model,) * len(sent), newcomers=model)
 
-    def _combine_offer(self, chain: VirtualChain, _number: int, sent: tuple[Sent, ...], _offer: Offer, /) -> Aggregate:
-        matrix, labels = self._clusters(sent, chain.clusters)
-        models = list(self._outputs(sent, labels).values())
-        if chain.task.terms is not None:
-            models.append(self._outputs(sent, [0] * len(sent))[0])
-        return matrix, models
-
-    def _clusters(self, sent: Sequence[Sent], clusters: int) -> tuple[CorrelationMatrix, tuple[int, ...]]:
+    def _clusters(self, sent: Sequence[Sent], clusters: int) -> tuple[int, ...]:
         matrix = update_correlations([one.tensors for one in sent], [one.received for one in sent], self._model.roles)
-        return matrix, cluster_exactly(matrix, min(clusters, len(sent)))
+        return cluster_exactly(matrix, min(clusters, len(sent)))
 
     def _outputs(self, sent: Sequence[Sent], labels: Sequence[int]) -> dict[int, Tensors]:
-        specification = None if self.chain is None else self.chain.task.specification
-        step = 1.0 if specification is None else specification.step_permille / PERMILLE
-        rule = AggregationRule(combination=self._combination, server_step=step, roles=self._model.roles)
-        return dict(outputs(rule, contributions(sent, specification), labels))
+        rule = AggregationRule(combination=self._combination, roles=self._model.roles)
+        return dict(outputs(rule, [Contribution(sent=one.tensors, received=one.received) for one in sent], labels))

@@ -1,7 +1,7 @@
 """One run of an experiment: a method on one population, learning round by learning round, with checkpoints in between.
 
 The aggregation is that of `fl.methods`; for methods of the chain (`file.CHAIN_METHODS`) it is the
-aggregator's work on a real ledger (`chain`), and what clients receive next is what that ledger says.
+validators' own (`aggregation`) on a real ledger (`chain`), and what clients receive next is what that ledger says.
 torch is imported when a round is played.
 """
 
@@ -15,18 +15,19 @@ from typing import TYPE_CHECKING, Any
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE, Combination, Rule, Similarity, earliest_edition
+from bflnode.consensus.chain.terms import optimiser_of
+from bflnode.consensus.chain.transaction import AggregateBody
 from bflnode.consensus.codec.blob import BlobHasher
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import BlobId, Hash
-from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
+from bflnode.consensus.rounds.clustering import cluster
 from bflnode.consensus.rounds.registration import largest_cluster
-from bflnode.fl.aggregate.prototypes import CorrelationMatrix
+from bflnode.consensus.rounds.sums import state_among
 from bflnode.fl.aggregate.robust import RobustRule
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
 from bflnode.fl.simulation.population import Cohort, Population, default_architecture, fitting_architecture
 from bflnode.fl.tensors.weights import Tensors
-from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.node.tasks.builder import TaskInputs, uses_prototypes
 from bflnode.node.tasks.initial_model import default_model, initial_network
 from bflnode.node.tasks.publish import complete_architecture
@@ -34,8 +35,8 @@ from bflnode.node.tasks.task_file import DEFAULTS, MICRO, MILLI
 from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
 from bflnode.node.workers.worker_protocol import RecipeRun
 
-from .chain import NO_BLOB, ChainSetup, FinalPayout, Offer, Outcome, Registration, VirtualChain
-from .compression import Residuals, compressed_updates
+from .chain import NO_BLOB, ChainSetup, FinalPayout, Offer, Registration, VirtualChain
+from .compression import Residuals, compressed_updates, encoded_updates
 from .file import CENTRALISED, Experiment, ExperimentError, RunPlan, Training
 from .label_check import LabelChecks
 from .pool import Pool
@@ -51,7 +52,6 @@ from .results import (
     round_row,
 )
 from .run_task import BASELINE_EDITION, method_settings, run_settings
-from .screening import screen_updates
 from .store import ExperimentFolder, RunFolder, RunState
 from .task import TASK_EDITION, TASK_LABEL
 
@@ -60,6 +60,8 @@ if TYPE_CHECKING:
     from bflnode.fl.methods.private import PrivateClient
     from bflnode.fl.simulation.client_round import ClientJob, ClientResult
     from bflnode.fl.train.fitting import TrainingConfig
+
+    from .aggregation import Aggregator
 
 
 CHECKPOINT_INTERVAL_S = 1.0
@@ -76,10 +78,6 @@ class RoundRecord:
     post: float
     seconds: float
     metrics: Mapping[str, float] = field(default_factory=dict)
-
-
-Aggregate = tuple[CorrelationMatrix, list[Tensors]]
-"""The clients' similarities, and each cluster's model; a task with terms also has a global model, after those."""
 
 
 class Simulation(ABC):
@@ -134,9 +132,12 @@ class Simulation(ABC):
     def _combine(self, number: int, sent: "tuple[Sent, ...]", /) -> "Given":
         """Aggregate without a ledger."""
 
-    @abstractmethod
-    def _combine_offer(self, chain: VirtualChain, number: int, sent: "tuple[Sent, ...]", offer: Offer, /) -> Aggregate:
-        """Aggregate the updates that a ledger offers."""
+    def _aggregator(self) -> "Aggregator":
+        """The aggregation on a ledger. A model with prototypes adds its probes to it."""
+        from .aggregation import Aggregator, RunFiles
+
+        manifest = manifest_bytes(self._model)
+        return Aggregator(RunFiles(self._folder, model_id(manifest), manifest))
 
     def rounds(self) -> Iterator[RoundRecord]:
         """Play the rounds that are left; `save` keeps the last of them."""
@@ -187,14 +188,15 @@ class Simulation(ABC):
         if self._labels is not None:
             self._labels.collect(self._plan.name, results)
         sent = self._gather(number, results)
-        if self._format is not None:
-            sent = compressed_updates(
-                self._format, sent, Residuals(self._folder, kept, self._experiment.clients, number)
-            )
-        given, head, settled = self._aggregate(number, sent)
+        if self.chain is None:
+            revealed: dict[int, BlobId] = {}
+            given, head, settled = self._aggregate_by_method(number, sent)
+        else:
+            revealed = self._reveal(sent, Residuals(self._folder, kept, self._experiment.clients, number))
+            given, head, settled = self._aggregate_on_chain(self.chain, number, revealed, results)
         if unshared and self._experiment.edition >= BASELINE_EDITION:  # older runs keep their heads
             head = tagged_hash("experiment-round", head, *unshared)
-        retained, final = self._retain_models(number, sent), []
+        retained, final = self._retain_models(number, revealed), []
         if self.chain is not None:
             if self._validation and number == self._experiment.rounds:
                 retained, final = (), self._pay_contributions(self.chain)
@@ -222,12 +224,12 @@ class Simulation(ABC):
         received, post = (mean_of(measures, what) for what in ("received", "post"))
         return RoundRecord(number, received or 0.0, post or 0.0, seconds, mean_metrics(measures, "post"))
 
-    def _retain_models(self, number: int, sent: "Mapping[int, Sent]") -> tuple[str, ...]:
-        """Store this round's models if it will be evaluated; returns the ids of all models retained so far."""
+    def _retain_models(self, number: int, revealed: Mapping[int, BlobId]) -> tuple[str, ...]:
+        """The ids of the models retained so far, with this round's if it will be evaluated."""
         if self._task is None or not self._validation or 0 < self._task.valued < number:
             return self._state.retained
-        trained = self._put_all([entry.tensors for entry in sent.values()])
-        return tuple(sorted({*self._state.retained, *trained, *map(self._received_id, sent)}))
+        updates = (blob.hex() for blob in revealed.values())
+        return tuple(sorted({*self._state.retained, *updates, *map(self._received_id, revealed)}))
 
     def _pay_contributions(self, chain: VirtualChain, approved: RecipeRun | None = None, /) -> list[FinalPayout]:
         from .contribution import coalition_losses
@@ -314,10 +316,10 @@ class Simulation(ABC):
             for client, entry in registered.items()
         }
 
-    def _aggregate(self, number: int, sent: "dict[int, Sent]") -> "tuple[_Given, Hash, list[Sequence[object]]]":
-        """What clients receive next, the head after it, and payouts where there is a ledger."""
-        if self.chain is not None:
-            return self._aggregate_on_chain(self.chain, number, sent)
+    def _aggregate_by_method(
+        self, number: int, sent: "dict[int, Sent]"
+    ) -> "tuple[_Given, Hash, list[Sequence[object]]]":
+        """What clients receive next, and the head after it. There are no payouts without a ledger."""
         given = self._combine(number, tuple(sent.values()))
         *received, newcomers = self._put_all([*given.received, given.newcomers])
         ids = {client: received[index] for index, client in enumerate(sent)}
@@ -326,49 +328,47 @@ class Simulation(ABC):
         labels = {} if given.labels is None else dict(zip(sent, given.labels, strict=True))
         return _Given(ids, newcomers, labels), head, []
 
+    def _reveal(self, sent: "Mapping[int, Sent]", residuals: Residuals) -> dict[int, BlobId]:
+        """Store the file that each client reveals, and return its id."""
+        if self._format is not None and rules_of(self._experiment.edition).has_second_training_version:
+            files = encoded_updates(self._format, sent, residuals)
+            return {client: self._put_file(content) for client, content in files.items()}
+        if self._format is not None:  # older runs keep their heads, which depend on the ids of decoded models
+            sent = compressed_updates(self._format, sent, residuals)
+        return {client: BlobId(bytes.fromhex(self._put(entry.tensors))) for client, entry in sent.items()}
+
+    def _aggregate_offer(self, offer: Offer) -> AggregateBody:
+        return self._aggregator().aggregate(offer)
+
     def _aggregate_on_chain(
-        self, chain: VirtualChain, number: int, sent: "dict[int, Sent]"
+        self, chain: VirtualChain, number: int, revealed: Mapping[int, BlobId], results: "Mapping[int, ClientResult]"
     ) -> "tuple[_Given, Hash, list[Sequence[object]]]":
-        from bflnode.fl.simulation.client_round import write_tensors
-
-        models = {client: write_tensors(entry.tensors) for client, entry in sent.items()}
-        ids = {client: (model_id(model), self._sent_bytes(model)) for client, model in models.items()}
-
-        def aggregate(offer: Offer) -> Outcome:
-            updates, measurements = tuple(sent[client] for client in offer.clients), None
-            if offer.screen is not None:
-                updates, measurements = screen_updates(
-                    offer.screen,
-                    updates,
-                    read_model=self._tensors,
-                    look_ahead=share_of_last_round(chain.task.specification.momentum_permille / PERMILLE, number),
-                    statistics=self._model.roles.statistics,
-                )
-            matrix, outputs = self._combine_offer(chain, number, updates, offer)
-            blobs = tuple(BlobId(bytes.fromhex(output)) for output in self._put_all(outputs))
-            return Outcome(triangle_from_matrix(matrix.astype("int64")), blobs, measurements)
-
+        """What clients receive next, the head after it, and the payouts."""
+        models = {client: (blob, self._sent_bytes(results[client].sent)) for client, blob in revealed.items()}
         later = self._clients(number + 1) if number < self._experiment.rounds else ()
         assert self._labels is not None, "the run has a ledger"
-        settled = chain.play_round(ids, later, aggregate, self._labels.reports)
-        self._labels.keep_models(later, {ids[client][0]: model for client, model in models.items()})
+        settled = chain.play_round(models, later, self._aggregate_offer, self._labels.reports)
+        self._labels.keep_models(later, {})
         assert settled.aggregation is not None, "a round that is not void has one"
         labels = {chain.number_of(client.account): client.cluster for client in settled.clients if client.cluster >= 0}
         newcomers = settled.aggregation.outputs[largest_cluster(settled.aggregation.labels)].hex()
-        received = {client: chain.base(client).hex() for client in sent}
-        return _Given(received, newcomers, labels), chain.head, payout_rows(self._plan, settled, chain.number_of)
+        received = {client: chain.base(client).hex() for client in revealed}
+        moments = state_among(settled.aggregation.outputs) if optimiser_of(chain.task.terms) else NO_BLOB
+        given = _Given(received, newcomers, labels, () if moments == NO_BLOB else (moments.hex(),))
+        return given, chain.head, payout_rows(self._plan, settled, chain.number_of)
 
     def _next_state(self, number: int, results: "Mapping[int, ClientResult]", given: "_Given") -> RunState:
         now = {client: self._received_id(client) for client in results}
         is_screened = self.chain is not None and self.chain.is_screening
         checked = () if self._labels is None else self._labels.needed
+        screened = {*now.values(), *checked} if is_screened else ()
         return RunState(
             round=number,
             head=self._state.head,
             newcomers=given.newcomers,
             received=given.received,
             given={**self._state.given, **now},
-            bases=tuple(sorted({*now.values(), *checked})) if is_screened else (),
+            bases=tuple(sorted({*screened, *given.moments})),
         )
 
     def _measures(
@@ -466,9 +466,11 @@ class Simulation(ABC):
     def _put(self, tensors: Tensors) -> str:
         from bflnode.fl.simulation.client_round import write_tensors
 
-        content = write_tensors(tensors)
-        identifier = model_id(content).hex()
-        self._folder.put_model(identifier, content)
+        return self._put_file(write_tensors(tensors)).hex()
+
+    def _put_file(self, content: bytes) -> BlobId:
+        identifier = model_id(content)
+        self._folder.put_model(identifier.hex(), content)
         return identifier
 
     def _sent_bytes(self, sent: bytes) -> int:
@@ -496,6 +498,8 @@ class _Given:
     received: dict[int, str]
     newcomers: str
     labels: dict[int, int]
+    moments: tuple[str, ...] = ()
+    """The id of a server optimiser's state, if the task has one."""
 
 
 def training_config(training: Training) -> "TrainingConfig":

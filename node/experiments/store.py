@@ -6,7 +6,7 @@
     DIR/clients.csv …            tables over all runs (see `results`), written when a command ends
     DIR/runs/NAME/state.json     after which learning round the run is, and with what
     DIR/runs/NAME/clients.csv    rows of each client and round; rounds.csv, payouts.csv likewise
-    DIR/runs/NAME/models/        what clients were given, by id
+    DIR/runs/NAME/models/        what clients were given, by id; until the next checkpoint also their updates
     DIR/runs/NAME/kept/          what clients kept: CLIENT-ROUND.safetensors
     DIR/runs/NAME/chain/         blocks of the ledger: ROUND.blocks
 
@@ -88,7 +88,7 @@ class RunState:
         seconds: that all rounds took.
         device: that clients trained on.
         retained: hex ids of the models that contribution evaluation needs after the last round.
-        bases: hex ids of the models that the last round started from, if the next round's screen needs them.
+        bases: hex ids of other files that the next round reads: for screening, label checks and a server optimiser.
         cluster_history: the encoded `ClusterHistory` in hex, if the data chooses the clusters without a ledger.
     """
 
@@ -192,6 +192,18 @@ class RunFolder:
         path = self.model_path(identifier)
         if not path.exists():
             self._write(path, content)
+
+    def output_path(self, name: str) -> Path:
+        """The file into which a job writes an output, before `adopt_model` gives it its id."""
+        return self._models / f"output-{name}"
+
+    def adopt_model(self, identifier: str, output: Path) -> None:
+        """Like `put_model` for a finished file at an `output_path`, which is moved."""
+        path = self.model_path(identifier)
+        if path.exists():
+            output.unlink()
+        else:
+            self._unsynced.add(output.rename(path))
 
     def model(self, identifier: str) -> bytes:
         """What clients are given, by its id; most are given the same as the one before."""

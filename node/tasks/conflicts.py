@@ -702,12 +702,6 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "{setting} is for tasks on sums, and {reason}" + _USE_TESTNET,
         ),
         Conflict(
-            (_OPTIMISER, *given("eta", "beta1", "beta2", "tau")),
-            (ALWAYS,),
-            "experiments do not simulate server optimisers",
-            "{setting} cannot be used, because {reason}" + _USE_TESTNET,
-        ),
-        Conflict(
             (_SELECT, *given("direction", "patience", "min_test_samples")),
             (ALWAYS,),
             "experiments report the metrics of every round",

@@ -1,15 +1,18 @@
-"""Recomputes a learning round, in the same way for validators and for the audit.
+"""Recomputes a learning round, in the same way for validators, the audit and experiments.
 
 A `RoundScheme` checks a revealed file, plans the jobs of the aggregation, and compares a claim with their results. It
-neither fetches files nor runs jobs: `duties.validator` adds peers and deadlines, and `audit.reexecution` fault reports.
+neither fetches files nor runs jobs: `duties.validator` adds peers and deadlines, `audit.reexecution` fault reports, and
+`experiments.aggregation` a run's folder.
 """
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import astuple, dataclass, replace
 from functools import partial
 from itertools import compress
 from pathlib import Path
+from typing import Protocol
 
 from bflnode.consensus.chain.optimiser_terms import OptimiserTerms
 from bflnode.consensus.chain.screen_records import ScreenContext, ScreenedUpdate
@@ -26,7 +29,9 @@ from bflnode.consensus.chain.transaction import (
     screened_body,
 )
 from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.rounds.aggregation import round_clusters
 from bflnode.consensus.rounds.clustering import matrix_from_triangle
+from bflnode.consensus.rounds.duties import Aggregate, AttestTo
 from bflnode.consensus.rounds.screening import judge
 from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
@@ -36,8 +41,7 @@ from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tensors.compression import UpdateFormat
 from bflnode.fl.tensors.weights import InvalidWeights, TensorTable, WeightsFault, check_weights
 from bflnode.fl.train.momentum import share_of_last_round
-from bflnode.storage.blob_files import StagedBlob, stage
-from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.blob_files import FileBytes, StagedBlob, stage
 
 from .aggregation_jobs import AggregationFiles, Included, aggregate_job, needs_bases, needs_probe, without_unsettled
 from .optimiser_jobs import server_optimiser
@@ -68,6 +72,19 @@ Paths = Mapping[BlobId, str]
 """The files of stored blobs."""
 
 SimilarityJob = MatrixJob | UpdateMatrixJob
+
+
+class BlobReader(Protocol):
+    """Read access to files by their ids: a node's `BlobStore`, or the folder of an experiment's run."""
+
+    def get(self, blob: BlobId) -> bytes:
+        """The content of a file."""
+
+    def size(self, blob: BlobId) -> int:
+        """The size of a file in bytes."""
+
+    def opened(self, blob: BlobId) -> AbstractContextManager[FileBytes | bytes]:
+        """The content of a file, to be read by range."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -177,7 +194,7 @@ class RoundScheme(ABC):
     format_files: tuple[BlobId, ...] = ()
     method_files: tuple[BlobId, ...] = ()
 
-    def __init__(self, specification: TaskSpecification, blobs: BlobStore) -> None:
+    def __init__(self, specification: TaskSpecification, blobs: BlobReader) -> None:
         self._specification = specification
         self._blobs = blobs
         self.max_file_bytes = specification.model_bytes
@@ -248,7 +265,7 @@ class ModelScheme(RoundScheme):
     is_exact = False
 
     def __init__(
-        self, specification: TaskSpecification, blobs: BlobStore, manifest: BlobId, *, is_compressed: bool
+        self, specification: TaskSpecification, blobs: BlobReader, manifest: BlobId, *, is_compressed: bool
     ) -> None:
         super().__init__(specification, blobs)
         self.opens_probe = specification.probe_mode is ProbeMode.AGGREGATOR
@@ -354,7 +371,7 @@ class ModelScheme(RoundScheme):
 class OptimisedScheme(ModelScheme):
     """A `ModelScheme` with one cluster, whose aggregate a server optimiser turns into the next model and moments."""
 
-    def __init__(self, specification: TaskSpecification, blobs: BlobStore, terms: Terms) -> None:
+    def __init__(self, specification: TaskSpecification, blobs: BlobReader, terms: Terms) -> None:
         super().__init__(specification, blobs, terms.manifest, is_compressed=compresses(terms))
         assert terms.optimiser is not None, "the task has a server optimiser"
         self._optimiser = terms.optimiser
@@ -392,7 +409,7 @@ class SumScheme(RoundScheme):
 
     is_exact = True
 
-    def __init__(self, specification: TaskSpecification, blobs: BlobStore, terms: Terms) -> None:
+    def __init__(self, specification: TaskSpecification, blobs: BlobReader, terms: Terms) -> None:
         super().__init__(specification, blobs)
         assert terms.sums is not None, "the task sums vectors"
         self._terms, self._sums = terms, terms.sums
@@ -447,13 +464,35 @@ class SumScheme(RoundScheme):
         return WrongOutput("result of the sum", _sum_text(computed), _sum_text(claim))
 
 
-def round_scheme(specification: TaskSpecification, terms: Terms | None, blobs: BlobStore) -> RoundScheme:
+def round_scheme(specification: TaskSpecification, terms: Terms | None, blobs: BlobReader) -> RoundScheme:
     """The scheme of a task whose files are, or are going to be, in `blobs`."""
     if terms is not None and terms.sums is not None:
         return SumScheme(specification, blobs, terms)
     if terms is not None and terms.optimiser is not None:
         return OptimisedScheme(specification, blobs, terms)
     return ModelScheme(specification, blobs, manifest_id(terms), is_compressed=compresses(terms))
+
+
+def round_inputs(duty: Aggregate | AttestTo, opening: ProbeOpening | None) -> RoundInputs:
+    """The inputs of a duty's round, with the aggregator's own probe if the task has one."""
+    return RoundInputs(
+        slot=duty.slot,
+        clients=duty.models,
+        updates=tuple(offered.model for offered in duty.models),
+        bases=tuple(offered.base for offered in duty.models),
+        probe_seed=duty.probe_seed,
+        opening=opening,
+        state=duty.state,
+        has_global_model=duty.is_contract,
+        screen=duty.screen,
+    )
+
+
+def round_labels(duty: Aggregate | AttestTo, inputs: RoundInputs, triangle: bytes) -> tuple[int, ...]:
+    """The cluster that the chain will assign to each accepted update, given the screened inputs' similarities."""
+    accounts = [offered.account for offered in duty.models]
+    labels, _ = round_clusters(triangle, accounts, inputs.verdicts, duty.specification.clusters, duty.cluster_history)
+    return labels
 
 
 def with_measurements(body: AggregateBody, verdicts: Sequence[ScreenedUpdate]) -> AggregateBody:
@@ -486,7 +525,7 @@ def _measurement_text(update: ScreenedUpdate | None) -> str:
     return f"norm {update.norm}e-9, agreement {update.agreement}e-4{variance}{sketch}"
 
 
-def check_vector(blobs: BlobStore, blob: BlobId, sums: SumTerms) -> None:
+def check_vector(blobs: BlobReader, blob: BlobId, sums: SumTerms) -> None:
     """Check a client's vector; of a masked one only the size can be checked.
 
     Raises:

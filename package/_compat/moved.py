@@ -283,6 +283,8 @@ MOVED = {
     "node.diagnosis.watch": "node.runtime.health_monitor",
     "node.duties.sum_client": "_compat.names.duties.duties_sum_client",
     "node.duties.sum_validator": "_compat.names.duties.duties_sum_validator",
+    "node.experiments.screening": "_compat.names.experiments.screening",
+    "node.experiments.task_aggregation": "_compat.names.experiments.task_aggregation",
     "node.duty_tools": "node.duties.context",
     "node.duty_work": "node.duties.handlers",
     "node.figures": "node.formatting",

@@ -330,6 +330,7 @@ RETIRED = {
         "first_task": "_compat.names.node.rule_flags",
     },
     "node.experiments.round": {
+        "Aggregate": "_compat.names.experiments.round",
         "Run": "node.experiments.classifier_run",
     },
     "node.keys.sealing": {

@@ -9,8 +9,9 @@ from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.fl.simulation.client_round import read_tensors
 from bflnode.fl.simulation.population import Population
-from bflnode.node.experiments.classifier_run import Run
+from bflnode.node.experiments import aggregation
 from bflnode.node.experiments.label_check import LabelChecks
+from bflnode.node.workers.worker_protocol import AggregateJob
 
 from .test_task import make, play
 
@@ -52,6 +53,15 @@ def test_a_task_without_the_check_is_still_screened(make, caplog, task):
     assert "confuses" not in caplog.text
 
 
+def without_client(job, client, output):
+    """The job that computes the global model of all accepted clients but one."""
+    others = [at for at in range(len(job.labels)) if at != client]
+    lists = {name: getattr(job, name) for name in ("input_paths", "base_paths", "weights", "classes")}
+    lists = {name: tuple(values[at] for at in others) for name, values in lists.items()}
+    clips = tuple(replace(clip, index=others.index(clip.index)) for clip in job.clips if clip.index != client)
+    return replace(job, **lists, clips=clips, labels=(0,) * len(others), triangle=None, output_paths=(str(output),))
+
+
 @pytest.mark.parametrize(
     ("task", "scale", "verdict"),
     [
@@ -59,24 +69,25 @@ def test_a_task_without_the_check_is_still_screened(make, caplog, task):
         ({"rule": "paa", "compression": "int8"}, 1000, "is_oversized"),
     ],
 )
-def test_the_joint_model_is_the_aggregate_of_the_other_sites(make, monkeypatch, task, scale, verdict):
-    combine, added_to, expected, jobs = Run._combine_offer, LabelChecks.added_to, {}, {}
+def test_the_joint_model_is_the_aggregate_of_the_other_sites(make, monkeypatch, tmp_path, task, scale, verdict):
+    run_job, added_to, expected, jobs = aggregation.run_job, LabelChecks.added_to, {}, {}
 
-    def combine_also_without_each(self, chain, number, sent, offer):
-        for client in range(4) if number == 2 else ():
-            others = tuple(one for one in sent if one.client != client)
-            expected[client] = combine(self, chain, number, others, offer)[1][-1]
-        return combine(self, chain, number, sent, offer)
+    def aggregate_also_without_each(job, *arguments, **options):
+        for client in range(4) if isinstance(job, AggregateJob) else ():
+            run_job(without_client(job, client, tmp_path / "others"), *arguments, **options)
+            expected[client] = read_tensors((tmp_path / "others").read_bytes())
+        return run_job(job, *arguments, **options)
 
     def record(self, job):
         self._malicious = ()
         jobs[job.owners[0]] = added_to(self, job)
         return job
 
-    monkeypatch.setattr(Run, "_combine_offer", combine_also_without_each)
+    monkeypatch.setattr(aggregation, "run_job", aggregate_also_without_each)
     monkeypatch.setattr(LabelChecks, "added_to", record)
     folder = make(task, **DIGITS, alphas=[0.2], attack={"name": "scale", "share": 0.25, "strength": scale})
     assert getattr(verdicts_of(play(folder))[3], verdict)
+    monkeypatch.setattr(aggregation, "run_job", run_job)
     play(folder, 3)
     for client in range(4):
         joint = read_tensors(jobs[client].joint)

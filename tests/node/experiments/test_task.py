@@ -175,6 +175,7 @@ def test_a_lost_model_is_reported(make: Make, task: dict[str, Any], cause: str) 
         {**SHAPLEY, "epsilon": 2, "election": "race", "min_participants": 3, "max_participants": 3},
         OWN_PROBE,
         {**SHAPLEY, "compression": "int8"},
+        {"server_optimiser": "adam", "compression": "int8"},
     ],
 )
 def test_a_resumed_run_with_sampled_clients_has_the_same_heads(make: Make, task: dict[str, Any]) -> None:
@@ -228,7 +229,7 @@ def test_momentum_changes_paa_from_the_second_round(make: Make) -> None:
 
 def test_an_aggregator_compares_models_on_its_own_samples(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
     results = [play(make(OWN_PROBE), until=1).aggregation]
-    monkeypatch.setattr("bflnode.node.experiments.classifier_run.choose_probe", lambda *_: pytest.fail("public probe"))
+    monkeypatch.setattr("bflnode.node.workers.round_schemes.PublicProbe", lambda *_: pytest.fail("public probe"))
     results.append(play(make(OWN_PROBE | {"psi": 1}), until=1).aggregation)
     assert len({result.triangle for result in results if result}) == 2
     with pytest.raises(ExperimentError, match="would publish raw samples"):

@@ -235,7 +235,6 @@ ENTRY_POINTS = (task_file, network_file, partitioned, sites, experiment)
 REFUSED: Mapping[tuple[str, object], str] = {
     ("times", experiment): "never late",
     ("selection", experiment): "metrics of every round",
-    ("optimiser", experiment): "do not simulate server optimisers",
     ("table", experiment): 'set data.kind = "sites"',
     ("trees", experiment): "is for tasks on sums",
     ("trees", partitioned): "with --sites",
@@ -305,8 +304,8 @@ def test_an_experiment_refuses_two_values_for_a_setting(folder: Path) -> None:
     [
         ({"combination": "krum", "weighting": "samples"}, "krum counts clients equally"),
         ({"participants": 3, "max_participants": 2}, "max_participants is below participants"),
-        ({"server_optimiser": "adagrad", "beta2": 0.9}, "beta2 has no effect without|do not simulate"),
-        ({"server_optimiser": "adam", "clusters": 2}, "one global model|do not simulate"),
+        ({"server_optimiser": "adagrad", "beta2": 0.9}, "beta2 has no effect without"),
+        ({"server_optimiser": "adam", "clusters": 2}, "one global model"),
         ({"clusters": 33}, "clusters: give at most 32"),
     ],
 )

@@ -1,0 +1,1 @@
+"""Retired definitions of `node.experiments`."""

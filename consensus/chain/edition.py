@@ -245,7 +245,7 @@ class Rules:
     """Registering again keeps the count of a client's unchanged models. Else those rounds then count as work."""
 
     has_second_training_version: bool = False
-    """Sites of new tasks train and predict as in version 0.7. Else they keep the behaviour of version 0.6."""
+    """New tasks train, predict and screen updates as in version 0.7. Else they keep the behaviour of version 0.6."""
 
     counts_unchanged_rounds_once: bool = False
     """A replaced key's unchanged models stay with that key. Else they count for its heir too, and lower its pay."""

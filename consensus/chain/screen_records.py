@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Annotated
 
 from bflnode.consensus.codec.records import Record
-from bflnode.consensus.codec.types import MAX_CLIENTS, AtMost, Between, BlobId, Unsigned
+from bflnode.consensus.codec.types import MAX_CLIENTS, AtMost, Between, BlobId, Hash, Unsigned
 
 NORM_SCALE, COSINE_SCALE = 10**9, 10**4
 """The integers that stand for a norm and a cosine of 1."""
@@ -30,6 +30,9 @@ OUTLYING_EXPONENT = 6
 SKETCH_BYTES = 64
 Sketch = Annotated[bytes, AtMost(SKETCH_BYTES)]
 """The direction of an update as a count sketch, so that later rounds can compare with it; empty if there is none."""
+
+MIN_SKETCHED_WEIGHTS = 512
+"""The sketch of a smaller model would reveal much of its update, and chance would oppose honest sites."""
 
 AgreementSum = Annotated[int, Between(-(2**53), 2**53)]
 Position = Annotated[int, Between(0, MAX_CLIENTS - 1)]
@@ -82,11 +85,18 @@ class ScreenContext(Record):
     """The clients may report a result of the label check."""
     uses_median_statistics: bool = False
     """BatchNorm statistics are aggregated by the median."""
+    is_second_version: bool = False
+    """The task has the second training version, and with it the screening rules of edition 8."""
 
     @property
     def uses_sketches(self) -> bool:
-        """Whether the round is tested for opposed updates."""
+        """Whether the round is tested for opposed updates, if its model has `min_sketched_weights`."""
         return self.screens_mistakes and not self.is_noisy
+
+    @property
+    def min_sketched_weights(self) -> int:
+        """A model with fewer learned weights has no sketches."""
+        return MIN_SKETCHED_WEIGHTS if self.is_second_version else 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +125,8 @@ class ScreenedUpdate(Record):
     """The update is opposed, in an episode that is confirmed; see `rounds.opposition`."""
     label_strikes: Unsigned = 0
     """As in `SiteContext`, with this round."""
+    sketch_hash: Hash | None = None
+    """Replaces `sketch` in a settled round of the second version, so that re-execution can still check it."""
 
     @property
     def has_outlying_statistics(self) -> bool:

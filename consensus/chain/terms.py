@@ -236,7 +236,7 @@ class Terms(Record):
     adapts_clusters: bool = False
     """Whether the data chooses the number of clusters, up to the specification's; see `rounds.cluster_choice`."""
     training_version: Annotated[int, Between(0, 255)] = 0
-    """The version of the sites' training and predictions; 0 is the first. The chain sets it, and only sites read it."""
+    """The version of the sites' training and predictions, and of screening; 0 is the first. The chain sets it."""
 
     @property
     def is_of_tables(self) -> bool:

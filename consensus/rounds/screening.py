@@ -20,8 +20,17 @@ from bflnode.consensus.chain.screen_records import (
 )
 from bflnode.consensus.chain.specification import Combination, Rule
 from bflnode.consensus.chain.task import MOST_MEDIAN_SAMPLES, Exclusion, LearningRound, Participant, SettledRound, Task
-from bflnode.consensus.chain.terms import NO_BLOB, Screen, checks_labels, has_own_loop, screen_of
+from bflnode.consensus.chain.terms import (
+    NO_BLOB,
+    SECOND_TRAINING_VERSION,
+    Screen,
+    checks_labels,
+    has_own_loop,
+    screen_of,
+    training_version,
+)
 from bflnode.consensus.chain.transaction import AggregateBody, ScreenedAggregate, SketchedAggregate
+from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.store.tree import StateReader
@@ -150,7 +159,8 @@ def _test_agreement(context: ScreenContext, updates: list[ScreenedUpdate]) -> li
         return updates
     typical = median_low(update.agreement for update in tested.values())
     sketches = [update.sketch for update in tested.values() if update.sketch and not update.is_opposed]
-    is_converged = bool(sketches) and (typical < AGREEING or not is_learning(sketches))
+    detects_convergence = bool(sketches) or context.is_second_version
+    is_converged = detects_convergence and (typical < AGREEING or not is_learning(sketches))
     for position, update in tested.items():
         if update.is_opposed:  # its sums stay, so that the warning ends with the fault
             continue
@@ -196,6 +206,7 @@ def opening_context(reader: StateReader, task: Task, participants: Sequence[Part
         screens_mistakes=task.terms.screens_mistakes,
         checks_labels=checks_labels(specification, task.terms) and task.round > 1 and not task.only_evaluates,
         uses_median_statistics=task.terms.screens_mistakes and is_averaged,
+        is_second_version=training_version(task.terms) >= SECOND_TRAINING_VERSION,
     )
 
 
@@ -254,6 +265,22 @@ def after_screening(current: LearningRound) -> LearningRound:
         clients[position] = replace(clients[position], exclusion=_exclusion(update))
     included = tuple(position for position in current.included if position not in left_out)
     return replace(current, clients=tuple(clients), included=included)
+
+
+def with_sketch_hash(update: ScreenedUpdate) -> ScreenedUpdate:
+    """The verdict with the hash of its sketch in place of the sketch."""
+    return replace(update, sketch=b"", sketch_hash=tagged_hash("sketch", update.sketch)) if update.sketch else update
+
+
+def without_sketches(settled: SettledRound) -> SettledRound:
+    """The round as the second version stores it. Result proofs hold this record, and go to people outside a network."""
+    if settled.screen is None or not settled.screen.is_second_version:
+        return settled
+    screen = replace(settled.screen, sites=tuple(replace(site, sketch=b"") for site in settled.screen.sites))
+    aggregation = settled.aggregation
+    if aggregation is not None:
+        aggregation = replace(aggregation, screened=tuple(map(with_sketch_hash, aggregation.screened)))
+    return replace(settled, screen=screen, aggregation=aggregation)
 
 
 def _exclusion(update: ScreenedUpdate) -> Exclusion:

@@ -45,7 +45,7 @@ from .convergence import has_converged
 from .copies import ordering_height, remember_model
 from .registration import end_task, has_broken_too_often, largest_cluster, open_round, wait_for_turn
 from .revealed import aggregate_again, note_available, paid_without_aggregation
-from .screening import LEFT_OUT, after_screening, penalised_positions, record_history
+from .screening import LEFT_OUT, after_screening, penalised_positions, record_history, without_sketches
 from .selection import is_out_of_patience, record_metric, scored_model
 from .sums import has_failed, previous_round, retry_without_dropouts, without_clients
 
@@ -309,4 +309,4 @@ def _archive(work: Workspace, current: LearningRound, division: Division | None)
         screen=current.screen,
         candidates=current.candidates,
     )
-    SETTLED.put(work.view, settled_key(current.slot.task, current.slot.number), settled)
+    SETTLED.put(work.view, settled_key(current.slot.task, current.slot.number), without_sketches(settled))

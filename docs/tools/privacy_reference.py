@@ -13,7 +13,8 @@ def current_page() -> str:
     """The page with a current table."""
     rows = [f"| {item.text} | {item.tasks} | {'yes' if item.is_in_proof else 'no'} |" for item in ITEMS]
     table = "\n".join(["| kept on the chain | tasks | in a result's proof |", "|---|---|---|", *rows])
-    warning = textwrap.fill(f"**If the model is small,** {SKETCH_RISK}. Tasks with an epsilon have no sketches.", 100)
+    older = "**Tasks of edition 7** sketch models of any size, and their results' proofs have the sketches."
+    warning = textwrap.fill(f"{older} If the model is small, {SKETCH_RISK}.", 100)
     before, _, rest = PAGE.read_text(encoding="utf-8").partition(START)
     return f"{before}{START}{table}\n\n{warning}{rest[rest.index(END) :]}"
 

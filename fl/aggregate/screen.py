@@ -65,11 +65,18 @@ def measure_updates(
 
 
 def measure_fully(
-    sent: Sequence[Tensors], starts: Sequence[Tensors], statistics: Collection[str] | None = None
+    sent: Sequence[Tensors],
+    starts: Sequence[Tensors],
+    statistics: Collection[str] | None = None,
+    *,
+    min_sketched_weights: int = 0,
 ) -> FullMeasurements:
-    """Like `measure_updates`, for a task that also screens for mistakes."""
-    products, buckets = _projections(sent, starts, statistics_among(sent[0], statistics))
-    exponents, sketches = variance_exponents(sent, starts, statistics), tuple(map(_sketch, buckets))
+    """Like `measure_updates`, for a task that also screens for mistakes. Too small a model gets no sketches."""
+    ignored = statistics_among(sent[0], statistics)
+    products, buckets = _projections(sent, starts, ignored)
+    is_sketched = sum(_learned_sizes(sent[0], ignored).values()) >= min_sketched_weights
+    sketches = tuple(map(_sketch, buckets)) if is_sketched else ()
+    exponents = variance_exponents(sent, starts, statistics)
     return FullMeasurements(*_measurements(products), exponents if any(exponents) else (), sketches)
 
 
@@ -95,12 +102,16 @@ def clipped_model(sent: Tensors, start: Tensors, factor: float) -> Tensors:
     return sent if factor == 1 else moved(start, sent, factor)
 
 
+def _learned_sizes(model: Tensors, ignored: Collection[str]) -> dict[str, int]:
+    return {name: size for name, size in sizes(model, floats_only=True).items() if name not in ignored}
+
+
 def _projections(
     sent: Sequence[Tensors], starts: Sequence[Tensors], ignored: Collection[str]
 ) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
     """The Gram matrix and sketch buckets of the rounded updates. Blocks are added in the order of tensor names."""
     clients = len(sent)
-    learned = {name: size for name, size in sizes(sent[0], floats_only=True).items() if name not in ignored}
+    learned = _learned_sizes(sent[0], ignored)
     distinct_starts = {id(start): start for start in starts}
     buffer = np.empty(clients * min(BLOCK_ELEMENTS, max(learned.values(), default=0)))
     products, buckets = np.zeros((clients, clients)), np.zeros((clients, SKETCH_BUCKETS))

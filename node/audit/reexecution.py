@@ -237,7 +237,8 @@ class AggregationAudit(_Audit):
         screened = inputs.screened(measured)
         if wrong := wrong_measurement(screened, self.aggregation):
             raise self._found(Check.OUTPUT, "screen", f"{self._name()}, {wrong.subject}", wrong.computed, wrong.claimed)
-        return screened
+        # The ledger derived its verdicts from these measurements, and from earlier sketches that it does not keep.
+        return inputs.with_verdicts(self.aggregation.screened or screened.verdicts)
 
     def _check_outputs(self, inputs: RoundInputs, paths: Paths) -> None:
         scheme, claim = self.scheme, self.aggregation

@@ -32,7 +32,7 @@ from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.aggregation import round_clusters
 from bflnode.consensus.rounds.clustering import matrix_from_triangle
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo
-from bflnode.consensus.rounds.screening import judge
+from bflnode.consensus.rounds.screening import judge, with_sketch_hash
 from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.models.task_model import compressed_format, task_model
@@ -116,7 +116,11 @@ class RoundInputs:
     def screened(self, measured: ScreenResult) -> "RoundInputs":
         """The inputs of clustering and aggregation, given the result of the `screen_job`."""
         assert self.screen is not None, "only screened rounds are measured"
-        verdicts = judge(self.screen, *astuple(measured))
+        return self.with_verdicts(judge(self.screen, *astuple(measured)))
+
+    def with_verdicts(self, verdicts: tuple[ScreenedUpdate, ...]) -> "RoundInputs":
+        """The inputs of clustering and aggregation, given a verdict on each update."""
+        assert self.screen is not None, "only screened rounds have verdicts"
         kept = [update.is_accepted for update in verdicts]
         return replace(
             self,
@@ -298,7 +302,8 @@ class ModelScheme(RoundScheme):
         if inputs.screen is None:
             return None
         models, starts = _files(paths, inputs.updates), self._starts(inputs, paths)
-        return ScreenJob(self._specification.architecture, models, starts, self._manifest())
+        architecture = self._specification.architecture
+        return ScreenJob(architecture, models, starts, self._manifest(), inputs.screen.min_sketched_weights)
 
     def similarity_job(self, inputs: RoundInputs, paths: Paths) -> SimilarityJob:
         """Compare the models by their prototypes on the probe, or else by their updates."""
@@ -506,22 +511,29 @@ def with_measurements(body: AggregateBody, verdicts: Sequence[ScreenedUpdate]) -
 
 
 def wrong_measurement(inputs: RoundInputs, claim: Aggregation) -> WrongOutput | None:
-    """The first update that a claim misjudges. A claim without measurements is right if screening finds nothing."""
+    """The first update that a claim measures wrongly. It may omit all measurements if screening finds nothing."""
     claimed = {update.position: update for update in claim.screened}
     for ours in inputs.verdicts:
         theirs = claimed.get(ours.position)
-        if ours != theirs and (claimed or ours.norm > ours.limit or ours.is_suspect):
+        is_equal = theirs is not None and _measurements(ours) == _measurements(theirs)
+        if not is_equal and (claimed or ours.norm > ours.limit or ours.is_suspect):
             return WrongOutput(
                 f"screening of client {ours.position}", _measurement_text(ours), _measurement_text(theirs)
             )
     return None
 
 
+def _measurements(update: ScreenedUpdate) -> tuple[int, int, int, Hash | None]:
+    """The same for a running round and a settled one, which may have only the sketch's hash."""
+    return update.norm, update.agreement, update.variance_exponent, with_sketch_hash(update).sketch_hash
+
+
 def _measurement_text(update: ScreenedUpdate | None) -> str:
     if update is None:
         return "no measurement"
     variance = f", variance ratio 2^{update.variance_exponent}" if update.variance_exponent else ""
-    sketch = f", sketch {update.sketch.hex()}" if update.sketch else ""
+    digest = with_sketch_hash(update).sketch_hash
+    sketch = "" if digest is None else f", sketch with the hash {digest.hex()}"
     return f"norm {update.norm}e-9, agreement {update.agreement}e-4{variance}{sketch}"
 
 

@@ -170,7 +170,8 @@ def _screen(job: ScreenJob) -> ScreenResult:
         raise ValueError(f"{len(job.model_paths)} models with {len(job.starts)} starts: give one each, for two or more")
     chosen = task_model(job.architecture_id, job.manifest)
     sent, _ = read_models(job.model_paths, chosen, [start.base_path for start in job.starts])
-    return ScreenResult(*measure_fully(sent, read_starts(job.starts, chosen), chosen.roles.statistics))
+    starts, statistics = read_starts(job.starts, chosen), chosen.roles.statistics
+    return ScreenResult(*measure_fully(sent, starts, statistics, min_sketched_weights=job.min_sketched_weights))
 
 
 def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:

@@ -257,6 +257,7 @@ class ScreenJob:
     model_paths: tuple[str, ...]
     starts: tuple[Start, ...]
     manifest: bytes = field(default=b"", repr=False)
+    min_sketched_weights: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,14 +9,17 @@ from dataclasses import dataclass, replace
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.screen_records import MIN_SKETCHED_WEIGHTS
 from bflnode.consensus.chain.specification import Combination
 from bflnode.consensus.chain.terms import (
+    SECOND_TRAINING_VERSION,
     Screen,
     checks_labels,
     has_own_loop,
     screen_of,
     selection_of,
     terms_in_force,
+    training_version,
     valued_round_count,
 )
 from bflnode.consensus.rounds.screening import MIN_SITES
@@ -49,7 +52,8 @@ class Item:
         fields: the fields that hold the item, separated by spaces, by the name of the record that declares them. Where
             `is_kept` is false they are empty, masked or placeholders.
         takes_noise: in a task with an epsilon, the item has noise or is derived from updates with noise.
-        is_in_proof: the proof of a result has the item, because the task's or the settled round's record does.
+        is_in_proof: the proof of a result has the item, because the task's or the settled round's record does. Sketches
+            are there only in edition 7.
     """
 
     name: str
@@ -88,6 +92,11 @@ def _has_sketches(task: TaskLike) -> bool:
     return _screens_mistakes(task) and not epsilon_asked(task.terms)
 
 
+def _has_unlimited_sketches(task: TaskLike) -> bool:
+    """Whether a task is of edition 7, which sketches small models too, and keeps sketches in settled rounds."""
+    return _has_sketches(task) and training_version(task.terms) < SECOND_TRAINING_VERSION
+
+
 def _has_label_reports(task: TaskLike) -> bool:
     return _is_screened(task) and checks_labels(task.specification, task.terms) and task.specification.rounds > 1
 
@@ -109,13 +118,14 @@ SKETCHES = Item(
     name="sketches",
     text="a sketch of each update (128 signed sums of its weights)",
     is_kept=_has_sketches,
-    tasks="screened, without an epsilon, from edition 7",
+    tasks=f"screened, without an epsilon, with at least {MIN_SKETCHED_WEIGHTS} weights",
     fields={
         "SketchedAggregate": "sketches",
-        "ScreenedUpdate": "sketch is_opposed is_confirmed",
-        "SiteContext": "sketch accepted_rounds is_opposed is_confirmed",
-        "Participant": "sketch accepted_rounds is_opposed is_confirmed",
+        "ScreenedUpdate": "sketch",
+        "SiteContext": "sketch",
+        "Participant": "sketch",
     },
+    is_in_proof=False,
 )
 
 ITEMS = (
@@ -174,6 +184,7 @@ ITEMS = (
             "Participant": "data_commitment base",
             "Committed": "commitment",
             "Revealed": "model size",
+            "ScreenedUpdate": "sketch_hash",
             "RoundClient": "base",
             "SiteContext": "previous_base",
             "SeenModel": "owner author",
@@ -246,10 +257,11 @@ ITEMS = (
         tasks="screened",
         fields={
             "ScreenedAggregate": "norms agreements",
-            "ScreenedUpdate": "norm agreement limit maximum agreement_sum expected_sum disagrees is_omitted",
-            "SiteContext": "agreement_sum expected_sum",
+            "ScreenedUpdate": "norm agreement limit maximum agreement_sum expected_sum disagrees is_omitted "
+            "is_opposed is_confirmed",
+            "SiteContext": "agreement_sum expected_sum accepted_rounds is_opposed is_confirmed",
             "ScreenContext": "recent_norm peak_norm",
-            "Participant": "agreement_sum expected_sum",
+            "Participant": "agreement_sum expected_sum accepted_rounds is_opposed is_confirmed",
             "Task": "recent_norms peak_norm",
         },
         takes_noise=True,
@@ -327,7 +339,8 @@ def kept_by_founding_task(genesis: Genesis, index: int = 0) -> Disclosure | None
 
 def held_by_result_proof(task: TaskLike) -> Disclosure:
     """The items that a proof of the task's result may hold. `proof_contents` reads those of a given proof."""
-    items = [item for item in ITEMS if item.is_in_proof and item.is_kept(task)]
+    also_held = [SKETCHES] if _has_unlimited_sketches(task) else []
+    items = [item for item in ITEMS if (item.is_in_proof or item in also_held) and item.is_kept(task)]
     return disclosure(items if profile_of(task).has_model else [*items, ANALYSIS_RESULT], task)
 
 
@@ -337,12 +350,20 @@ def disclosure(items: Iterable[Item], task: TaskLike | None) -> Disclosure:
     is_private = task is not None and epsilon_asked(task.terms) > 0
     for item in items:
         suffix = " (with noise)" if is_private and item.takes_noise else ""
+        if item is SKETCHES:
+            suffix, found["warning"] = _sketch_remarks(task)
         found["items"].append({"name": item.name, "text": item.text + suffix})
-        if item is SKETCHES and task is None:
-            found["warning"] = f"if the model is small, {SKETCH_RISK}"
-        elif item is SKETCHES and task is not None and task.specification.model_bytes <= SMALL_MODEL_BYTES:
-            found["warning"] = f"this model is so small that {SKETCH_RISK}"
     return found
+
+
+def _sketch_remarks(task: TaskLike | None) -> tuple[str, str]:
+    """The condition that follows the item's text, and the warning."""
+    if task is None:
+        return "", f"if the model is small, {SKETCH_RISK}"
+    if not _has_unlimited_sketches(task):
+        return f", if the model has at least {MIN_SKETCHED_WEIGHTS} weights", ""
+    is_small = task.specification.model_bytes <= SMALL_MODEL_BYTES
+    return "", f"this model is so small that {SKETCH_RISK}" if is_small else ""
 
 
 def items_text(found: Disclosure) -> str:

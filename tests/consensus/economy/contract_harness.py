@@ -3,6 +3,7 @@
 from dataclasses import replace
 from typing import Any
 
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.terms import BFLN_TERMS, SHAPLEY_TERMS, Pay, Terms, seal_of
 from bflnode.consensus.chain.transaction import (
     TaskAccept,
@@ -61,9 +62,11 @@ def cancel(harness: Harness, actor: int = REQUESTER) -> None:
     harness.block(harness.sign(actor, TaskCancel(harness.task_id), nonce=harness.nonce(actor)))
 
 
-def ordered(terms: Terms = TERMS, clients: tuple[int, ...] = (0, 1, 2), **changes: Any) -> Harness:
+def ordered(
+    terms: Terms = TERMS, clients: tuple[int, ...] = (0, 1, 2), *, edition: int = LATEST_EDITION, **changes: Any
+) -> Harness:
     """A network on which a published task runs its first learning round."""
-    harness = network()
+    harness = network(edition=edition)
     harness.registers = False
     publish(harness, terms, **changes)
     accept(harness)

@@ -162,3 +162,36 @@ def test_each_cause_warns_once_per_episode(caplog, monkeypatch):
     assert "BatchNorm variances at least 64 times larger" in caplog.text
     assert settled.clients[0].gross > 0
     assert ("screened", False) in findings(harness, 0)
+
+
+@pytest.mark.parametrize(("edition", "has_sketches"), [(7, True), (8, False)])
+def test_settled_rounds_have_sketches_only_in_edition_7(edition, has_sketches):
+    harness = ordered(TERMS, FOUR, rounds=3, edition=edition)
+    play(harness, LEARNING)
+    settled = play(harness, FLIPPED)
+
+    sketches = {*measured(LEARNING).sketches, *measured(FLIPPED).sketches}
+    assert {sketch in settled.to_bytes() for sketch in sketches} == {has_sketches}
+    assert letters(settled.aggregation.screened) == "O..."
+
+
+@pytest.mark.parametrize(("edition", "weights", "expected"), [(7, 511, "O..."), (8, 511, "D..."), (8, 512, "O...")])
+def test_a_small_model_has_no_sketch_and_no_opposed_update(edition, weights, expected):
+    harness = ordered(TERMS, FOUR, edition=edition)
+    harness.play_to(Phase.AGGREGATE)
+    context = context_for(harness.round, harness.round.included)
+    statistics = {"norm.running_mean": np.zeros(600, np.float32)}
+    sent = [{"w": np.float32(np.pad(row, (0, weights - len(row)))), **statistics} for row in FLIPPED]
+    start = {"w": np.zeros(weights, np.float32), **statistics}
+
+    found = measure_fully(sent, [start] * 4, min_sketched_weights=context.min_sketched_weights)
+
+    assert (letters(judge(context, *found)), bool(found.sketches)) == (expected, "O" in expected)
+
+
+def test_convergence_warns_no_site_of_a_small_model():
+    harness = ordered(TERMS, FOUR, rounds=8)
+    for updates in [LEARNING] + [np.eye(4) - 0.25 + np.outer([-1, 1, 1, 1], [0.33, 0, 0, 0])] * 7:
+        harness.play_to(Phase.AGGREGATE)
+        settled = play(harness, updates, sketches=())
+        assert not any(update.disagrees for update in settled.aggregation.screened)

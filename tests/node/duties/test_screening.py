@@ -129,7 +129,7 @@ async def test_false_or_missing_measurements_are_refused_by_validators_and_by_th
             ).run()
 
         assert audit(settled.aggregation.screened) == ()
-        lies = {"norm": 1}, {"sketch": bytes(64)}, {"variance_exponent": 9}
+        lies = {"norm": 1}, {"sketch_hash": bytes(32)}, {"variance_exponent": 9}
         for wrong in ((), *(tuple(replace(one, **lie) for one in settled.aggregation.screened) for lie in lies)):
             with pytest.raises(FaultError, match="screening of client"):
                 audit(wrong)

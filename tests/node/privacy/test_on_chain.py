@@ -14,7 +14,7 @@ from bflnode.consensus.chain.transaction import BODIES
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.store import archive, tables, task_tables
 from bflnode.consensus.store.tree import Cell, Table
-from bflnode.node.privacy.disclosure.on_chain import ITEMS
+from bflnode.node.privacy.disclosure.on_chain import ITEMS, items_text
 from bflnode.node.privacy.disclosure.proof_contents import declared_fields, fields_of
 from tests.node.command_line import read, run
 from tests.node.rpc.test_logins import PROXY, command, stewarded
@@ -59,7 +59,7 @@ OTHER_FIELDS = {
     "Reveal": "slot salt",
     "Revealed": "salt transaction",
     "RoundClient": "committed revealed",
-    "ScreenContext": "sites is_strict is_noisy screens_mistakes checks_labels uses_median_statistics",
+    "ScreenContext": "sites is_strict is_noisy screens_mistakes checks_labels uses_median_statistics is_second_version",
     "ScreenedUpdate": "position",
     "SeenModel": "number height",
     "SettledClient": "committed revealed",
@@ -105,7 +105,7 @@ def test_every_field_of_a_transaction_and_of_the_state_is_accounted_for():
 
 
 def test_an_item_is_in_a_result_s_proof_if_the_task_or_the_settled_round_has_a_field_of_it():
-    proven = fields_within(Task, SettledRound)
+    proven = fields_within(Task, SettledRound) - {("SiteContext", "sketch"), ("ScreenedUpdate", "sketch")}
 
     assert {item.name: item.is_in_proof for item in ITEMS} == {
         item.name: bool(fields_of(item) & proven) for item in ITEMS
@@ -149,7 +149,7 @@ async def test_every_consent_to_a_published_task_has_the_same_list(tmp_path):
         private = json.loads((await command(node, "task", "show", "0", "--json")).stdout)
         finished = unescape((await browser(PROXY).get("/steward/tasks/0")).text)
 
-    assert "so small" in kept["warning"]
+    assert (kept["warning"], "if the model has at least 512 weights" in items_text(kept)) == ("", True)
     assert {place: shows(text, kept) for place, text in texts.items()} == dict.fromkeys(texts, True)
     assert private["on_chain"]["items"][3:] == [
         {"name": "sample-counts", "text": "each site's sample count (with noise)"}

@@ -99,7 +99,7 @@ class EncoderSpec:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ModuleSpec:
-    """The `torch.nn.Module` of a recipe without a training loop, which bflnode trains like a built-in network.
+    """A recipe's `torch.nn.Module`. Unless the recipe has its own loop, bflnode trains it like a built-in network.
 
     Attributes:
         head: names of the classifier head's weight and, if it is sent, its bias. Empty with the recipe's own loss.
@@ -184,6 +184,8 @@ class RecipeSpec:
         settings: the task's values for settings that the recipe declares; `digest` does not cover them.
         module: set if bflnode trains the recipe's model; None if the recipe has its own training loop.
         has_baseline: whether a recipe with its own loop asks for the local-only baseline.
+        loop: the torch module that a recipe.py trains in its own loop, described as one with its own loss. None for
+            other models, for apps, and before edition 8.
     """
 
     name: str
@@ -193,6 +195,7 @@ class RecipeSpec:
     settings: Values = ()
     module: ModuleSpec | None = None
     has_baseline: bool = False
+    loop: ModuleSpec | None = None
 
     def __post_init__(self) -> None:
         try:
@@ -215,6 +218,8 @@ class RecipeSpec:
         _require(any(spec.elements for spec in learned), "the model has no trainable floating-point tensor")
         if self.module is not None:
             self._check_head(self.module)
+        is_loop = self.loop is None or (self.module is None and not (self.loop.head or self.loop.hooks))
+        _require(is_loop, "a recipe with its own loop has no classifier head and no hooks")
 
     def _check_head(self, module: ModuleSpec) -> None:
         floats = {spec.name: spec for spec in self.tensors if spec.dtype is DType.F32 and spec.elements}
@@ -348,6 +353,7 @@ def _recipe_document(recipe: RecipeSpec) -> dict[str, Any]:
         "settings": dict(recipe.settings),
         "module": _optional(_module_document, recipe.module),
         "has_baseline": recipe.has_baseline,
+        "loop": _optional(_module_document, recipe.loop),
     }
     return document | {key: value for key, value in optional.items() if value}
 
@@ -367,6 +373,7 @@ def _recipe(document: dict[str, Any]) -> RecipeSpec:
         settings=tuple(document.get("settings", {}).items()),
         module=_optional(_module, document.get("module")),
         has_baseline=bool(document.get("has_baseline")),
+        loop=_optional(_module, document.get("loop")),
     )
 
 

@@ -114,7 +114,7 @@ def recipe_learner(installation: Installation, spec: RecipeSpec) -> RecipeLearne
     """The learner for a task's recipe; raises `RecipeError` if another recipe is installed."""
     if installation.digest != spec.digest:
         raise RecipeError(f"the task needs the recipe {spec.digest}: approve it with `bflnode recipe add`")
-    return RecipeLearner(with_module(installation, spec.module), spec)
+    return RecipeLearner(with_module(installation, spec.module or spec.loop), spec)
 
 
 def with_module(installation: Installation, module: ModuleSpec | None) -> Installation:
@@ -157,6 +157,7 @@ def describe(installation: Installation, config: RecipeConfig, data: Path | None
                 statistics=tuple(name for name in specs if name in response["statistics"]),
                 module=_module_spec(response["module"]) if "module" in response else None,
                 has_baseline=response.get("has_baseline") is True,
+                loop=_module_spec(response["loop"]) if response.get("loop") else None,
             )
         except ManifestError as error:
             raise Failure(Fault.TENSORS, str(error)) from error

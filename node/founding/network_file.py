@@ -54,7 +54,7 @@ from bflnode.node.tasks.publish import (
     supplied_models,
     warn_of_unused,
 )
-from bflnode.node.tasks.recipe_task import described_model, described_start, with_recipe
+from bflnode.node.tasks.recipe_task import described_model, described_start, for_edition, with_recipe
 from bflnode.node.tasks.schema_file import with_schema_content
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
@@ -310,7 +310,7 @@ def founding_task(
                 "founding does not run a recipe, so initial must name a model file of exactly this recipe: its author "
                 "writes one with `bflnode found --draft --recipe FOLDER`"
             )
-        settings, spec = with_recipe(settings, start[0])
+        settings, spec = with_recipe(settings, for_edition(start[0], rules))
         task = draft_recipe(resolve_settings(settings, venue, rules), spec, start[1], venue=venue)
         return replace(task, supplied=SuppliedFiles(supplied_models(settings, folder)))
     return draft_with_samples(settings, folder, Samples(_probe_set(network, folder), None), venue=venue)

@@ -44,7 +44,8 @@ def recipe_cause(error: RecipeError) -> str:
     """The end of a failed recipe's output, from its last exception on. Only the data's owner may see it."""
     lines = error.output.strip().splitlines()
     starts = [place for place, line in enumerate(lines) if re.match(r"[\w.]*(Error|Exception)\b", line)]
-    first, *others = lines[max(starts, default=-1) :] or [str(error)]
+    last_cause = max((place for place, line in enumerate(lines) if "--sandbox-read" not in line), default=-1)
+    first, *others = lines[max(starts, default=last_cause) :] or [str(error)]
     is_quoted = any(first.partition(": ")[2] in line for line in others)
     cause = " ".join(others if is_quoted else [first, *others])
     return f"{cause} In train(), that option is sandbox_read=PATH." if "--sandbox-read" in cause else cause

@@ -14,7 +14,9 @@ from .live_state import preserved
 from .recipe_source import HOOKS, WrittenRecipe, class_list, write_recipe
 from .recipe_values import is_a, is_equal
 
-RECIPE_FUNCTIONS = ("load_data", "loss", *HOOKS, "evaluate")
+_LOOP_FUNCTIONS = ("train", "get_weights", "set_weights")
+
+RECIPE_FUNCTIONS = ("load_data", "loss", *HOOKS, "evaluate", *_LOOP_FUNCTIONS)
 """Arguments that go into the recipe of a class, beside `build_model`."""
 
 CODE_KEYS = (*RECIPE_FUNCTIONS, "input_shape", "head", "include")
@@ -27,7 +29,8 @@ _SCHEDULE = "give optimiser=FUNCTION, which takes the parameters and returns (op
 KEY_ADVICE = {
     **dict.fromkeys(("criterion", "loss_fn", "loss_function"), "give it as `loss`"),
     **dict.fromkeys(("scheduler", "lr_scheduler", "schedule"), _SCHEDULE),
-    **dict.fromkeys(("training_step", "train_step", "train"), "give step=FUNCTION of the model and one batch"),
+    **dict.fromkeys(("training_step", "train_step"), "give step=FUNCTION of the model and one batch"),
+    **dict.fromkeys(("train_fn", "train_loop", "fit", "trainer"), "give train=FUNCTION of (model, data, config)"),
     "data_collator": "give it as `collate`",
     "lr": "give it as `learning_rate`",
     "weight_decay": "give optimiser=functools.partial(torch.optim.AdamW, weight_decay=...)",
@@ -35,11 +38,27 @@ KEY_ADVICE = {
 }
 """For arguments that people know from other libraries."""
 
+_PARTS_OF_A_LOOP = {
+    "loss": "compute the loss there",
+    "step": "call it there",
+    "optimiser": "make the optimiser there",
+    "collate": "give it to your DataLoader as collate_fn",
+    "head": "leave it out",
+}
+"""Arguments of bflnode's own training, and where each belongs beside `train`."""
+
 _CALLS = {
     "build_model": ((0,), "the model is built without arguments", "give `lambda: {name}(...)` or a functools.partial"),
     "collate": ((1,), "`collate` gets a list of samples", "bind its other arguments with functools.partial"),
     "step": ((2,), "`step` gets the model and one batch", "define step(model, batch), which returns the loss"),
     "optimiser": ((1, 2), "`optimiser` gets the parameters", "give `lambda parameters: {name}(...)`"),
+    "train": (
+        (3,),
+        "`train` gets the model, a site's training Dataset and a config",
+        "define a function of (model, data, config) that makes the loader and the optimiser, and calls {name}",
+    ),
+    "get_weights": ((1,), "`get_weights` gets the model", "return the exchanged tensors by name"),
+    "set_weights": ((2,), "`set_weights` gets the model and the tensors", "define set_weights(model, weights)"),
     "evaluate": (
         (3,),
         "`evaluate` gets the model, a site's test Dataset and a config",
@@ -63,6 +82,11 @@ class OwnCode:
         """The model's name, for its task."""
         return _name(self.functions["build_model"]).removeprefix("build_")
 
+    @property
+    def has_own_loop(self) -> bool:
+        """Whether the code has its own `train`."""
+        return "train" in self.functions
+
     def written(self) -> WrittenRecipe:
         """The source code; raises `SettingsError`."""
         recipe = write_recipe(self.functions, self.constants, self.include)
@@ -81,6 +105,7 @@ class OwnCode:
 def own_code(model: Callable[[], Any], arguments: Mapping[str, Any], classes: object = None) -> OwnCode:
     """The code in a call's `CODE_KEYS`; raises `SettingsError`."""
     functions = {"build_model": model, **{key: arguments[key] for key in RECIPE_FUNCTIONS if key in arguments}}
+    _require_one_loop(arguments)
     notes = []
     if is_a(functions.get("optimiser"), "torch.optim.Optimizer"):
         functions["optimiser"] = _optimiser_factory(functions["optimiser"])
@@ -90,6 +115,8 @@ def own_code(model: Callable[[], Any], arguments: Mapping[str, Any], classes: ob
     for role, function in functions.items():
         _require_callable(role, function)
     constants: dict[str, object] = {} if classes is None else {"CLASSES": class_list(classes)}
+    if "train" in functions:
+        constants["BASELINE"] = True
     if hooks := [name for name in HOOKS if name in functions]:
         constants["HOOKS"] = hooks
     if "input_shape" in arguments:
@@ -98,6 +125,17 @@ def own_code(model: Callable[[], Any], arguments: Mapping[str, Any], classes: ob
         (constants["HEAD"],) = _items([arguments["head"]], str, 'head="fc"')
     include = _items(arguments.get("include", ()), str, 'include=["vocabulary"]')
     return OwnCode(functions, constants, include, tuple(notes))
+
+
+def _require_one_loop(arguments: Mapping[str, Any]) -> None:
+    """Either bflnode trains the model, or `train` does."""
+    if "train" not in arguments:
+        for key in (key for key in _LOOP_FUNCTIONS if key in arguments):
+            raise SettingsError(f"`{key}` needs your own `train`: leave it out, since frozen parameters are not sent")
+        return
+    for key, place in _PARTS_OF_A_LOOP.items():
+        if key in arguments:
+            raise SettingsError(f"`{key}` would be ignored, because `train` is the whole training loop: {place}")
 
 
 def _items(value: object, kind: type, example: str) -> tuple[Any, ...]:

@@ -33,8 +33,16 @@ from .recipe_values import (
     is_equal,
 )
 from .source_expressions import evaluates_to, find_member, find_summary, is_on_device, site_expression
-from .source_lookup import Definition, Scope, is_installed, library_path, plain_function
-from .source_names import FunctionNode, Use, bound_names, free_names, replace_child
+from .source_lookup import (
+    AssignedGlobals,
+    Definition,
+    Scope,
+    global_variable,
+    is_installed,
+    library_path,
+    plain_function,
+)
+from .source_names import FunctionNode, Use, bound_names, free_names, rename_global, replace_child
 
 HOOKS = ("collate", "step", "optimiser")
 
@@ -92,13 +100,14 @@ def write_recipe(
         SettingsError: the code has no source, or needs a value that cannot be copied.
     """
     mentioned: set[str] = set()
-    while True:  # each pass adds the attributes and methods that the text so far mentions
-        writer = _Writer({**functions, **constants}, include, mentioned)
-        for role, value in functions.items():
+    assigned = AssignedGlobals()
+    while True:  # each pass adds the attributes and methods that the text so far mentions, and the assigned globals
+        writer, known = _Writer({**functions, **constants}, include, mentioned, assigned), dict(assigned.names)
+        for role, value in sorted(functions.items(), key=lambda pair: pair[0] != "train"):  # it assigns variables
             writer.add_role(role, value)
         text = writer.text(constants)
         words = set(re.findall(r"(?<!def )\b\w+", text)) | ({"*"} if _READS_ANY_ATTRIBUTE.search(text) else set())
-        if words.isdisjoint(writer.unmentioned):
+        if words.isdisjoint(writer.unmentioned) and assigned.names == known:
             return WrittenRecipe(text, writer.notes(), {**writer.declarations(), **constants}, writer.objects)
         mentioned |= words
 
@@ -106,7 +115,9 @@ def write_recipe(
 class _Writer:
     """Collects statements, each after those that it needs."""
 
-    def __init__(self, roles: Mapping[str, object], include: Collection[str], mentioned: set[str]) -> None:
+    def __init__(
+        self, roles: Mapping[str, object], include: Collection[str], mentioned: set[str], assigned: AssignedGlobals
+    ) -> None:
         self._roles, self._include, self._mentioned = roles, include, mentioned
         self.unmentioned: set[str] = set()
         self.objects: list[object] = []
@@ -116,6 +127,8 @@ class _Writer:
         self._copied: list[str] = []
         self._warnings: list[str] = []
         self._scopes: list[Scope] = []
+        self._assigned = assigned
+        self._places: dict[tuple[str, str], object] = {}
 
     def add_role(self, role: str, value: Any) -> None:
         if not callable(value):
@@ -256,6 +269,8 @@ class _Writer:
             if error.has_advice:
                 raise
             remedy = f"give include=[{label!r}] if every site may read it" if error.is_too_long else _USE_FOLDER
+            if "train" in self._roles:
+                remedy = f"assign it in `train`, after `global {label}`" + f"; or {remedy}" * error.is_too_long
             raise type(error)(
                 f"the model's code uses the variable `{label}` ({type(value).__name__}), but {error}: create it inside "
                 f"the function, or {remedy}",
@@ -377,6 +392,8 @@ class _Writer:
         """Add everything that a tree refers to, and edit it where the recipe has another name."""
         _inline_own_imports(root, scope)
         uses, replaced = free_names(root), set[ast.AST]()
+        if "train" in self._roles:
+            uses = self._without_assigned(uses, scope)
         for use in sorted(uses, key=lambda one: one.node.id):
             name = use.node.id
             if re.fullmatch(r"__\w+__", name) or not replaced.isdisjoint(use.parents):
@@ -395,6 +412,27 @@ class _Writer:
                 if not any(isinstance(one, ast.ClassDef | ast.If | ast.IfExp | ast.Try) for one in use.parents):
                     raise SettingsError(f"{problem}: define or import it first")
                 self._warnings.append(problem)
+
+    def _without_assigned(self, uses: list[Use], scope: Scope) -> list[Use]:
+        """Resolve the globals that functions assign, and return the other uses.
+
+        A script's loop may use the globals `model` and `loader`, to which `train` assigns the site's. Such a variable
+        is identified by its place, because its present value will be replaced.
+        """
+        variables = [(use, *global_variable(use, scope)) for use in uses]
+        for use, node, name, home in variables:
+            self._assigned.note(use, node, name, home)
+        others = []
+        for use, node, name, home in variables:
+            if (place := self._assigned.place(name, home)) is None:
+                others.append(use)
+                continue
+            own_name, is_new = self._claim(self._assigned.names[place], self._places.setdefault(place, object()))
+            if is_new and name in home and not _has_items(home[name]):
+                with suppress(UncopyableError):  # otherwise, this is a first value such as a counter's
+                    self._blocks.append(f"{own_name} = {self._expression(name, home[name])}")
+            rename_global(use, node, own_name)
+        return others
 
     def _resolve_use(self, use: Use, uses: list[Use], scope: Scope) -> ast.AST:
         """Returns the expression that now has a name in the recipe."""
@@ -440,6 +478,11 @@ class _Writer:
             if not isinstance(value, ModuleType) or path not in sys.modules:
                 return
             self._imports.append(f"import {path}")
+
+
+def _has_items(value: Any) -> bool:
+    """Whether a value could hold records."""
+    return is_data(value) or (isinstance(value, Collection) and not isinstance(value, str) and len(value) > 0)
 
 
 def _is_own_definition(value: Any) -> bool:

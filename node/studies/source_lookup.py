@@ -18,7 +18,7 @@ from pathlib import Path
 from types import CodeType, FunctionType
 from typing import Any
 
-from .source_names import bound_names
+from .source_names import Use, bound_names
 
 Scope = dict[str, Any]
 
@@ -47,6 +47,30 @@ class Definition:
     def contains(self, function: FunctionType) -> bool:
         """Whether a function was defined inside this class."""
         return f".{getattr(self.node, 'name', '')}." in f".{function.__code__.co_qualname}"
+
+
+class AssignedGlobals:
+    """The global variables that functions assign, after `global NAME` or as `module.NAME`.
+
+    Attributes:
+        names: the name that each should have in the recipe, by the names of its module and of itself.
+    """
+
+    def __init__(self) -> None:
+        self.names: dict[tuple[str, str], str] = {}
+
+    def note(self, use: Use, node: ast.Name | ast.Attribute, name: str, home: Scope) -> None:
+        """Look at a result of `global_variable`. A function with `module.NAME` may have a local NAME too."""
+        place = home.get("__name__", ""), name
+        if use.is_deferred and isinstance(node.ctx, ast.Store):
+            self.names.setdefault(place, name)
+        if place in self.names and isinstance(node, ast.Attribute) and self.names[place] == name:
+            self.names[place] = ast.unparse(node).replace(".", "_")
+
+    def place(self, name: str, home: Scope) -> tuple[str, str] | None:
+        """A variable's key in `names`; None unless it is assigned."""
+        place = home.get("__name__", ""), name
+        return place if place in self.names else None
 
 
 def function_definition(function: FunctionType) -> Definition | None:
@@ -98,6 +122,18 @@ def assigned_expression(name: str, scope: Scope) -> ast.expr | None:
                     return None
                 return copy.deepcopy(value)
     return None
+
+
+def global_variable(use: Use, scope: Scope) -> tuple[ast.Name | ast.Attribute, str, Scope]:
+    """The node, the name and the module's variables for a use of `name`, or of `module.name` in the user's own file."""
+    node: ast.Name | ast.Attribute = use.node
+    name = use.node.id
+    for parent in use.parents:
+        module = scope.get(name)
+        if not (isinstance(parent, ast.Attribute) and inspect.ismodule(module)) or is_installed(module.__name__):
+            break
+        node, name, scope = parent, parent.attr, vars(module)
+    return node, name, scope
 
 
 def assigns_attribute(name: str, scope: Scope) -> bool:

@@ -55,6 +55,20 @@ def replace_child(parent: ast.AST, old: ast.AST, new: ast.AST) -> None:
             value[:] = [new if one is old else one for one in value]
 
 
+def rename_global(use: Use, node: ast.Name | ast.Attribute, name: str) -> None:
+    """Replace a use, or the attribute `node` around it, by a global, which its function declares if it assigns it."""
+    path = (use.node, *use.parents)
+    function = next((one for one in use.parents if isinstance(one, ast.FunctionDef)), None)
+    replace_child(path[path.index(node) + 1], node, ast.copy_location(ast.Name(name, node.ctx), node))
+    if function is None:
+        return
+    declarations = [one for one in ast.walk(function) if isinstance(one, ast.Global)]
+    for declared in declarations if node is use.node else ():
+        declared.names = [name if one == use.node.id else one for one in declared.names]
+    if not isinstance(node.ctx, ast.Load) and all(name not in one.names for one in declarations):
+        function.body.insert(ast.get_docstring(function) is not None, ast.Global([name]))
+
+
 def _uses(
     node: ast.AST, parents: tuple[ast.AST, ...], local: set[str], members: set[str], *, is_deferred: bool
 ) -> Iterator[Use]:

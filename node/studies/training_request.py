@@ -11,7 +11,7 @@ from typing import Any
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import LocalTraining, Screen
 from bflnode.fl.data.samples import load_shard, numbered_classes, save_shard
-from bflnode.fl.loaders.arrays import labelled_arrays
+from bflnode.fl.loaders.arrays import as_array, input_array, labelled_arrays
 from bflnode.fl.loaders.options import split_off_tests
 from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.node.api.errors import InspectionError, RpcError
@@ -23,10 +23,10 @@ from bflnode.node.operations.local_models import task_records
 from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary
 from bflnode.node.operations.waiting import ignore
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.queries.reader import open_reader
+from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.tasks.initial_model import default_model, initial_network
 from bflnode.node.tasks.publish import Draft, complete_architecture
-from bflnode.node.tasks.recipe_task import RecipeSite
+from bflnode.node.tasks.recipe_task import NEEDS_EIGHTH_EDITION, RecipeSite
 from bflnode.node.tasks.schema_file import with_inline_schema
 from bflnode.node.tasks.task_file import Training, merge_settings
 from bflnode.storage.durable import write_durably
@@ -36,6 +36,7 @@ from .draft_data import draft_data, readable_paths
 from .errors import PublicationError, SettingsError, translated
 from .own_code import CODE_KEYS, own_code
 from .own_code import RECIPE_FUNCTIONS as RECIPE_FUNCTIONS
+from .own_loop import check_loop
 from .publication import HASH_DIGITS, Request
 from .repeats.call import DRAFTS as DRAFTS
 from .repeats.call import Call, CallRecords
@@ -85,6 +86,15 @@ class TrainingRequest(Request):
         folder = expanded(code).absolute() if code else None
         return found, folder if folder and folder.is_dir() else None
 
+    def _send(self, reader: Reader, order: Draft) -> Task:
+        """An own loop is tried only here, so that a repeated call does not train again."""
+        if self.call is not None and self.call.code is not None and self.call.code.has_own_loop:
+            if not rules_of(reader.edition()["edition"]).has_second_training_version:
+                raise SettingsError(f"`train` from a program {NEEDS_EIGHTH_EDITION}")
+            given = self.call.settings.get("training", {})
+            check_loop(self.home, order, self.recipe_site or RecipeSite(), given, self.report)
+        return Request._send(self, reader, order)
+
     def _identity(self, order: Draft) -> str:
         """The settings and the task's files, without the defaults that change as members join."""
         settings = {key: value for key, value in self.settings.items() if key not in _INPUT_KEYS}
@@ -110,7 +120,7 @@ def training_call(
     if model is None or isinstance(model, str):
         return Call(settings, data)
     functions = {key: given[key] for key in CODE_KEYS if key in given}
-    return Call(settings, data, own_code(model, functions, given.get("classes") if "load_data" in given else None))
+    return Call(settings, data, own_code(model, functions, given.get("classes") if _names_classes(given) else None))
 
 
 def training_settings(
@@ -121,7 +131,8 @@ def training_settings(
     if training := {key: table.pop(key) for key in SHORTHANDS if key in table}:
         table = merge_settings(table, {"training": training})
     pairs = {key: table[key] for key in SAMPLE_KEYS if isinstance(table.get(key), tuple | list)}
-    table |= {key: str(_write_samples(home, key, pair)) for key, pair in pairs.items()}
+    write = _write_arrays if "train" in table else _write_samples
+    table |= {key: str(write(home, key, pair)) for key, pair in pairs.items()}
     given_paths = table.pop("sandbox_read", [])
     functions = {key: table.pop(key) for key in CODE_KEYS if key in table}
     live = None
@@ -130,12 +141,13 @@ def training_settings(
     if isinstance(model, str) and model.partition("/")[0] not in ALL_NAMES:
         raise SettingsError(f"{model!r} is not a built-in model: give {', '.join(ALL_NAMES)}, a class or recipe=FOLDER")
     if model is not None and not isinstance(model, str):
-        classes = table.pop("classes", None) if "load_data" in functions else None  # they number its labels
+        classes = table.pop("classes", None) if _names_classes(functions) else None
         own = own_code(model, functions, classes)
         written = own.written()
         for note in written.notes:
             report(note)
-        table["recipe"], live = str(_write_recipe(home, own.name, written.text)), own.live(written)
+        table["recipe"] = str(_write_recipe(home, own.name, written.text))
+        live = None if own.has_own_loop else own.live(written)  # a loop would write files and assign variables here
     elif functions:
         raise SettingsError(f"`{min(functions)}` belongs to your own model: give its class as the first argument")
     elif model is not None:
@@ -159,6 +171,11 @@ def training_settings(
         with live as objects:
             compare_with_live(home, objects, Path(code), site.data, report, readable)
     return {"name": _task_name(Path(str(label)).name), **table}, site
+
+
+def _names_classes(arguments: Mapping[str, Any]) -> bool:
+    """Whether `classes` goes into the recipe, because the caller's code reads or uses the labels."""
+    return "load_data" in arguments or "train" in arguments
 
 
 def _dataset_name(home: Home, name: str) -> str:
@@ -219,6 +236,20 @@ def _write_samples(home: Home, key: str, pair: Sequence[Any]) -> Path:
     with disk_errors(file, "writing the samples"):
         file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         save_shard(file, split_off_tests(samples))
+    return file
+
+
+def _write_arrays(home: Home, key: str, pair: Sequence[Any]) -> Path:
+    """An own loop gets the arrays as they are."""
+    if len(pair) != 2:
+        raise SettingsError(f"`{key}` is not a dataset: give a path, or a pair (inputs, targets)")
+    from bflnode.fl.train.loop_data import validation_file  # imports torch
+
+    content = validation_file(input_array(pair[0]), as_array(pair[1]))
+    file = home.root / DRAFTS / hashlib.sha256(content).hexdigest()[:HASH_DIGITS] / f"{key}.npz"
+    with disk_errors(file, "writing the samples"):
+        file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_durably(file, content)
     return file
 
 

@@ -54,6 +54,7 @@ from .recipe_task import (
     RECIPE_HASH,
     SEAL_BYTES,
     RecipeSite,
+    for_edition,
     for_older_nodes,
     reading_settings,
     recipe_errors,
@@ -149,7 +150,7 @@ def build_draft(
     venue = replace(PUBLISHED, validators=validators)
     if order.needs_code_approval:
         start = start_recipe(order, folder, site or RecipeSite())
-        order, spec = with_recipe(order, start.spec)
+        order, spec = with_recipe(order, for_edition(start.spec, rules))
         spec, cautions = (spec, ()) if rules.describes_own_training else for_older_nodes(spec)
         declared = declared_settings(start.declaration, order)
         with explaining(declared):

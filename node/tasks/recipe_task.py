@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.data.manifest import ManifestError, ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.data.recipe_settings import Values, setting_values
@@ -44,6 +45,8 @@ RECIPE_HASH = re.compile(r"[0-9a-f]{64}")
 
 SEAL_BYTES = 1024
 """More than sealing adds to a validation set."""
+
+NEEDS_EIGHTH_EDITION = "needs edition 8: use a recipe folder with both, or see `bflnode chain upgrade status`"
 
 _NOT_RUN = (
     "the recipe did not run, because initial describes it, so the task uses FedAvg. If the recipe is an app with "
@@ -143,7 +146,8 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
             config = RecipeConfig(seed=settings.seed, device="cpu")
             data = site.data
             if data is not None and data.is_dir() and takes_imported_data(code):
-                shard = _imported(data, describe(installation, config)[0].module or ModuleSpec(), settings.classes)
+                plain = describe(installation, config)[0]
+                shard = _imported(data, plain.module or plain.loop or ModuleSpec(), settings.classes)
                 save_shard(data := Path(scratch, "data.npz"), shard)
             spec, tensors = describe(installation, config, data)
             declaration = declare(installation, config, data)
@@ -167,7 +171,7 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
 def takes_imported_data(code: Path) -> bool:
     """Whether a recipe's source shows that bflnode reads its data."""
     names = defined_names(code)
-    return "build_model" in names and names.isdisjoint({"train", "load_data"})
+    return "build_model" in names and "load_data" not in names
 
 
 def _imported(images: Path, module: ModuleSpec, classes: tuple[str, ...]) -> Shard:
@@ -270,6 +274,19 @@ def _without_classes(settings: TaskSettings) -> TaskSettings:
     result = settings.model_copy(update={"classes": ()})
     result.model_fields_set.discard("classes")
     return result
+
+
+def for_edition(spec: RecipeSpec, rules: Rules) -> RecipeSpec:
+    """The description for a chain. Before edition 8, that of a recipe with its own loop is as in version 0.6.
+
+    Raises:
+        OrderError: nodes of that version could not run the recipe.
+    """
+    if spec.loop is None or rules.has_second_training_version:
+        return spec
+    if not spec.loop.loads_data:
+        raise OrderError(f"`train` without `load_data` {NEEDS_EIGHTH_EDITION}")
+    return replace(spec, loop=None)
 
 
 def for_older_nodes(spec: RecipeSpec) -> tuple[RecipeSpec, tuple[str, ...]]:

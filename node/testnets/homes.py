@@ -87,7 +87,14 @@ from bflnode.node.tasks.publish import (
     samples_for,
     warn_of_unused,
 )
-from bflnode.node.tasks.recipe_task import RecipeSite, reading_settings, start_recipe, takes_imported_data, with_recipe
+from bflnode.node.tasks.recipe_task import (
+    RecipeSite,
+    for_edition,
+    reading_settings,
+    start_recipe,
+    takes_imported_data,
+    with_recipe,
+)
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import TESTNET, Venue
 from bflnode.storage.blob_store import BlobStore
@@ -319,7 +326,7 @@ def _load_data(
     test = Shard(held.global_test, held.global_test, preprocessing=whole.preprocessing)
     if network is None:
         app, declared = start_with_dataset(settings, options, shards[0], is_given)
-        settings, spec = with_recipe(settings, app.spec)
+        settings, spec = with_recipe(settings, for_edition(app.spec, rules_of(options.edition)))
         with explaining(declared, flag_spelling):
             settings = checked_settings(settings.model_copy(update=declared.settings), options.edition)
         if needs_probe_set(settings) and not needed["probe"]:  # known only now that the recipe is described

@@ -4,6 +4,7 @@ import faulthandler
 import gc
 import importlib
 import os
+import pkgutil
 import select
 import signal
 import socket
@@ -12,17 +13,22 @@ import traceback
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
-from .adapter import Adapter, Config, seed_all
+from .adapter import Adapter, Config, exchanged, seed_all
 from .apps import is_nvflare
 from .channel import MAX_MODELS, Arrays, Channel, Failure, Fault, NoEvaluation, OwnedArrays
 from .library import use_library
-from .native import NativeRecipe
+from .native import NativeRecipe, NativeSite
 from .splits import reseed_generators
 
 if TYPE_CHECKING:
     from .module import ModuleRecipe
+
+_NEEDS_MODULE = "The task expects a recipe without its own training loop."
+
+_LOOP_MODULES = (".loop_calls", ".loop_trial")
+"""The modules of bflnode whose functions take a `NativeSite`."""
 
 _gpu_test = "untested"
 """The result of this process's GPU test: `passed`, `failed`, `absent` or `untested`."""
@@ -69,9 +75,34 @@ def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, An
         settings = {name: request["config"][name] for name in ("batch_size", "loader_workers", "precision")}
         with batching(Batching(**settings, start_worker=lambda _: reseed_generators(sys.modules["recipe"]))):
             return module.answer(request, tensors, _config(request))
+    if isinstance(adapter := _adapter(), NativeRecipe):
+        return _native_answer(adapter, request, tensors)
     if request.get("function"):
-        raise Failure(Fault.INTERFACE, "The task expects a recipe without its own training loop.")
-    return _adapter_answer(_adapter(), request, tensors)
+        raise Failure(Fault.INTERFACE, _NEEDS_MODULE)
+    return _adapter_answer(adapter, request, tensors)
+
+
+def _native_answer(
+    recipe: NativeRecipe, request: dict[str, Any], tensors: OwnedArrays
+) -> tuple[dict[str, Any], Arrays]:
+    """A recipe.py whose task describes its torch module answers more requests than an app."""
+    recipe.task_module = request.get("module")
+    data = request["data"] and Path(request["data"])
+    if request.get("function"):
+        if not request["function"].partition(":")[0].endswith(_LOOP_MODULES):
+            raise Failure(Fault.INTERFACE, _NEEDS_MODULE)
+        use_library()
+        function, site = pkgutil.resolve_name(request["function"]), NativeSite(recipe, data, _config(request))
+        response, arrays = function(site, tensors, **request["arguments"])
+        return cast(dict[str, Any], response), exchanged(arrays)
+    response, arrays = _adapter_answer(recipe, request, tensors)
+    if request["action"] == "describe":
+        response["loop"] = recipe.description
+    elif request["action"] == "evaluate" and response.get("metrics"):
+        response["samples"] = recipe.test_samples
+        if parts := request["arguments"].get("parts"):
+            arrays = recipe.part_losses(data, _config(request), parts)
+    return response, arrays
 
 
 def _config(request: dict[str, Any]) -> Config:

@@ -28,6 +28,7 @@ def packed_library() -> bytes:
     return content.getvalue()
 
 
+@cache
 def use_library() -> None:
     """In the recipe's process: make that archive importable; raises `Failure` if its code cannot run here."""
     import torch
@@ -39,7 +40,7 @@ def use_library() -> None:
     path = Path(__file__).parents[1] / LIBRARY_FILE
     if "bflnode" not in sys.modules:
         sys.path.insert(0, str(path))
-    elif not _is_installed(path):
+    elif not __name__.startswith("bflnode.") and not _is_installed(path):  # a program may use the runner itself
         detail = f"The recipe imports another bflnode than the node's: remove that import, or update {sys.executable}."
         raise Failure(Fault.IMPORT, detail)
 

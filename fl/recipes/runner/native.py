@@ -2,8 +2,10 @@
 
 import inspect
 import sys
-from collections.abc import Mapping
-from contextlib import nullcontext, suppress
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, nullcontext, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -12,19 +14,39 @@ import numpy as np
 from .adapter import Config, exchanged, placeholders, seed_all, seed_call
 from .channel import Arrays, Failure, Fault, OwnedArrays, require_like, warn
 from .generators import warn_of_reseeding
+from .library import use_library
 from .local_tensors import LocalTensors
 from .splits import Split, Splits
+from .subsets import sample_count, subset
 
-_FUNCTIONS = ("build_model", "load_data", "train")
+_FUNCTIONS = ("build_model", "train")
+
+PARTS_S, PARTS_FACTOR = 60.0, 3
+"""The evaluation in parts may take these seconds, or this multiple of the whole one. An `evaluate` with a large fixed
+cost, such as generating images, needs more."""
+
+_NEEDS_ONE_MODULE = (
+    "build_model must return one torch.nn.Module, such as an nn.ModuleDict of several networks; for another kind of "
+    "model, recipe.py must define load_data."
+)
 
 
 class NativeRecipe:
-    """A recipe whose model is a `torch.nn.Module`, a dict of arrays, or anything with its own weight functions."""
+    """A recipe whose model is a `torch.nn.Module`, a dict of arrays, or anything with its own weight functions.
+
+    Attributes:
+        description: after `describe`, the fields of the manifest's `ModuleSpec`; None unless the model is a module.
+        task_module: those fields as the task states them.
+    """
 
     test_samples = 0
+    description: dict[str, Any] | None = None
+    task_module: dict[str, Any] | None = None
 
     def __init__(self, code: Any) -> None:
         self._code = code
+        self._loads_data = callable(getattr(code, "load_data", None))
+        self._evaluation_s = 0.0
         self._model: Any = None
         self._names: list[str] = []
         self._site: object = None
@@ -39,6 +61,9 @@ class NativeRecipe:
         """The initial tensors and the names of the buffers."""
         self._build(config.seed, config)
         buffers = [name for name, _ in self._model.named_buffers()] if self._is_module else []
+        self.description = self._description(data) if self._is_module else None
+        if self.description is None and not self._loads_data:
+            raise Failure(Fault.INTERFACE, _NEEDS_ONE_MODULE)
         tensors, self._model = exchanged(self._weights()), None
         kept = [name for name in buffers if name.endswith("running_mean") and name not in tensors]
         if kept and data is None:  # with data, training shows whether they change
@@ -59,35 +84,81 @@ class NativeRecipe:
     def count(self, data: Path, config: Config) -> int:
         """The length of the training split, or of a DataLoader's dataset."""
         self._enter_site(data, config)
-        return _length(self._split(data, "train", config).samples)
+        return sample_count(self._split(data, "train", config).samples)
 
-    def train(self, tensors: OwnedArrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
-        """Call the recipe's `train`."""
+    def train(
+        self, tensors: OwnedArrays, data: Path, config: Config, *, shown: Config | None = None, limit: int = 0
+    ) -> tuple[Arrays, dict[str, float]]:
+        """Call the recipe's `train`. A trial gives it the config `shown`, and at most `limit` samples."""
         self._enter_site(data, config)
         self._load(tensors, config, is_training=True)
         with self._split(data, "train", config).training(config.state) as samples, warn_of_reseeding():
-            metrics = self._code.train(self._model, samples, config)
+            result = self._code.train(self._model, _limited(samples, limit), shown or config)
         trained = exchanged(self._weights())
         if self._is_module:
             self._model.zero_grad()  # frees a model's worth of memory before the next request arrives
         assert self._local is not None, "_load sets it"
         self._local.keep(trained)
-        return trained, metric_numbers(metrics)
+        return trained, {} if result is self._model and self._is_module else _training_metrics(result)
 
-    def evaluate(self, tensors: OwnedArrays, data: Path, config: Config) -> dict[str, float]:
-        """Call the recipe's `evaluate`, without gradients."""
+    def evaluate(
+        self, tensors: OwnedArrays, data: Path, config: Config, *, shown: Config | None = None, limit: int = 0
+    ) -> dict[str, float]:
+        """Call the recipe's `evaluate`, without gradients; `shown` and `limit` are as for `train`."""
         if not self.evaluates(data, config):
             raise Failure(Fault.INTERFACE, "recipe.py must define evaluate: see `bflnode recipe new`.")
         self._enter_site(data, config)
         self._load(tensors, config, is_training=False)
+        with self._test_split(data, config) as samples:
+            self.test_samples, started = 0, time.monotonic()
+            with suppress(TypeError):  # a stream has no length
+                self.test_samples = sample_count(samples)
+            metrics = metric_numbers(self._code.evaluate(self._model, _limited(samples, limit), shown or config))
+        self._evaluation_s = time.monotonic() - started
+        return metrics
+
+    def part_losses(self, data: Path, config: Config, parts: int) -> Arrays:
+        """After `evaluate`: the same model's `losses`, or else error rates, on disjoint parts of the test split."""
+        if self.test_samples < parts:
+            return {}
+        losses, deadline = [], time.monotonic() + max(PARTS_S, PARTS_FACTOR * self._evaluation_s)
+        try:
+            with self._test_split(data, config) as samples:
+                for first in range(parts):
+                    if time.monotonic() > deadline:
+                        raise TimeoutError
+                    part = subset(samples, range(first, self.test_samples, parts))
+                    metrics = metric_numbers(self._code.evaluate(self._model.eval(), part, config))
+                    losses.append(metrics["loss"] if "loss" in metrics else 1 - metrics["accuracy"])
+        except Exception as error:  # noqa: BLE001 - the recipe may raise anything
+            warn(f"evaluate gives no loss or accuracy on parts of the test split ({error!r}): no models are compared")
+            return {}
+        return {"losses": np.array(losses, "<f4")}
+
+    def loaded_model(self, tensors: OwnedArrays, config: Config) -> Any:
+        """The model in evaluation mode, with these tensors and the local ones in `config.state`."""
+        self._load(tensors, config, is_training=False)
+        return self._model
+
+    @contextmanager
+    def _test_split(self, data: Path, config: Config) -> Iterator[Any]:
         with (
             sys.modules["torch"].no_grad() if self._is_module else nullcontext(),
             self._split(data, "test", config).evaluation() as samples,
         ):
-            self.test_samples = 0
-            with suppress(TypeError):  # a stream has no length
-                self.test_samples = _length(samples)
-            return metric_numbers(self._code.evaluate(self._model, samples, config))
+            yield samples
+
+    def _description(self, data: Path | None) -> dict[str, Any]:
+        """The outputs count as class scores only if the recipe names its classes."""
+        classes = _declared(self._code, "CLASSES", str)
+        labels = classes or ([] if self._loads_data or data is None else list(_stored_data().named_classes(data)))
+        return {
+            "loads_data": self._loads_data,
+            "input_shape": _declared(self._code, "INPUT_SHAPE", int),
+            "labels": labels,
+            "scores": len(classes),
+            "has_several_inputs": _required_inputs(self._model) > 1,
+        }
 
     @property
     def _is_module(self) -> bool:
@@ -149,13 +220,54 @@ class NativeRecipe:
 
         def load() -> Any:
             seed_all(0)  # a random train/test split must be the same in every process
-            return with_settings(self._code.load_data, config, data, name)
+            if self._loads_data:
+                return with_settings(self._code.load_data, config, data, name)
+            if is_validation_set:
+                return _stored_data().validation_split(data)
+            labels = self.task_module["labels"] if self.task_module else _declared(self._code, "CLASSES", str)
+            return _stored_data().stored_split(data, name, tuple(labels))
 
         # Validators must agree on the loss of a validation set, whichever models each has evaluated before.
         is_validation_set = data.parent == config.state
         split = Split(load()) if is_validation_set else self._splits.get(name, load)
         seed_call(config)
         return split
+
+
+@dataclass(frozen=True, slots=True)
+class NativeSite:
+    """The `LoopSite` of `bflnode.fl.train.loop_trial`, for one request."""
+
+    recipe: NativeRecipe
+    path: Path | None
+    config: Config
+
+    @property
+    def code(self) -> Any:
+        """See `LoopSite`."""
+        return self.recipe._code
+
+    def model(self, tensors: Arrays) -> Any:
+        """See `LoopSite`."""
+        return self.recipe.loaded_model(dict(tensors), self.config)
+
+    def samples(self, split: str) -> Any:
+        """See `LoopSite`."""
+        self.recipe._enter_site(self._data, self.config)
+        return self.recipe._split(self._data, split, self.config).samples
+
+    def train(self, tensors: Arrays, config: Config, limit: int) -> tuple[Arrays, dict[str, float]]:
+        """See `LoopSite`."""
+        return self.recipe.train(dict(tensors), self._data, self.config, shown=config, limit=limit)
+
+    def evaluate(self, tensors: Arrays, config: Config, limit: int) -> dict[str, float]:
+        """See `LoopSite`."""
+        return self.recipe.evaluate(dict(tensors), self._data, self.config, shown=config, limit=limit)
+
+    @property
+    def _data(self) -> Path:
+        assert self.path is not None, "callers check the path"
+        return self.path
 
 
 def with_settings(function: Any, config: Config, *arguments: object) -> Any:
@@ -175,13 +287,51 @@ def _exchanged_names(module: Any) -> list[str]:
     return list(names.values())
 
 
-def _length(samples: Any) -> int:
-    if hasattr(samples, "batch_sampler"):
-        samples = samples.dataset
-    parts = list(samples.values()) if isinstance(samples, Mapping) else samples
-    if isinstance(samples, (tuple, Mapping)) and parts:  # columns, such as (inputs, targets)
-        samples = parts[0]
-    return len(samples)
+def _stored_data() -> Any:
+    """The module of bflnode that reads its datasets. A recipe with `load_data` runs without it."""
+    use_library()
+    from bflnode.fl.train import loop_data
+
+    return loop_data
+
+
+def _declared(code: Any, name: str, kind: type) -> list[Any]:
+    """A list that bflnode reads; empty if the recipe uses that name for something else."""
+    values = getattr(code, name, ())
+    if not isinstance(values, list | tuple) or not all(type(one) is kind for one in values):
+        return []
+    is_valid = all(one > 0 for one in values) if kind is int else len(set(values)) == len(values) and all(values)
+    return list(values) if is_valid else []
+
+
+def _required_inputs(module: Any) -> int:
+    try:
+        parameters = inspect.signature(module.forward).parameters.values()
+    except (TypeError, ValueError):  # a compiled function has no signature
+        return 0
+    return sum(one.default is one.empty and one.kind == one.POSITIONAL_OR_KEYWORD for one in parameters)
+
+
+def _limited(samples: Any, limit: int) -> Any:
+    """At most `limit` samples from all over the split, which may be sorted by class; 0 keeps all."""
+    if not limit or (count := sample_count(samples)) <= limit:
+        return samples
+    return subset(samples, np.linspace(0, count - 1, limit).astype(int).tolist())
+
+
+def _training_metrics(result: Any) -> dict[str, float]:
+    """The result of `train` as metrics. One number is the loss."""
+    if result is None or isinstance(result, Mapping):
+        return metric_numbers(result)
+    if isinstance(result, int | float) or getattr(result, "shape", None) == ():
+        return {"loss": float(result)}
+    if hasattr(result, "items") and not hasattr(result, "state_dict"):
+        return metric_numbers(result)
+    raise Failure(
+        Fault.METRICS,
+        f"train returns a {type(result).__name__}: train the given model in place. Return a dict of numbers, the "
+        "loss, or nothing.",
+    )
 
 
 def metric_numbers(metrics: Any) -> dict[str, float]:

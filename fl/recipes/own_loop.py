@@ -1,0 +1,70 @@
+"""Calls of a recipe with its own `train` whose model is a torch module: its trial, and its final test."""
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.scoring.model_choice import MIN_UNITS, Errors
+from bflnode.fl.scoring.site_scores import Assessment
+from bflnode.fl.tensors.weights import Tensors
+
+from .calls import Request, call
+from .installation import RecipeConfig
+from .learner import MAX_SAMPLES, RecipeLearner, defined_metrics
+from .runner.channel import Arrays
+
+LOOP_TRIAL = "bflnode.fl.train.loop_trial"
+"""Runs in the recipe's process. It is not imported here, because the node may have no torch."""
+
+
+@dataclass(frozen=True, slots=True)
+class LoopTrial:
+    """The result of one trial round.
+
+    Attributes:
+        has_changed: whether training changed an exchanged tensor.
+        used_fields: the fields of `config` that `train` or `evaluate` read.
+        metrics: of `evaluate`; None if the recipe has none.
+    """
+
+    has_changed: bool
+    used_fields: frozenset[str]
+    metrics: Metrics | None
+
+
+def try_loop(learner: RecipeLearner, tensors: Tensors, data: Path, config: RecipeConfig) -> LoopTrial | None:
+    """Train and evaluate on a few samples; None if `load_data` cannot read the dataset. Raises `RecipeError`."""
+
+    def parse(response: dict[str, Any], _: Arrays) -> LoopTrial | None:
+        if "training" not in response:
+            return None
+        defined_metrics({"metrics": response["training"]})
+        metrics = defined_metrics(response) if "metrics" in response else None
+        return LoopTrial(response["has_changed"] is True, frozenset(response["used_fields"]), metrics)
+
+    request = Request("train", data, config, tensors, function=f"{LOOP_TRIAL}:try_round")
+    return call(learner.installation, request, parse)
+
+
+def assess_loop(
+    learner: RecipeLearner, tensors: Tensors, data: Path, config: RecipeConfig, *, is_compared: bool
+) -> Assessment:
+    """The metrics of the recipe's `evaluate`; raises `RecipeError`.
+
+    A model that `is_compared` with others is also evaluated on disjoint parts of the test split. Their losses take the
+    place of the samples' losses in the paired test, which only the recipe could compute.
+    """
+
+    def parse(response: dict[str, Any], arrays: Arrays) -> Assessment:
+        metrics, samples, losses = defined_metrics(response), response.get("samples"), arrays.get("losses")
+        found = Assessment(metrics, samples if isinstance(samples, int) and 0 < samples <= MAX_SAMPLES else 0)
+        if losses is None or losses.shape != (MIN_UNITS,) or not np.isfinite(losses).all():
+            return found
+        return Assessment(metrics, found.samples, Errors(losses.astype(np.float64), metrics.get("accuracy", 0.0)))
+
+    arguments = {"parts": MIN_UNITS if is_compared else 0}
+    request = Request("evaluate", data, config, tensors, is_optional=is_compared, arguments=arguments)
+    return call(learner.installation, request, parse)

@@ -1,0 +1,211 @@
+"""An own `train` from a notebook: its recipe, its data and its trial. The recipe runs in the test's process."""
+
+import sys
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+from torch.utils.data import DataLoader, TensorDataset
+
+from bflnode.fl.data.samples import DatasetError, save_shard
+from bflnode.fl.loaders.memory import load_memory
+from bflnode.fl.recipes.runner.adapter import Config
+from bflnode.fl.recipes.runner.channel import Failure
+from bflnode.fl.recipes.runner.native import NativeRecipe, NativeSite
+from bflnode.fl.train.loop_data import stored_split, validation_file, validation_split
+from bflnode.fl.train.loop_trial import try_round
+from bflnode.node.studies.own_code import own_code
+from bflnode.studies import SettingsError
+from tests.node.studies.test_recipe_source import notebook
+
+SCRIPT = """
+import torch
+from torch import nn
+from torch.utils.data import DataLoader, TensorDataset
+
+model, steps = nn.Linear(2, 1), 0
+optimizer = torch.optim.SGD(model.parameters(), 0.5)
+loader = DataLoader(TensorDataset(torch.full((50, 2), 0.8125), torch.ones(50, 1)), 5)
+
+def train():
+    global steps
+    for x, y in loader:
+        optimizer.zero_grad()
+        (nn.functional.mse_loss(model(x), y, reduction="sum") / len(loader.dataset)).backward()
+        optimizer.step()
+        steps += 1
+"""
+
+WITH_GLOBAL = """
+def one_round(net, data, config):
+    global model, optimizer, loader
+    model, optimizer, loader = net, torch.optim.SGD(net.parameters(), 0.1), DataLoader(data, 4)
+    train()
+    return {"steps": steps}
+"""
+
+WITH_IMPORT = """
+import torch, loop_script as script
+def one_round(model, data, config):
+    script.model, script.loader = model, torch.utils.data.DataLoader(data, 4)
+    script.optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    script.train()
+    return {"steps": script.steps}
+"""
+
+X = np.random.default_rng(0).normal(size=(200, 2)).astype("f")
+Y = X @ np.array([[1], [-2]], "f")
+
+
+@pytest.fixture
+def config(tmp_path):
+    (tmp_path / "state").mkdir()
+    return Config(1, 1, 8, 0.1, seed=3, device="cpu", state=tmp_path / "state", node_config={})
+
+
+def stored(folder, data):
+    save_shard(folder / "data.npz", load_memory(data))
+    return folder / "data.npz"
+
+
+def line():
+    return nn.Linear(2, 1)
+
+
+def descend(model, data, config, batch_size=8):
+    optimiser = torch.optim.SGD(model.parameters(), config.learning_rate)
+    for x, y in DataLoader(data, batch_size, drop_last=True):
+        optimiser.zero_grad()
+        nn.functional.mse_loss(model(x), y).backward()
+        optimiser.step()
+
+
+def mean_error(model, data, _):
+    x, y = next(iter(DataLoader(data, len(data))))
+    return {"loss": nn.functional.mse_loss(model(x), y)}
+
+
+def started(config, **functions):
+    recipe = NativeRecipe(SimpleNamespace(**{"build_model": line} | functions))
+    return recipe, {name: one.copy() for name, one in recipe.describe(None, config)[0].items()}
+
+
+@pytest.mark.parametrize("cells", [(SCRIPT, WITH_GLOBAL), (WITH_IMPORT,)], ids=["global", "import"])
+def test_a_script_with_global_variables_trains_the_given_model_on_the_given_data(cells, config, tmp_path, monkeypatch):
+    (tmp_path / "loop_script.py").write_text(SCRIPT)
+    monkeypatch.syspath_prepend(tmp_path)
+    sys.modules.pop("loop_script", None)
+    one_round, data = notebook(*cells)["one_round"], stored(tmp_path, (X, Y))
+    written = own_code(line, {"train": one_round}).written()
+    recipe, initial = started(config, **notebook(written.text))
+    live = line()
+    live.load_state_dict({name: torch.tensor(one) for name, one in initial.items()})
+
+    trained, metrics = recipe.train(initial, data, config)
+
+    assert metrics == one_round(live, stored_split(data, "train", ()), config) == {"steps": 40}
+    assert {name: one.tolist() for name, one in trained.items()} == {
+        name: one.tolist() for name, one in live.state_dict().items()
+    }
+    assert ("0.8125" in written.text, written.notes, recipe.has_baseline) == (False, (), True)
+
+
+def test_a_global_loader_that_train_does_not_assign_is_refused_with_the_remedy():
+    names = notebook(SCRIPT, WITH_GLOBAL.replace("optimizer, loader", "optimizer, other"))
+
+    with pytest.raises(SettingsError, match="assign it in `train`, after `global loader`"):
+        own_code(line, {"train": names["one_round"]}).written()
+
+
+@pytest.mark.parametrize("key", ["loss", "step", "optimiser", "collate", "head"])
+def test_a_part_of_the_built_in_training_is_refused_beside_train(key):
+    with pytest.raises(SettingsError, match=f"`{key}` would be ignored"):
+        own_code(line, {"train": descend, key: max})
+
+
+def test_a_loop_with_other_parameters_gets_the_wrapper_as_advice():
+    with pytest.raises(SettingsError, match=r"takes \(args, model, device, loader\): define a function of \(model,"):
+        own_code(line, {"train": lambda args, model, device, loader: None})  # noqa: ARG005
+    with pytest.raises(SettingsError, match="`get_weights` needs your own `train`"):
+        own_code(line, {"get_weights": vars})
+
+
+@pytest.mark.parametrize(
+    "columns",
+    [
+        (np.arange(240, dtype=np.uint8).reshape(40, 2, 3), np.arange(40) % 3),
+        (X[:40], (np.arange(40) % 2).astype("f")[:, None]),
+        (np.arange(120).reshape(40, 3), Y[:40]),
+    ],
+    ids=["uint8", "float labels", "tokens"],
+)
+def test_a_loop_gets_the_samples_as_they_were_given(columns, tmp_path):
+    def described(samples):
+        return sorted(repr([(one.dtype, one.tolist()) for one in sample]) for sample in samples)
+
+    data, given = stored(tmp_path, columns), TensorDataset(*map(torch.tensor, columns))
+    (tmp_path / "validation.npz").write_bytes(validation_file(*columns))
+
+    assert described([*stored_split(data, "train", ()), *stored_split(data, "test", ())]) == described(given)
+    assert described(validation_split(tmp_path / "validation.npz")) == described(given)
+
+
+def test_a_site_numbers_its_labels_by_the_classes_of_the_task(tmp_path):
+    data = stored(tmp_path, (np.array([[1.0], [2.0]] * 10), ["cat", "dog"] * 10))
+
+    assert {(x.item(), y.item()) for x, y in stored_split(data, "train", ("ant", "cat", "dog"))} == {(1, 1), (2, 2)}
+    with pytest.raises(DatasetError, match="has the class 'dog'"):
+        stored_split(data, "train", ("ant", "cat"))
+
+
+def test_train_returns_nothing_metrics_the_loss_or_its_model(config, tmp_path):
+    def metrics(result):
+        recipe, initial = started(config, train=lambda model, *_: result(model))
+        return recipe.train(initial, stored(tmp_path, (X, Y)), config)[1]
+
+    assert [metrics(lambda _: None), metrics(lambda model: model)] == [{}, {}]
+    assert [metrics(lambda _: 0.5), metrics(lambda _: torch.tensor(0.5))] == [{"loss": 0.5}] * 2
+    with pytest.raises(Failure, match="train returns a Linear: train the given model in place"):
+        metrics(lambda _: line())
+
+
+def test_the_trial_takes_few_samples_unless_the_loop_needs_more(config, tmp_path):
+    def tried(batch_size):
+        sizes = []
+
+        def train(model, data, config):
+            sizes.append(len(data))
+            descend(model, data, config, batch_size)
+
+        recipe, initial = started(config, train=train)
+        report, _ = try_round(NativeSite(recipe, stored(tmp_path, (X, Y)), config), initial)
+        return sizes, report["has_changed"], report["used_fields"]
+
+    assert tried(8) == ([64], True, ["learning_rate"])
+    assert tried(100) == ([64, 160], True, ["learning_rate"])
+    assert tried(500) == ([64, 160], False, ["learning_rate"])
+
+
+def test_the_parts_of_a_test_split_are_disjoint_and_cover_it(config, tmp_path):
+    recipe, initial = started(config, train=descend, evaluate=mean_error)
+    data = stored(tmp_path, (X, Y))
+    whole = recipe.evaluate(initial, data, config)["loss"]
+
+    losses = recipe.part_losses(data, config, 20)["losses"]
+
+    assert (len(set(losses)), losses.mean()) == (20, pytest.approx(whole))
+    assert recipe.part_losses(data, config, 41) == {}
+
+
+def test_an_evaluate_that_fails_on_parts_keeps_its_metrics(config, capsys):
+    samples = DataLoader(TensorDataset(torch.tensor(X)), 10)
+    functions = {"load_data": lambda *_: samples, "evaluate": lambda _, data, __: {"loss": 1 / (len(data) - 1)}}
+    recipe, initial = started(config, train=descend, **functions)
+
+    assert recipe.evaluate(initial, Path(), replace(config, round=2)) == {"loss": 1 / 19}
+    assert recipe.part_losses(Path(), config, 20) == {}
+    assert "ZeroDivisionError" in capsys.readouterr().err

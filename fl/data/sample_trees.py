@@ -1,7 +1,8 @@
 """The stored form of samples that a program gave as objects. Nothing is pickled.
 
-A sample is a tree: tuples, lists and dicts of tensors, arrays, numbers and texts. Its record is one line of JSON with
-the structure, followed by the bytes of its arrays. Functions raise `ValueError` for a value that has no such form.
+A sample is a tree: tuples, lists and dicts of tensors, arrays, numbers, texts and PyTorch Geometric's graphs. Its
+record is one line of JSON with the structure, followed by the bytes of its arrays. Functions raise `ValueError` for a
+value that has no such form.
 """
 
 import json
@@ -11,6 +12,7 @@ from collections import namedtuple
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import cache
+from importlib import import_module
 from itertools import pairwise
 from typing import Any, Self, cast
 
@@ -21,6 +23,13 @@ NUMBER_KINDS = "biufc"
 
 TARGET_NAMES = ("labels", "label", "targets", "target", "y")
 """The keys under which a dict has its target."""
+
+_GRAPH_CLASSES = ("Data", "HeteroData")
+"""A subclass has its own rules for batching, which are code."""
+
+_OBJECT_ADVICE = (
+    'give its tensors, and build it in `collate`; or save the data, give each site "folder:PATH", and use load_data'
+)
 
 _JSON_LEAVES = (bool, int, float, str, type(None))
 
@@ -83,6 +92,13 @@ def is_graph(value: object) -> bool:
     return library is not None and isinstance(value, library.BaseData)
 
 
+def has_graph(sample: object) -> bool:
+    """Whether a sample is a graph or holds one."""
+    if isinstance(sample, Mapping):
+        return any(map(has_graph, sample.values()))
+    return any(map(has_graph, sample)) if isinstance(sample, tuple | list) else is_graph(sample)
+
+
 def tensor_values(tensor: Any) -> NDArray[Any]:
     """A tensor from any device as an array. NumPy has no bfloat16, whose values float32 holds exactly."""
     try:
@@ -108,8 +124,10 @@ def _encode(value: Any, content: bytearray) -> Any:
         return value
     if isinstance(value, Mapping):
         return {"dict": [[_encode(key, content), _encode(inner, content)] for key, inner in value.items()]}
+    if is_graph(value) and type(value) in map(_graph_class, _GRAPH_CLASSES):
+        return {"graph": _encode(value.to_dict(), content), "type": type(value).__name__}
     if not isinstance(value, tuple | list):
-        advice = "add a transform such as ToTensor()" if hasattr(value, "getpixel") else "convert it to a tensor"
+        advice = "add a transform such as ToTensor()" if hasattr(value, "getpixel") else _OBJECT_ADVICE
         raise ValueError(f"a {type(value).__name__} cannot be stored: {advice}")
     items = [_encode(inner, content) for inner in value]
     return items if isinstance(value, list) else {"tuple": items, "fields": getattr(value, "_fields", ())}
@@ -124,7 +142,7 @@ def _append(array: NDArray[Any], content: bytearray) -> list[Any]:
 
 
 def decode_sample(record: bytes, label: int) -> Any:
-    """A new copy of a sample, with `label` in its `ClassSlot`. Imports torch if the sample has a tensor."""
+    """A new copy of a sample, with `label` in its `ClassSlot`. Imports the libraries of its tensors and graphs."""
     structure, _, content = record.partition(b"\n")
     try:
         return _decode(json.loads(structure), content, label)
@@ -151,9 +169,15 @@ def _decode(node: Any, content: bytes, label: int) -> Any:
         case {"tuple": items, "fields": fields}:
             values = _decode(items, content, label)
             return _named_tuple(tuple(fields))(*values) if fields else tuple(values)
+        case {"graph": attributes, "type": name} if name in _GRAPH_CLASSES:
+            return _graph_class(name).from_dict(_decode(attributes, content, label))
         case dict():
             raise ValueError("the record has an unknown type")
     return node
+
+
+def _graph_class(name: str) -> Any:
+    return getattr(import_module("torch_geometric.data"), name)
 
 
 def _array(content: bytes, dtype: str, shape: list[int], offset: int) -> NDArray[Any]:

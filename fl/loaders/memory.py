@@ -260,6 +260,8 @@ def _target_key(sample: Any) -> int | str | None:
 def _structure(sample: Any) -> str:
     if isinstance(sample, Mapping):
         return f"a dict of {', '.join(sorted(map(str, sample)))}"
+    if is_graph(sample):
+        return "a graph"
     return f"a tuple of {len(sample)}" if _is_record(sample) else "a single value"
 
 

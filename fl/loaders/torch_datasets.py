@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from bflnode.fl.data.sample_trees import decode_sample, encode_sample
+from bflnode.fl.data.sample_trees import decode_sample, encode_sample, is_graph
 from bflnode.fl.data.samples import MAX_ARRAY_SIZE, MAX_CLASS_NAME, DatasetError
 
 REPEATED_READS = 200
@@ -27,6 +27,11 @@ def read_dataset(dataset: Any, seed: int) -> list[Any]:
     """Copies of the samples. Warns if they are random, since only one draw is kept; raises `DatasetError`."""
     if hasattr(dataset, "batch_sampler"):
         raise DatasetError("a DataLoader is not a dataset: give its .dataset, and its collate_fn to train(collate=...)")
+    if is_graph(dataset):
+        raise DatasetError(
+            "one graph is not a dataset: give a list of graphs. For node classification, give ([graph], [graph]), and "
+            "choose the mask in `step` by model.training"
+        )
     is_stream = any(base.__name__ == "IterableDataset" for base in type(dataset).__mro__)
     if is_stream or not (hasattr(dataset, "__len__") and hasattr(dataset, "__getitem__")):
         raise DatasetError(

@@ -1,23 +1,25 @@
 """The one path from samples to a device: batching, loader workers, pinned memory and mixed precision.
 
-A batch is a tree: a tensor, or mappings, sequences and dataclasses of trees. The site's settings come from
-`devices.current_batching`. Importing this imports torch.
+A batch is a tree: a tensor, an object with a `to` method, or mappings, sequences and dataclasses of trees. The site's
+settings come from `devices.current_batching`. Importing this imports torch.
 """
 
 import copy
 import dataclasses
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, Sequence, Sized
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any, TypeAlias
+from functools import partial
+from typing import Any, TypeAlias, cast
 
 import numpy as np
 import torch
 from numpy.typing import NDArray
 from torch.nn.utils.rnn import PackedSequence
-from torch.utils.data import DataLoader, Dataset
 
+from bflnode.fl.data.sample_trees import is_graph
 from bflnode.fl.data.samples import LabelledData, as_float
 from bflnode.fl.support.devices import current_batching
+from bflnode.fl.support.loader_workers import read_by_workers
 
 Tree: TypeAlias = Any
 
@@ -40,12 +42,20 @@ def load_batches(
         device: of the model.
         augment: changes each batch on the CPU, in this process and in order.
     """
-    reader, workers = _Reader(samples), current_batching().loader_workers
+    read, workers = partial(read_batch, samples), current_batching().loader_workers
     pins = device.type == "cuda" and torch.cuda.device_count() > 0
     uses_workers = workers and is_lazy(samples) and not (isinstance(order, Sized) and len(order) < 2)
-    batches = _read_by_workers(reader, order, workers, pins) if uses_workers else map(reader.read, order)
+    batches = read_by_workers(read, order, workers, pins=pins) if uses_workers else map(read, order)
     for batch in batches if augment is None else map(augment, batches):
         yield to_device(map_tensors(_pinned, batch) if pins else batch, device)
+
+
+def read_batch(samples: Any, indices: Indices) -> Tree:
+    """One batch of `load_batches`, on the CPU."""
+    if not isinstance(samples, LabelledData):
+        return _as_inputs(samples[indices])
+    inputs, targets = samples.batch(cast(NDArray[np.int64], indices))
+    return _as_inputs(inputs), _as_targets(targets)
 
 
 def is_lazy(samples: Any) -> bool:
@@ -68,7 +78,7 @@ class RepeatedPass:
         yield from load_batches(self._samples, self._order[len(self._kept) : count], self._device, self._keep)
 
     def _keep(self, batch: Tree) -> Tree:
-        self._room_bytes -= _size_bytes(batch) or MAX_KEPT_BYTES  # the size of other objects is unknown
+        self._room_bytes -= _size_bytes(batch) or MAX_KEPT_BYTES
         if self._room_bytes > 0:
             self._kept.append(map_tensors(torch.clone, batch))
         return batch
@@ -81,28 +91,52 @@ def in_order(samples: int, size: int) -> list[NDArray[np.int64]]:
 
 def to_device(tree: Tree, device: torch.device) -> Tree:
     """The tree on a device. Only a copy to a GPU may be asynchronous: the CPU would read unfinished values."""
-    return map_tensors(lambda tensor: tensor.to(device, non_blocking=device.type == "cuda"), tree)
+
+    def moved(part: Any) -> Any:
+        if isinstance(part, torch.Tensor):
+            return part.to(device, non_blocking=device.type == "cuda")
+        own = copy.copy(part)  # its `to` may work in place, and return nothing
+        result = own.to(device)
+        return own if result is None else result
+
+    return _mapped(moved, tree, _is_movable)
 
 
 def map_tensors(function: Callable[[torch.Tensor], Any], tree: Tree) -> Tree:
     """A tree of the same types, with the function applied to each tensor. Other leaves stay."""
-    if isinstance(tree, torch.Tensor):
+    return _mapped(function, tree, torch.is_tensor)
+
+
+def _is_movable(part: Any) -> bool:
+    """A mapping's own `to`, such as that of Hugging Face's `BatchEncoding`, may skip nested values."""
+    is_transparent = isinstance(part, Mapping | PackedSequence | type) or is_graph(part)
+    return not is_transparent and callable(getattr(part, "to", None))
+
+
+def _mapped(function: Callable[[Any], Any], tree: Tree, is_leaf: Callable[[Any], bool]) -> Tree:
+    if is_leaf(tree):
         return function(tree)
+    inner = partial(_mapped, function, is_leaf=is_leaf)
+    if is_graph(tree):
+        graph = copy.copy(tree)
+        for store in graph.stores:
+            store.update({key: inner(value) for key, value in store.items()})
+        return graph
     if isinstance(tree, PackedSequence):  # its batch sizes must stay on the CPU
-        data, *indices = map_tensors(function, (tree.data, tree.sorted_indices, tree.unsorted_indices))
+        data, *indices = inner((tree.data, tree.sorted_indices, tree.unsorted_indices))
         return PackedSequence(data, tree.batch_sizes, *indices)
     if isinstance(tree, tuple | list):
-        items = [map_tensors(function, item) for item in tree]
+        items = [inner(item) for item in tree]
         return type(tree)(*items) if hasattr(tree, "_fields") else type(tree)(items)
     if isinstance(tree, Mapping):
         mapping = copy.copy(tree) if isinstance(tree, MutableMapping) else {}
         for key, value in tree.items():
-            mapping[key] = map_tensors(function, value)
+            mapping[key] = inner(value)
         return mapping
     if dataclasses.is_dataclass(tree) and not isinstance(tree, type):
         record = copy.copy(tree)
         for field in dataclasses.fields(tree):
-            object.__setattr__(record, field.name, map_tensors(function, getattr(tree, field.name)))
+            object.__setattr__(record, field.name, inner(getattr(tree, field.name)))
         return record
     return tree
 
@@ -128,30 +162,16 @@ def as_tensor(inputs: NDArray[Any]) -> torch.Tensor:
     return torch.from_numpy(copied if copied.dtype == np.int64 else as_float(copied))
 
 
-class _Reader(Dataset[Tree]):
-    """A dataset whose items are whole batches on the CPU."""
-
-    def __init__(self, samples: Any) -> None:
-        self._samples = samples
-
-    def read(self, indices: Any) -> Tree:
-        if not isinstance(self._samples, LabelledData):
-            return _as_inputs(self._samples[indices])
-        inputs, targets = self._samples.batch(indices)
-        return _as_inputs(inputs), _as_targets(targets)
-
-    __getitem__ = read
-
-
 def _size_bytes(tree: Tree) -> int:
-    sizes = []
+    """0 if the tree has an object whose tensors cannot be counted or copied."""
+    leaves = []
 
-    def note(tensor: torch.Tensor) -> torch.Tensor:
-        sizes.append(tensor.numel() * tensor.element_size())
-        return tensor
+    def note(leaf: Any) -> Any:
+        leaves.append(leaf)
+        return leaf
 
-    map_tensors(note, tree)
-    return sum(sizes)
+    _mapped(note, tree, _is_movable)
+    return sum(leaf.numel() * leaf.element_size() for leaf in leaves) if all(map(torch.is_tensor, leaves)) else 0
 
 
 def _as_inputs(inputs: Tree) -> Tree:
@@ -160,20 +180,6 @@ def _as_inputs(inputs: Tree) -> Tree:
 
 def _as_targets(targets: Tree) -> Tree:
     return torch.from_numpy(targets) if isinstance(targets, np.ndarray) else targets
-
-
-def _read_by_workers(reader: _Reader, order: Iterable[Indices], workers: int, pins: bool) -> Iterable[Tree]:
-    """Workers are forked, so the user's dataset need not be picklable."""
-    return DataLoader(
-        reader,
-        batch_size=None,
-        sampler=order,
-        num_workers=workers,
-        collate_fn=lambda batch: batch,
-        pin_memory=pins,
-        worker_init_fn=current_batching().start_worker,
-        multiprocessing_context="fork",
-    )
 
 
 def _pinned(tensor: torch.Tensor) -> torch.Tensor:

@@ -11,6 +11,7 @@ from torch import nn
 from torch.nn.utils.rnn import PackedSequence
 
 from bflnode.fl.data.sample_trees import TARGET_NAMES as TARGET_NAMES
+from bflnode.fl.data.sample_trees import is_graph
 
 from .batches import Tree
 
@@ -88,6 +89,8 @@ class BatchForm:
         """The inputs, as one tensor or as `Arguments`, and the targets or None."""
         if isinstance(batch, Mapping):
             return self._split_mapping(batch)
+        if is_graph(batch) and not self.is_whole:
+            return self._inputs(batch), getattr(batch, "y", None)
         items = tuple(batch) if _is_sequence(batch) else (batch,)
         if len(items) == 1:
             return self._inputs(items[0]), None

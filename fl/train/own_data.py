@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import groupby, islice
+from importlib import import_module
+from itertools import chain, groupby, islice
 from typing import Any, cast
 
 import numpy as np
@@ -11,8 +12,9 @@ from numpy.typing import NDArray
 from torch.utils.data import DataLoader, IterableDataset, StackDataset, Subset, TensorDataset, default_collate
 
 from bflnode.fl.data.class_names import number_of
+from bflnode.fl.data.sample_trees import has_graph, is_graph
 from bflnode.fl.data.samples import Inputs, LabelledData, Labels, numbered_classes
-from bflnode.fl.models.batches import Tree, in_order, load_batches, map_tensors, to_device
+from bflnode.fl.models.batches import Tree, in_order, load_batches, map_tensors, read_batch, to_device
 from bflnode.fl.models.inference import as_tensor
 from bflnode.fl.models.own_batches import Arguments, BatchForm, tree_text
 from bflnode.fl.models.own_hooks import USER_ERRORS
@@ -31,10 +33,13 @@ class LazyInputs:
         shape: the number of samples, and for pairs the shape of the first input.
         has_pairs: whether each sample is one input and one target, which bflnode converts and stacks as arrays. Any
             other sample is a tree that keeps its types, except that float64 becomes float32.
+        has_graphs: whether a sample holds a graph of PyTorch Geometric.
         labels: a classifier's, once they are collected.
     """
 
     def __init__(self, dataset: Any, form: BatchForm | None = None) -> None:
+        if is_graph(dataset):
+            raise OwnModelError("load_data returns one graph: return a list of graphs, such as [graph]")
         if isinstance(dataset, DataLoader | IterableDataset | Mapping) or not hasattr(dataset, "__len__"):
             raise OwnModelError(
                 f"load_data returns a {type(dataset).__name__}: return a Dataset with a length and "
@@ -48,6 +53,7 @@ class LazyInputs:
             raise OwnModelError("load_data returns no samples: both splits need at least one")
         self.form, first = form or BatchForm(), self._dataset[0]
         self.has_pairs = _is_pair(first, self.form)
+        self.has_graphs = has_graph(first)
         self.labels: Labels | None = None
         self._present: set[int] = set()
         self.shape: tuple[int, ...] = (len(self._dataset), *(_pair(first, 0)[0].shape if self.has_pairs else ()))
@@ -74,7 +80,7 @@ class LazyInputs:
         """The batch of these samples; raises `OwnModelError`."""
         samples, collate = [self._dataset[index] for index in indices], self.form.collate
         try:
-            batch = collate(samples) if collate else default_collate([_with_arrays(one) for one in samples])
+            batch = collate(samples) if collate else _default_batch([_with_arrays(one) for one in samples])
         except USER_ERRORS as error:
             advice = "correct collate" if collate else "return tensors of one shape, or define collate(samples)"
             raise OwnModelError(f"the samples cannot be batched ({error}): {advice}") from error
@@ -178,26 +184,48 @@ def first_input(data: LabelledData) -> bytes:
     if isinstance(inputs, np.ndarray):
         return inputs.tobytes()
     tensors: list[torch.Tensor] = []
-    map_tensors(tensors.append, inputs)
+
+    def note(tensor: torch.Tensor) -> torch.Tensor:
+        tensors.append(tensor)
+        return tensor
+
+    map_tensors(note, inputs)
     return b"".join(one.to_dense().double().numpy(force=True).tobytes() for one in tensors)
 
 
 def evaluation_batches(data: LabelledData, size: int, device: torch.device) -> Iterator[tuple[int, Tree]]:
     """All samples in order, as batches on the device with their sizes. Whole test images may differ in shape."""
-    if not isinstance(data.inputs, LazyInputs) or data.inputs.form.collate is not None:
+    if not isinstance(data.inputs, LazyInputs) or data.inputs.form.collate is not None or data.inputs.has_graphs:
         order = in_order(len(data), size)
         yield from zip(map(len, order), load_batches(data, order, device), strict=True)
         return
-    singles = load_batches(data, in_order(len(data), 1), torch.device("cpu"))
+    singles = chain.from_iterable(load_batches(_Singles(data), in_order(len(data), size), torch.device("cpu")))
     for _, alike in groupby(singles, tree_text):
         while chosen := list(islice(alike, size)):
             yield len(chosen), to_device(_concatenated(chosen), device)
+
+
+@dataclass(frozen=True, slots=True)
+class _Singles:
+    """Gives a batch of one for each index, so that a loader worker reads many at once."""
+
+    data: LabelledData
+
+    def __getitem__(self, indices: NDArray[np.int64]) -> list[Tree]:
+        return [read_batch(self.data, index) for index in indices.reshape(-1, 1)]
 
 
 def _batch_tensor(tensor: torch.Tensor) -> torch.Tensor:
     """Without float64, and without a graph into the dataset, which a loader worker could not send."""
     tensor = tensor.float() if tensor.dtype == torch.float64 else tensor
     return tensor.detach().requires_grad_() if tensor.requires_grad else tensor
+
+
+def _default_batch(samples: list[Any]) -> Tree:
+    """Torch's default, which cannot join graphs, or else that of PyTorch Geometric's loader."""
+    if not has_graph(samples[0]):
+        return default_collate(samples)
+    return import_module("torch_geometric.loader.dataloader").Collater(())(samples)
 
 
 def _concatenated(batches: Sequence[Tree]) -> Tree:
@@ -278,7 +306,7 @@ def _as_items(sample: Any) -> Any:
 
 
 def _is_pair(sample: Any, form: BatchForm) -> bool:
-    if form.collate is not None or form.is_whole or form.forward.required > 1:
+    if form.collate is not None or form.is_whole or form.forward.required > 1 or has_graph(sample):
         return False
     items = _as_items(sample)
     is_two = isinstance(items, tuple | list) and len(items) == 2

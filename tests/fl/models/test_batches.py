@@ -46,6 +46,43 @@ def test_a_tree_moves_with_its_types_and_the_original_stays(tmp_path):
     assert (type(moved), moved["pair"].second, leaves[0].dtype) == (UserDict, "text", torch.bool)
 
 
+class Nested:
+    """Its `to` works in place, and returns nothing."""
+
+    def __init__(self, values):
+        self.values = values
+
+    def to(self, device):
+        self.values = self.values.to(device)
+
+
+def test_objects_with_a_to_method_move_and_the_originals_stay():
+    geometric, transformers = pytest.importorskip("torch_geometric.data"), pytest.importorskip("transformers")
+    graphs = geometric.Batch.from_data_list(
+        [geometric.Data(x=torch.ones(2, 1), edge_index=torch.tensor([[0], [1]]))] * 2
+    )
+    tree = graphs, {"own": Nested(torch.ones(1))}, transformers.BatchEncoding({"input_ids": torch.ones(1)})
+
+    def devices(graph, entries, tokens):
+        return {
+            one.device.type for one in (graph.x, graph.edge_index, graph.batch, entries["own"].values, tokens.input_ids)
+        }
+
+    moved = to_device(tree, torch.device("meta"))
+
+    assert (devices(*moved), devices(*tree), moved[0].num_graphs) == ({"meta"}, {"cpu"}, 2)
+
+
+def test_a_repeated_pass_keeps_no_object_that_it_cannot_copy():
+    class Objects:
+        def __getitem__(self, indices):
+            return Nested(torch.zeros(1)), torch.tensor(indices)
+
+    repeated = RepeatedPass(Objects(), in_order(2, 2), CPU)
+
+    assert [batch[0].values.add_(1).item() for _ in range(2) for batch in repeated.batches()] == [1, 1]
+
+
 @pytest.mark.filterwarnings("ignore:This DataLoader will create")
 def test_workers_keep_the_order_and_never_repeat_an_augmentation():
     split = Split(Noisy())

@@ -15,6 +15,7 @@ def congestion_checks() -> Iterator[Check]:
     try:
         default = (KERNEL_SETTINGS / "tcp_congestion_control").read_text().strip()
         allowed = (KERNEL_SETTINGS / "tcp_allowed_congestion_control").read_text().split()
+        loaded = (KERNEL_SETTINGS / "tcp_available_congestion_control").read_text().split()
     except OSError:  # another system, or a container on an old kernel
         return
     if default not in LOSS_BASED:
@@ -23,10 +24,13 @@ def congestion_checks() -> Iterator[Check]:
         yield ok("congestion", THIS_NODE, f"TCP uses {PREFERRED}")
     else:
         setting = f'net.ipv4.tcp_allowed_congestion_control="{" ".join([*allowed, PREFERRED])}"'
+        if PREFERRED in loaded:  # an administrator has restricted it
+            command, folder = f"sysctl {setting}", "/etc/sysctl.d"
+        else:
+            command, folder = "modprobe tcp_bbr", "/etc/modules-load.d"
         yield warning(
             "congestion",
             THIS_NODE,
             f"an unprivileged node cannot use BBR here, and {default} uploads large models slowly over lossy links",
-            f"as root on the host, run `modprobe tcp_bbr && sysctl {setting}`, then restart the node; "
-            "/etc/modules-load.d and /etc/sysctl.d make this permanent",
+            f"as root on the host, run `{command}`, then restart the node; a file in {folder} makes this permanent",
         )

@@ -49,18 +49,20 @@ async def test_the_kernel_may_hold_more_unsent_data_than_trio_allows() -> None:
 
 
 @pytest.mark.parametrize(
-    ("default", "allowed", "verdict", "text"),
+    ("default", "allowed", "loaded", "verdict", "text"),
     [
-        ("cubic", "reno cubic", CheckResult.WARNING, 'sysctl net.ipv4.tcp_allowed_congestion_control="reno cubic bbr"'),
-        ("cubic", "reno cubic bbr", CheckResult.OK, "TCP uses bbr"),
-        ("dctcp", "reno dctcp bbr", CheckResult.OK, "TCP uses dctcp"),
+        ("cubic", "reno cubic", "reno cubic", CheckResult.WARNING, "run `modprobe tcp_bbr`, then"),
+        ("cubic", "reno cubic", "reno cubic bbr", CheckResult.WARNING, 'allowed_congestion_control="reno cubic bbr"`'),
+        ("cubic", "reno cubic bbr", "reno cubic bbr", CheckResult.OK, "TCP uses bbr"),
+        ("dctcp", "reno dctcp bbr", "reno dctcp bbr", CheckResult.OK, "TCP uses dctcp"),
     ],
 )
-def test_doctor_names_the_setting_that_permits_bbr(tmp_path, monkeypatch, default, allowed, verdict, text) -> None:
+def test_doctor_names_the_step_that_permits_bbr(tmp_path, monkeypatch, default, allowed, loaded, verdict, text) -> None:
     monkeypatch.setattr(congestion, "KERNEL_SETTINGS", tmp_path)
     assert list(congestion.congestion_checks()) == []
     (tmp_path / "tcp_congestion_control").write_text(f"{default}\n")
     (tmp_path / "tcp_allowed_congestion_control").write_text(f"{allowed}\n")
+    (tmp_path / "tcp_available_congestion_control").write_text(f"{loaded}\n")
     [check] = congestion.congestion_checks()
     assert check.verdict is verdict
     assert text in check.text + check.advice

@@ -170,7 +170,8 @@ class TrainerStandIn:
                 calls.append(_Call(scheduler, step))
 
         optimisers = [one if trains else _idle(param_groups=one.param_groups) for one in self.optimizers]
-        methods = {"manual_backward": backward, "optimizers": lambda *_, **__: _single_or_all(optimisers)}
+        methods: dict[str, Any] = {"manual_backward": backward}
+        methods["optimizers"] = lambda *_, **__: _single_or_all(optimisers)
         with ExitStack() as interceptions:
             for optimiser in optimisers if schedules else ():
                 interceptions.enter_context(_intercepted(optimiser, step_optimiser))

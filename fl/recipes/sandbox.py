@@ -6,6 +6,7 @@ sandbox, and covering that place hides it. Where mounts are nested, the innermos
 
 import os
 import re
+import shlex
 import shutil
 import subprocess
 from collections.abc import Iterable, Iterator, Mapping
@@ -135,10 +136,16 @@ def _try_out(program: str) -> None:
         reason = " ".join(output.split()) or "bubblewrap did not start"
         raise RecipeError(
             f"this system forbids the recipe sandbox ({reason}): allow unprivileged user namespaces. Where AppArmor "
-            "restricts them, as on Ubuntu 24.04, copy contrib/recipes/bflnode-bwrap to /etc/apparmor.d and run `sudo "
-            "systemctl reload apparmor`. The systemd service also needs the drop-in contrib/recipes/sandbox.conf. "
+            f"restricts them, as on Ubuntu 24.04, run `{apparmor_command(program)}`. The systemd service also needs "
+            "the drop-in sandbox.conf, from the source tree or offline bundle that has its unit file. "
             f"{_WAY_OUT}"
         ) from error
+
+
+def apparmor_command(program: str) -> str:
+    """A shell command that installs a profile for bubblewrap. It has the text, since a wheel lacks the file."""
+    profile = f"abi <abi/4.0>, profile bflnode-bwrap {Path(program).resolve()} flags=(unconfined) {{ userns, }}"
+    return f"echo {shlex.quote(profile)} | sudo tee /etc/apparmor.d/bflnode-bwrap && sudo systemctl reload apparmor"
 
 
 def _launcher(program: str) -> list[str]:

@@ -3,6 +3,7 @@
 import os
 import shutil
 import socket
+import subprocess
 import sys
 import venv
 from pathlib import Path
@@ -12,6 +13,7 @@ import pytest
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, recipe_learner, stop_processes
+from bflnode.fl.recipes.sandbox import apparmor_command
 from bflnode.node.config.settings import change_settings
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.diagnosis.data_faults import data_faults, recipe_access
@@ -184,3 +186,13 @@ def test_the_example_apps_learn_in_the_sandbox(site, framework):
     report = site.command("recipe", "check", framework.EXAMPLE, "--python", framework.PYTHON, "--sandbox")
     assert (report["sandbox"], report["samples"], report["declaration"]["refusal"]) == (True, 1438, "")
     assert report["before"]["accuracy"] < 0.2 < 0.8 < report["after"]["accuracy"]
+
+
+def test_the_apparmor_advice_installs_the_shipped_profile_without_the_source_tree(tmp_path):
+    (tmp_path / "sudo").write_text('#!/bin/sh\necho "$@" >> calls\n[ "$1" != tee ] || cat > profile\n')
+    (tmp_path / "sudo").chmod(0o700)
+    command = apparmor_command("/usr/bin/bwrap")
+    subprocess.run(["sh", "-c", command], cwd=tmp_path, env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, check=True)
+    shipped = (Path(__file__).parents[3] / "contrib/recipes/bflnode-bwrap").read_text().splitlines()
+    assert (tmp_path / "profile").read_text().split() == " ".join(one for one in shipped if one[:1] != "#").split()
+    assert (tmp_path / "calls").read_text() == "tee /etc/apparmor.d/bflnode-bwrap\nsystemctl reload apparmor\n"

@@ -7,6 +7,7 @@ import copy
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from math import prod
 from typing import Any
 
@@ -32,11 +33,27 @@ float32 ends at 2^128; in models trained on digits no such sum is beyond 2^4."""
 
 _determinism = "error"
 
+_keeps_kernels = ContextVar("keeps_kernels", default=False)
+
 
 def allow_nondeterministic_kernels() -> None:
-    """From now on, only warn of a kernel without a deterministic form: users' models may need one, mostly on a GPU."""
+    """From now on, only warn of a kernel without a deterministic form: users' models may need one."""
     global _determinism
     _determinism = "warn"
+
+
+@contextmanager
+def own_model_kernels(device: str) -> Iterator[None]:
+    """On a GPU, keep `repeatable_torch` from choosing deterministic kernels for the enclosed work on a user's model.
+
+    Even when it only warns, that mode replaces kernels: an upsampling layer takes 7 to 13 times the memory. Nobody
+    repeats a site's training, whose seed is secret, and the passes that validators compare run on the CPU.
+    """
+    token = _keeps_kernels.set(torch.device(device).type != "cpu")
+    try:
+        yield
+    finally:
+        _keeps_kernels.reset(token)
 
 
 @contextmanager
@@ -56,7 +73,8 @@ def repeatable_torch(threads: int) -> Iterator[None]:
     fill_before = filling.fill_uninitialized_memory
     os.environ.setdefault("CUBLAS_WORKSPACE_CONFIG", ":4096:8")  # without it deterministic CUDA refuses to run
     torch.set_num_threads(threads)
-    torch.set_deterministic_debug_mode(_determinism)
+    if not _keeps_kernels.get():
+        torch.set_deterministic_debug_mode(_determinism)
     filling.fill_uninitialized_memory = False
     try:
         yield

@@ -7,11 +7,12 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 
-from bflnode.fl.support.devices import DeviceUse, mixes_devices
+from bflnode.fl.support.devices import DeviceUse, cpu_fallback, gpu_error, visible_gpus
 
 from .installation import Installation, RecipeConfig, RecipeError
 from .process import RecipeProcess
@@ -35,10 +36,21 @@ _HUB_HINT = (
     b"`recipe check` as --sandbox-read.\n"
 )
 
-_CPU_TENSORS = (
-    "the recipe mixes CPU and GPU tensors, so it can run only on the CPU: store a model's constants with "
-    "register_buffer, and move other tensors with .to(inputs.device)"
-)
+_GPU_HINT = b'The recipe ran on the GPU. With training.device = "auto", it is also tried on the CPU.\n'
+
+_RAISED = (Fault.EXCEPTION, Fault.UNTRAINABLE)
+"""The faults that an error in the recipe's code gives."""
+
+_FALLBACK_ALERTS = {
+    "precision": (
+        'the recipe fails with training.precision = "bfloat16", so it runs in float32: look for an operation that '
+        "autocast refuses, such as BCELoss, which BCEWithLogitsLoss replaces"
+    ),
+    "device": (
+        "the recipe fails on the GPU, so it runs on the CPU in float32 (training.device): store a model's constants "
+        "with register_buffer, and create other tensors with device=inputs.device"
+    ),
+}
 
 Result = TypeVar("Result")
 
@@ -51,14 +63,24 @@ _GPU_TESTS = {
     "passed": DeviceUse("cuda", "used by a recipe"),
     "failed": DeviceUse("cpu", "the recipe's torch cannot compute on the GPU", has_gpu_failed=True),
     "absent": DeviceUse("cpu", "the recipe's torch finds no usable GPU"),
-    "mixed": DeviceUse("cpu", "the recipe mixes CPU and GPU tensors"),
+    "unsuitable": DeviceUse("cpu", "the recipe fails on the GPU, and works on the CPU"),
     "untested": DeviceUse("recipe", "the recipe does not import torch, and chooses its own device"),
 }
 
 _last_gpu_test = "untested"
 
-_cpu_only: set[str] = set()
-"""The logs of the installations that have mixed CPU and GPU tensors."""
+
+@dataclass(frozen=True, slots=True)
+class _Fallback:
+    """A setting without which a recipe's action has worked. One failure may be chance; a second confirms it."""
+
+    setting: str
+    action: str
+    is_confirmed: bool
+
+
+_fallbacks: dict[tuple[str, str], _Fallback] = {}
+"""By an installation's log and digest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +104,8 @@ class Request:
 def call(installation: Installation, request: Request, parse: Callable[[dict[str, Any], Arrays], Result]) -> Result:
     """Run a request, and return the response as `parse` reads it. After any failure the next call starts afresh.
 
-    With the device "auto", a recipe that fails by mixing CPU and GPU tensors runs on the CPU from then on.
+    If the recipe raises an error, the call is repeated in float32, and then, with the device "auto", on the CPU. An
+    alert names the setting that has failed. After its second failure, later calls do without it from the start.
 
     Args:
         installation: the recipe.
@@ -90,21 +113,52 @@ def call(installation: Installation, request: Request, parse: Callable[[dict[str
         parse: checks the response, and raises `Failure`.
 
     Raises:
-        RecipeError: the recipe cannot start, or failed.
+        RecipeError: the recipe cannot start, or failed in the last attempt.
     """
     global _last_gpu_test
-    if request.config.device != "auto":
-        return _logged_call(installation, request, parse)
-    if installation.log not in _cpu_only:
+    key = (installation.log, installation.digest)
+    known, fallbacks = _fallbacks.get(key), _fallback_configs(installation, request)
+    setting = first = known.setting if known and known.is_confirmed and known.setting in fallbacks else ""
+    while True:
         try:
-            return _logged_call(installation, request, parse)
+            result = _logged_call(installation, replace(request, config=fallbacks[setting]), parse)
+            break
         except RecipeError as error:
-            if not mixes_devices(error.output):
+            if not (setting := _next_fallback(error, setting, fallbacks)):
                 raise
-        _cpu_only.add(installation.log)
-    result = _logged_call(installation, replace(request, config=replace(request.config, device="cpu")), parse)
-    _last_gpu_test = "mixed"
+    if setting != first:
+        _fallbacks[key] = _Fallback(setting, request.action, is_confirmed=bool(known and known.setting == setting))
+        with suppress(OSError), Path(installation.log).open("a") as log:
+            log.write(f"{ALERT_PREFIX}{_FALLBACK_ALERTS[setting]}\n")
+    elif known and not known.is_confirmed and known.action == request.action:
+        _fallbacks.pop(key, None)
+    if setting == "device":
+        _last_gpu_test = "unsuitable"
     return result
+
+
+def _fallback_configs(installation: Installation, request: Request) -> dict[str, RecipeConfig]:
+    """The config without each setting that may fail, and under "" as it is. An own `train` ignores the precision."""
+    config = request.config
+    configs = {"": config}
+    if config.precision != "float32" and (installation.module or request.function or request.action == "describe"):
+        configs["precision"] = replace(config, precision="float32")
+    if config.device == "auto":
+        configs["device"] = cpu_fallback(config)
+    return configs
+
+
+def _next_fallback(error: RecipeError, tried: str, fallbacks: Mapping[str, RecipeConfig]) -> str:
+    """The setting to give up next; empty for none. The caller handles errors of the GPU itself, and may try another."""
+    has_raised = any(f"the recipe {fault.value} in " in str(error) for fault in _RAISED)
+    if not has_raised or gpu_error(error.output) or tried == "device":
+        return ""
+    if not tried and "precision" in fallbacks:
+        return "precision"
+    if "device" not in fallbacks:
+        return ""
+    may_have_used_gpu = bool(visible_gpus()) if _last_gpu_test == "untested" else _last_gpu_test == "passed"
+    return "device" if may_have_used_gpu else ""
 
 
 def _logged_call(
@@ -124,9 +178,9 @@ def _logged_call(
                 if str(failure):
                     log.write(f"{failure}\n".encode(errors="replace"))
                 output = _tail(log, start).decode(errors="replace")
-                if mixes_devices(output):
-                    log.write(f"{ALERT_PREFIX}{_CPU_TENSORS}\n".encode())
-                elif installation.sandbox is not None and failure.fault is not Fault.UNTRAINABLE:
+                if request.config.device == "cuda" and failure.fault in _RAISED and not gpu_error(output):
+                    log.write(_GPU_HINT)
+                if installation.sandbox is not None and failure.fault is not Fault.UNTRAINABLE:
                     log.write(_SANDBOX_HINT + (_HUB_HINT if "huggingface" in output else b""))
                 raise RecipeError(
                     f"the recipe {failure.fault.value} in {request.action}: see {installation.log}",

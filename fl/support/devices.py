@@ -10,9 +10,9 @@ import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import takewhile
-from typing import Literal, TypeAlias, cast, get_args
+from typing import Any, Literal, TypeAlias, TypeVar, cast, get_args
 
 DeviceSetting: TypeAlias = Literal["auto", "cpu", "cuda"]
 
@@ -32,6 +32,8 @@ _MIXED_DEVICES = re.compile(
     r"|Input type \(torch\.(cuda\.\w+\) and weight type \(torch\.\w+|\w+\) and weight type \(torch\.cuda\.\w+)\)"
     r"|Expected a 'cuda' device type for generator|indices should be either on cpu|CPU int64 tensor, but got 1D cuda"
 )
+
+Settings = TypeVar("Settings")
 
 _settings: list[Callable[[], DeviceSetting]] = []
 
@@ -141,6 +143,12 @@ def make_gpu_checks_fork_safe() -> None:
 def mixes_devices(message: str) -> bool:
     """Whether an error message or traceback comes from code that works only while all its tensors are on the CPU."""
     return _MIXED_DEVICES.search(message) is not None
+
+
+def cpu_fallback(settings: Settings) -> Settings:
+    """A dataclass with a `device`, for work that has failed on a GPU. Most CPUs only emulate bfloat16."""
+    precision = {"precision": "float32"} if hasattr(settings, "precision") else {}
+    return cast(Settings, replace(cast(Any, settings), device="cpu", **precision))
 
 
 def gpu_error(message: str) -> str:

@@ -14,7 +14,7 @@ import tempfile
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol, TypeVar, overload
 
@@ -22,7 +22,7 @@ import trio
 
 from bflnode.fl.scoring.label_check import LabelCheck
 from bflnode.fl.scoring.site_scores import SiteScores
-from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY
+from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY, cpu_fallback
 
 from .gpus import GPU_ATTEMPTS, GPU_IDLE_S, Gpu, Gpus
 from .learners import has_external_learner, may_use_gpu
@@ -331,9 +331,7 @@ class Trainer(JobRunner):
             self._gpus.show("none", fault, is_fault=True)
             return answer
         self._gpus.show("cpu", f"{fault}; the GPU is tried again later", is_fault=True)
-        if isinstance(job, TrainJob):
-            job = replace(job, precision="float32")  # most CPUs only emulate bfloat16
-        return await self._run_once(replace(job, device="cpu"), self._gpu or gpu, on_progress)
+        return await self._run_once(cpu_fallback(job), self._gpu or gpu, on_progress)
 
     async def _run_once(self, job: Job, gpu: Gpu, on_progress: OnProgress | None) -> JobDone | JobRefused:
         """Run a job in a process that is assigned to the GPU, and stop a process that cannot be used again."""

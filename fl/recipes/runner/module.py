@@ -15,6 +15,7 @@ import torch
 from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.data.samples import DatasetError, LabelledData, numbered_classes
 from bflnode.fl.models.frozen import FrozenMismatchError, require_same_frozen
+from bflnode.fl.models.inference import own_model_kernels
 from bflnode.fl.models.own_network import OwnModelError, OwnNetwork, own_network
 from bflnode.fl.models.own_optimiser import TaskProgress
 from bflnode.fl.tensors.bundles import bundled, unbundled
@@ -61,7 +62,7 @@ class ModuleRecipe:
             self._begin(path, config)
             if request.get("frozen") is not None:
                 require_same_frozen(self.network.frozen, request["frozen"])
-            with self._uses:
+            with self._uses, own_model_kernels(config.device):
                 response, arrays = self._dispatch(request, tensors)
         except FrozenMismatchError as error:
             raise Failure(Fault.FROZEN, str(error)) from error

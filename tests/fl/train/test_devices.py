@@ -13,7 +13,7 @@ from bflnode.fl.models.architectures import architecture
 from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.channel import Failure
 from bflnode.fl.recipes.runner.module import ModuleRecipe
-from bflnode.fl.support.devices import Batching, batching, mixes_devices
+from bflnode.fl.support.devices import Batching, batching
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import parse
 from bflnode.fl.train.fitting import TrainingConfig
@@ -133,11 +133,19 @@ def test_an_own_model_trains_and_predicts_on_the_gpu_in_batches_of_the_tasks_siz
 
 
 @pytest.mark.parametrize("name", CPU_ONLY)
-def test_a_users_cpu_tensor_is_recognised_as_the_cause(name, data):
+def test_a_users_cpu_tensor_fails_only_on_the_gpu(name, data):
     Site(CPU_ONLY[name], data, "cpu").round()
-    with Machine(data.parent, 1).installed(), pytest.raises(Failure) as failure:
+    with Machine(data.parent, 1).installed(), pytest.raises(Failure, match="on the same device"):
         Site(CPU_ONLY[name], data, "cuda").round()
-    assert mixes_devices(str(failure.value))
+
+
+@pytest.mark.parametrize(("device", "expected"), [("cuda", False), ("cpu", True)])
+def test_an_own_model_gets_deterministic_kernels_only_on_the_cpu(data, device, expected):
+    forward = "modes.add(torch.are_deterministic_algorithms_enabled()); return self.fc(x)"
+    with Machine(data.parent, 1).installed():
+        site = Site(source(forward=forward, more="modes = set()"), data, device)
+        site.round()
+    assert any(site.code.modes) is expected
 
 
 def test_frozen_weights_are_on_the_gpu_once_and_only_during_a_call(data):

@@ -73,8 +73,11 @@ def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, An
         from bflnode.fl.support.devices import Batching, batching
 
         settings = {name: request["config"][name] for name in ("batch_size", "loader_workers", "precision")}
+        config = _config(request)
+        if _gpu_test == "failed":  # as in `devices.cpu_fallback`
+            settings["precision"] = "float32"
         with batching(Batching(**settings, start_worker=lambda _: reseed_generators(sys.modules["recipe"]))):
-            return module.answer(request, tensors, _config(request))
+            return module.answer(request, tensors, config)
     if isinstance(adapter := _adapter(), NativeRecipe):
         return _native_answer(adapter, request, tensors)
     if request.get("function"):

@@ -1,7 +1,8 @@
 """Presents a user's own `torch.nn.Module` as an `Architecture`, so that the code for built-in networks runs it.
 
-Tensors keep the user's names. A model file holds the trained parameters and the buffers. It omits frozen parameters,
-the statistics of frozen normalisation layers, and the second name of a tied tensor. Importing this imports torch.
+Tensors keep the user's names. A model file holds the trained parameters and the buffers. It omits the second name of a
+tied tensor, and unless `SEND_FROZEN` names them, frozen parameters and the statistics of frozen normalisation layers.
+Importing this imports torch.
 """
 
 import inspect
@@ -23,6 +24,7 @@ from bflnode.fl.tensors.weights import Tensors, expected_size, serialize, table_
 from .architectures import OWN, Architecture
 from .batches import Tree, map_tensors, to_device
 from .frozen import frozen_fingerprint
+from .frozen_guard import FrozenGuard, declared_entries, declared_tensors
 from .inference import allow_nondeterministic_kernels, as_tensor
 from .networks import Classifier, set_tensors
 from .own_batches import Arguments, BatchForm, call_model, tree_text
@@ -62,11 +64,15 @@ class OwnClassifier(Classifier):
         hooks: the user's parts of training.
         progress: the task's, for a learning-rate schedule.
         sample_shape: the shape in which the model takes a stored input; empty for the stored one.
+        frozen: guards the tensors that are not exchanged.
+        has_test_loss: false if the own loss works only in training mode.
     """
 
     max_batch_values = 2**21
     progress = TaskProgress()
     sample_shape: tuple[int, ...] = ()
+    frozen = FrozenGuard()
+    has_test_loss = True
     _trainer: TrainerStandIn | None = None
 
     def __init__(
@@ -146,10 +152,11 @@ class OwnClassifier(Classifier):
         return self
 
     def train(self, mode: bool = True) -> Self:
-        """Frozen normalisation layers stay in evaluation mode, so that their statistics never move."""
+        """Frozen normalisation layers stay in evaluation mode, so that statistics that are not sent never move."""
         super().train(mode)
-        for layer in _frozen_norms(self.model) if mode else ():
-            layer.eval()
+        for path, layer in _frozen_norms(self.model).items() if mode else ():
+            if f"{path}.weight" not in self.frozen.sent:
+                layer.eval()
         return self
 
     def state_dict(self, *_: Any, destination: Any = None, prefix: str = "", keep_vars: bool = False) -> Any:
@@ -183,7 +190,7 @@ class OwnNetwork(Architecture):
 
     Attributes:
         builder: makes a new module.
-        template: built with seed 0. Every loaded module is a copy that shares its frozen parameters.
+        template: built with seed 0. Every loaded module is a copy that shares the parameters that are not sent.
         names: the exchanged tensors, in the module's order.
         head: the path of the classifier head; None with an own loss, and `classes` is 1 then.
         loss: the user's own.
@@ -196,6 +203,8 @@ class OwnNetwork(Architecture):
         lazy_shape: that of the input which has given lazy layers their sizes; empty without such layers.
         scores: with an own loss, the class scores that a trial has found.
         restricts_softmax: whether a site leaves its absent classes out of its update. Tasks of version 0.5 do not.
+        guard: notices a change of the tensors that are not exchanged.
+        test_loss_failure: a trial's error if the own loss works only in training mode, as a detector's does.
     """
 
     builder: Callable[[], nn.Module]
@@ -212,6 +221,8 @@ class OwnNetwork(Architecture):
     lazy_shape: tuple[int, ...] = ()
     scores: ClassScores | None = None
     restricts_softmax: bool = False
+    guard: FrozenGuard = field(default_factory=FrozenGuard, compare=False)
+    test_loss_failure: str = ""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "hooks", replace(self.hooks, loss=self.loss))
@@ -265,9 +276,10 @@ class OwnNetwork(Architecture):
         """`initial_weights` as tensors, in the module's order."""
         return _arrays(_built(self.builder, seed) if seed else self.template, self.names)
 
-    def build(self) -> OwnClassifier:
+    def build(self, *, shares_frozen: bool = True) -> OwnClassifier:
         """A module with the template's weights."""
-        frozen = (one for one in self.template.parameters() if not one.requires_grad)
+        parameters = self.template.named_parameters() if shares_frozen else ()
+        frozen = (one for name, one in parameters if not one.requires_grad and name not in self.guard.sent)
         shared = {id(one): nn.Parameter(one.detach(), requires_grad=False) for one in frozen}
         try:
             model = copied_model(self.template, shared)
@@ -277,6 +289,9 @@ class OwnNetwork(Architecture):
             layer.weight.data = layer.weight.data.to(memory_format=torch.channels_last)
         classifier = OwnClassifier(model, self.head, self.names, self.loss, self.hooks)
         classifier.progress, classifier.sample_shape = self.progress, self.sample_shape
+        classifier.frozen, classifier.has_test_loss = self.guard, not self.test_loss_failure
+        if self.guard.sent and self.hooks.has_own_loss:
+            classifier.own_objective = partial(_objective_with_sent_frozen, self.hooks)
         return classifier
 
     def with_tensors(self, tensors: Tensors) -> OwnClassifier:
@@ -288,14 +303,6 @@ class OwnNetwork(Architecture):
         set_tensors(classifier, {name: tensors[name] for name in self.names})
         return classifier
 
-    def dump(self, classifier: Classifier) -> bytes:
-        """The canonical weights; raises `OwnModelError` if they would not reproduce the module."""
-        state, built = cast(OwnClassifier, classifier).model.state_dict(), self.template.state_dict()
-        for name, buffer in self.template.named_buffers():
-            if name in built and name not in self.names and not _is_equal(state[name].cpu(), buffer):
-                raise OwnModelError(f"training changes the buffer {name}: to send it, make it finite float32 or int64")
-        return Architecture.dump(self, classifier)
-
     def checked(self, inputs: Tree, device: str = "cpu", targets: Tree = None) -> "OwnNetwork":
         """The network for inputs like these, after a trial; raises `OwnModelError`.
 
@@ -306,11 +313,12 @@ class OwnNetwork(Architecture):
         shape = tuple(batch.shape[1:]) if isinstance(batch, torch.Tensor) else ()
         if self.head is not None and is_array and self.input_shape not in ((), shape):
             raise OwnModelError(f"a sample has the shape {shape}, but the model takes {self.input_shape}: resize it")
+        has_loss = self.head is None and not is_array
         runs_step = not is_array and (self.hooks.form.is_whole or MODEL_LOSS in self.hooks.names)
 
-        def run(module: OwnClassifier, *, with_loss: bool = False) -> object:
+        def run(module: OwnClassifier, *, with_loss: bool = has_loss) -> object:
             copies = map_tensors(torch.clone, (batch, targets))
-            return self.hooks.objective(module, *copies) if runs_step or with_loss else module(copies[0])
+            return self.hooks.objective(module, *copies) if with_loss else module(copies[0])
 
         classifier = replace(self, is_channels_last=False).build().to(device).eval()
         with seeded(0), torch.no_grad(), ExitStack() as hooks:
@@ -318,7 +326,9 @@ class OwnNetwork(Architecture):
                 if not isinstance(layer, torch.jit.ScriptModule):
                     hooks.enter_context(layer.register_forward_pre_hook(_refuse_template))
             try:
-                run(classifier)
+                if not runs_step:
+                    run(classifier, with_loss=False)
+                failure = _test_loss_failure(classifier, run) if has_loss else self.test_loss_failure
             except (OwnModelError, torch.cuda.OutOfMemoryError):
                 raise
             except USER_ERRORS as error:
@@ -331,8 +341,8 @@ class OwnNetwork(Architecture):
             if self.head is not None:
                 verify_head(classifier.model, self.head, classifier.shaped(map_tensors(torch.clone, batch)))
         del classifier
-        is_allowed = self._allows_channels_last(partial(run, with_loss=self.head is None and not is_array), device)
-        return replace(self, input_shape=cast(Any, shape), is_channels_last=is_allowed)
+        is_allowed = self._allows_channels_last(run, device)
+        return replace(self, input_shape=cast(Any, shape), is_channels_last=is_allowed, test_loss_failure=failure)
 
     def _allows_channels_last(self, run: Callable[[OwnClassifier], object], device: str) -> bool:
         """A model or a loss that calls `view` on a feature map does not."""
@@ -344,6 +354,26 @@ class OwnNetwork(Architecture):
         except USER_ERRORS:
             return False
         return True
+
+
+def _test_loss_failure(module: OwnClassifier, loss: Callable[[OwnClassifier], object]) -> str:
+    """The error of a loss in evaluation mode, or nothing. Raises if the loss fails in training mode too."""
+    try:
+        loss(module)
+    except OwnModelError as error:
+        failure = str(error)
+    else:
+        return ""
+    loss(module.train())
+    return failure
+
+
+def _objective_with_sent_frozen(hooks: Hooks, module: Any, inputs: Tree, targets: Tree) -> torch.Tensor:
+    """A step may update a moving average in any mode. Plain PyTorch would call it only for training."""
+    if module.training or not isinstance(module, OwnClassifier):
+        return hooks.objective(module, inputs, targets)
+    with module.frozen.restoring(module.model):
+        return hooks.objective(module, inputs, targets)
 
 
 def without_added_axes(inputs: Tree, sample_shape: tuple[int, ...]) -> Tree:
@@ -383,7 +413,9 @@ def own_network(
         hooks = replace(hooks, names=hooks.names + _default_loss(template, hooks.form, examples))
     head = None if hooks.has_own_loss else find_head(template, named)
     classes, code_length = (1, 0) if head is None else cast(nn.Linear, template.get_submodule(head)).weight.shape
-    names = _exchanged_names(template, head)
+    entries = declared_entries(code)
+    names = _exchanged_names(template, head, declared_tensors(template, entries))
+    sent_frozen = frozenset(names).difference(_exchanged_names(template, head, set()))
     table = table_of(_arrays(template, names))
     return OwnNetwork(
         id=architecture_id or OWN,
@@ -406,6 +438,7 @@ def own_network(
         sample_shape=spec.sample_shape if spec else (),
         lazy_shape=lazy_shape,
         restricts_softmax=spec is None or bool(spec.scores or spec.hooks or spec.labels),
+        guard=FrozenGuard.of(template, entries, sent_frozen, names),
     )
 
 
@@ -510,13 +543,14 @@ def _head_tensors(model: nn.Module, head: str | None) -> tuple[str, ...]:
     return tuple(name for name, _ in model.get_submodule(head).named_parameters(head, recurse=False))
 
 
-def _exchanged_names(model: nn.Module, head: str | None) -> tuple[str, ...]:
+def _exchanged_names(model: nn.Module, head: str | None, declared: set[int]) -> tuple[str, ...]:
+    """`declared` has the ids of the tensors in `SEND_FROZEN`."""
     state = model.state_dict(keep_vars=True)
     exchanged = {
         id(one) for one in model.buffers() if one.dtype in (torch.float32, torch.int64) and one.isfinite().all()
     }
-    exchanged -= {id(one) for layer in _frozen_norms(model) for one in layer.buffers()}
-    exchanged |= {id(one) for one in model.parameters() if one.requires_grad}
+    exchanged -= {id(one) for layer in _frozen_norms(model).values() for one in layer.buffers()}
+    exchanged |= declared | {id(one) for one in model.parameters() if one.requires_grad}
     first_names: dict[int, str] = {}
     for name in (*_head_tensors(model, head), *state):  # a tensor that is tied to the head has the head's name
         first_names.setdefault(id(state[name]), name)
@@ -528,19 +562,15 @@ def _arrays(model: nn.Module, names: tuple[str, ...]) -> Tensors:
     return {name: state[name].numpy() for name in names}
 
 
-def _frozen_norms(model: nn.Module) -> list[nn.Module]:
-    layers = (layer for layer in model.modules() if isinstance(layer, _NormBase) and layer.affine)
-    return [layer for layer in layers if not any(one.requires_grad for one in layer.parameters())]
+def _frozen_norms(model: nn.Module) -> dict[str, nn.Module]:
+    layers = ((path, layer) for path, layer in model.named_modules() if isinstance(layer, _NormBase) and layer.affine)
+    return {path: layer for path, layer in layers if not any(one.requires_grad for one in layer.parameters())}
 
 
 def _convolutions(model: nn.Module) -> list[nn.Conv2d]:
     """Only trained ones: another layout would copy a frozen weight, which modules share."""
     layers = (layer for layer in model.modules() if isinstance(layer, nn.Conv2d))
     return [layer for layer in layers if any(one.requires_grad for one in layer.parameters(recurse=False))]
-
-
-def _is_equal(first: torch.Tensor, second: torch.Tensor) -> bool:
-    return first.shape == second.shape and torch.allclose(first, second, rtol=0, atol=0, equal_nan=True)
 
 
 def _refuse_template(layer: nn.Module, _: object) -> None:

@@ -19,6 +19,7 @@ from .installation import Installation, RecipeConfig
 from .learner import RecipeLearner, count_samples, describe, recipe_learner
 from .own_model import request_round
 from .settings import resolve_settings
+from .trial_steps import try_module
 
 LOSS_TOLERANCE = 1e-5
 """Validators accept this difference between two evaluations of one model."""
@@ -51,6 +52,8 @@ def check_recipe(
     settings = resolve_settings(Path(installation.folder), tuple(json.loads(installation.settings).items()))
     progress("building the model")
     spec, initial = describe(installation, config, data)
+    if spec.module is not None:
+        try_module(installation, config, data)  # for the same messages as before a publication
     declaration = declare(installation, config, data)
     learner = recipe_learner(installation, spec)
     progress("evaluating the initial model")

@@ -9,6 +9,7 @@ Importing this imports torch.
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from itertools import compress
 from math import isfinite
 from typing import Literal, TypeAlias, TypeVar, assert_never
@@ -368,6 +369,7 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     layers = list(module.modules())
     course = _Course(one, min(one.config.batch_size, len(one.data)))
     sizes = course.sizes.tolist()
+    own = own_part(module)
     own_modes = OwnModes(module) if follows_pytorch(module, one.config) else None
 
     def order() -> Iterator[NDArray[np.int64]]:
@@ -399,10 +401,11 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
                 if len(losses) == len(sizes):
                     course.add(torch.stack(losses).double().cpu().numpy())
                     losses.clear()
-        if own_modes is None:
-            recalibrate_on(module, objective, one.data, one.config.batch_size, one.config.seed)
-        else:
-            own_modes.recalibrate(objective, one.data, one.config.batch_size, one.config.seed)
+        if own is None or own.has_test_loss:  # recalibration runs the objective in evaluation mode
+            recalibrate = own_modes.recalibrate if own_modes else partial(recalibrate_on, module)
+            recalibrate(objective, one.data, one.config.batch_size, one.config.seed)
+    if own is not None:
+        own.frozen.require_unchanged(own.model)
     return tuple(course.losses), not all(map(torch.equal, before, one.trained))
 
 

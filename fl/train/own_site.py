@@ -172,7 +172,9 @@ class OwnLossPass:
 
 def own_loss_metrics(module: OwnClassifier, test: LabelledData, scores: ClassScores | None, own: Metrics) -> Metrics:
     """The test metrics of a model with its own loss. `own` has those of the recipe's `evaluate`, which prevail."""
-    return own if "loss" in own and not scores else own_loss_pass(module, test, scores).metrics() | own
+    if ("loss" in own and not scores) or not getattr(module, "has_test_loss", True):  # a mixture of models lacks it
+        return own
+    return own_loss_pass(module, test, scores).metrics() | own
 
 
 def mean_loss(module: OwnClassifier, data: LabelledData) -> float:

@@ -33,6 +33,7 @@ from .own_site import OwnSite, Response
 TRIAL_SAMPLES = 8
 
 MASK_TRIALS = 3
+"""Training steps of the trial. A mask may alternate, and a moving average may change only in the second."""
 
 Warn = Callable[[str], None]
 
@@ -99,6 +100,11 @@ def tried_network(network: OwnNetwork, data: LabelledData, device: str, warn: Wa
             loss, is_inside = partial(hooks.objective, module, *batch), MODEL_LOSS in hooks.names
             scores = find_scores(module.model, loss, module.targets_of(*batch), is_inside=is_inside)
             network = replace(network, scores=scores)
+    if failure := network.test_loss_failure:
+        warn(
+            "the model has a loss only in training mode, so there is no test loss, and sites report only the metrics "
+            f"of evaluate (in evaluation mode, {failure})"
+        )
     if isinstance(inputs, Arguments) and inputs.unused:
         warn(f"forward has no parameter for these entries of a sample, so they are unused: {', '.join(inputs.unused)}")
     return replace(network, input_shape=cast(Any, ())) if is_tree else network
@@ -124,13 +130,11 @@ class Trial:
             self._warn(note)
         is_plain = not (network.hooks.names or network.hooks.has_own_loss or network.hooks.form.forward.names[1:])
         if (self._loads_data and is_plain) or (samples := self._samples()) is None:
-            self._warn_of_masks(device)
             return network.description(loads_data=self._loads_data)
         data = self.data()
         if not isinstance(data.inputs, LazyInputs):
             network = self.network = self._with_array_form(data, samples, device)
         tried = tried_network(network, data, device, self._warn)
-        self._warn_of_masks(device)
         if self._loads_data:
             tried = replace(tried, input_shape=network.input_shape)
         spec = tried.description(loads_data=self._loads_data)
@@ -154,26 +158,6 @@ class Trial:
         if isinstance(train := samples.split("train", self.network), LabelledData):
             return train
         return unlabelled_data(with_model_labels(train, self.network), self.network.hooks.form)
-
-    def _warn_of_masks(self, device: str) -> None:
-        """A mask that stays the same survives averaging. Only changes within the first few batches are seen."""
-        buffers = self.network.template.named_buffers()
-        masks = {name: one for name, one in buffers if name in self.network.names and _is_mask(name, one)}
-        if not masks:
-            return
-        changed: set[str] = set()
-        with suppress(OwnModelError, *USER_ERRORS):  # the other trials report failures
-            module = self.network.build().train()
-            for _ in range(MASK_TRIALS):
-                _loss(module, self.data(), device)
-                now = {name: module.model.get_buffer(name).cpu() for name in masks}
-                masks = {name: one for name, one in masks.items() if _is_mask(name, now[name])}
-                changed.update(name for name, one in masks.items() if not torch.equal(one, now[name]))
-        if names := sorted(changed.intersection(masks)):
-            self._warn(
-                f"training changes buffers of zeros and ones, such as {names[0]}, and averaging turns them into "
-                "fractions: give register_buffer persistent=False, so that each copy of the model sets its own masks"
-            )
 
     def _read(self) -> Samples | None:
         if self._path is None:
@@ -243,13 +227,6 @@ def site_batch_loss(site: OwnSite, tensors: Tensors) -> Response:
     data = site.data("train")
     module = site.network.with_tensors(tensors or site.network.initial_tensors(0))
     return {"loss": _loss(module.train(), data, site.config.device)}, {}
-
-
-def _is_mask(name: str, buffer: torch.Tensor) -> bool:
-    """Normalisation statistics only start as zeros and ones."""
-    if name.endswith(("running_mean", "running_var")) or buffer.layout != torch.strided:
-        return False
-    return buffer.is_floating_point() and bool(((buffer == 0) | (buffer == 1)).all())
 
 
 def _trial_batch(data: LabelledData, device: str, size: int = 0) -> tuple[Tree, Tree]:

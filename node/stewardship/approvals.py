@@ -1,14 +1,17 @@
 """Approving and rejecting tasks. Functions raise as the methods of `Gate` do."""
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
 from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING
 from bflnode.consensus.chain.transaction import TaskAbstain
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.models.frozen_names import consent_text, declared_names
 from bflnode.node.api.chain_types import PendingTask
 from bflnode.node.api.methods import Questions
 from bflnode.node.config.home import Home
+from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.formatting import short
 from bflnode.node.privacy.accounting.history import import_history
 from bflnode.node.privacy.accounting.recovery import recover
@@ -157,7 +160,19 @@ def prepare_approval(gate: Gate, context: Context, task: TaskView, choices: Choi
 def task_warnings(gate: Gate, context: Context, task: TaskView, name: str) -> list[str]:
     """The warnings about using a dataset for a task that has no query."""
     sources = context.split_sources.get(task.key, ())
-    return list(filter(None, (split_warning(gate.store, task, sources, name), shape_warning(gate.store, task, name))))
+    about_data = (split_warning(gate.store, task, sources, name), shape_warning(gate.store, task, name))
+    return list(filter(None, (*about_data, _frozen_warning(gate.store.home, task))))
+
+
+def _frozen_warning(home: Home, task: TaskView) -> str:
+    """Read from the site's own copy of the recipe, and so not from anything that the requester declares."""
+    if not task.profile.needs_code_approval:
+        return ""
+    with suppress(DatasetError):  # the gate refuses a malformed id
+        code = RecipeStore(home).place(task.specification.architecture) / "code"
+        if entries := declared_names(code / "recipe.py"):
+            return consent_text(entries)
+    return ""
 
 
 def reject_task(

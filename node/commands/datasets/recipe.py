@@ -180,8 +180,13 @@ def recipe_check(
         ("before", _metrics_text(report.before)),
         ("after", _metrics_text(report.after)),
         *(("warning", warning) for warning in report.warnings),
+        *_frozen_facts(sent_frozen := _sent_frozen(folder)),
     ]
-    emit(asdict(report) | {"sandbox": plain.sandbox is not None}, as_json, lambda _: facts(lines))
+    emit(
+        asdict(report) | {"sandbox": plain.sandbox is not None, "send_frozen": sent_frozen},
+        as_json,
+        lambda _: facts(lines),
+    )
 
 
 @recipe.command(
@@ -263,6 +268,7 @@ def recipe_add(
         *([("python", approval.python)] if approval.python else []),
         ("access", f"the recipe {approval.reach}" + ("" if approval.sandbox else "; --sandbox prevents that")),
         ("note", "the recipe trains without differential privacy"),
+        *_frozen_facts(answer["send_frozen"]),
     ]
     emit(answer, as_json, lambda _: facts(lines))
 
@@ -425,7 +431,20 @@ def _approval_json(store: "RecipeStore", approval: "Approval") -> dict[str, Any]
     with suppress(RecipeError):
         is_intact = recipe_digest(place / "code") == approval.digest
     paths = {"folder": str(place / "code"), "logs": str(place / "logs")}
-    return approval.model_dump() | paths | {"architecture": approval.architecture_id, "is_intact": is_intact}
+    about = {"architecture": approval.architecture_id, "is_intact": is_intact}
+    return approval.model_dump() | paths | about | {"send_frozen": _sent_frozen(place / "code")}
+
+
+def _sent_frozen(folder: Path) -> list[str]:
+    from bflnode.fl.models.frozen_names import declared_names
+
+    return list(declared_names(folder / "recipe.py"))
+
+
+def _frozen_facts(entries: list[str]) -> list[tuple[str, str]]:
+    from bflnode.fl.models.frozen_names import consent_text
+
+    return [("warning", consent_text(entries))] if entries else []
 
 
 def _uses(home: "Home", approval: "Approval") -> tuple[str, str, bool]:

@@ -24,7 +24,6 @@ from bflnode.fl.recipes.runner.module import ModuleRecipe
 from bflnode.fl.serving.loaded_own_model import LoadedOwnModel
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import serialize
-from bflnode.fl.train.own_trial import Trial
 
 Y = torch.arange(40) % 2
 X = torch.randn(40, 4, generator=torch.Generator().manual_seed(0)) + 4 * Y[:, None] - 2
@@ -454,7 +453,7 @@ def test_lbfgs_trains_as_in_plain_pytorch(tmp_path):
 
 
 @pytest.mark.parametrize(("shift", "persistent", "warns"), [(1, True, True), (1, False, False), (0, True, False)])
-def test_a_changing_mask_gets_a_warning_with_advice_that_works(tmp_path, shift, persistent, warns):
+def test_a_changing_mask_gets_a_warning_with_advice_that_works(tmp_path, capsys, shift, persistent, warns):
     def build():
         model = mlp(4, nn.BatchNorm1d(4))
         model.register_buffer("mask", torch.tensor([0.0, 1, 0, 1]), persistent=persistent)
@@ -464,8 +463,8 @@ def test_a_changing_mask_gets_a_warning_with_advice_that_works(tmp_path, shift, 
         model.mask.copy_(model.mask.roll(shift))
         return slope_step(model, [batch[0] * model.mask, batch[1]])
 
-    task, warnings = Task(tmp_path, build, (X, X), step=step), []
-    Trial(task.code, None, tmp_path, warnings.append).describe("cpu")
-    assert any("persistent=False" in one for one in warnings) == warns
+    task = Task(tmp_path, build, (X, X), step=step)
+    task.call("train.trial_steps:try_training", {})
+    assert ("persistent=False" in capsys.readouterr().err) == warns
     task.train()
     assert ("mask" in task.weights) == persistent

@@ -21,6 +21,8 @@ from bflnode.node.privacy.owner.findings import findings
 from bflnode.node.privacy.owner.overview import pending_tasks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.journal import Journal
+from bflnode.node.stewardship.approvals import Choices, prepare_approval
+from bflnode.node.stewardship.task_review import review_task
 from bflnode.node.tasks.recipe_task import described_model
 from bflnode.storage.blob_store import BlobStore
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
@@ -32,13 +34,15 @@ from .sites import Site, patients
 class RecipeSite(Site):
     """A hospital with a table, the folder dataset `scans`, and task 1 with a recipe."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, line=""):
         super().__init__(folder)
         self.scans, self.code, self.recipes = (
             self.home.root / "scans",
             tiny_recipe(folder / "tiny"),
             RecipeStore(self.home),
         )
+        with (self.code / "recipe.py").open("a") as file:
+            file.write(line)
         self.scans.mkdir()
         self.command("data", "add", "scans", f"folder:{self.scans}")
         self.spec = tiny_spec(self.code)
@@ -179,3 +183,14 @@ def test_report_and_doctor_find_rounds_that_were_trained_with_public_seeds(site)
     [finding], [fault] = findings(site.gate, site.context), data_faults(site.home)
     assert (finding.kind, finding.dataset, finding.tasks) == ("public-seed", "scans", (task.key,))
     assert f"recipe task {task.key[:12]} was trained up to round 1 by version 0.3.0" in fault.text
+
+
+@pytest.mark.parametrize("line", ["", 'SEND_FROZEN = ["bank"]'])
+def test_each_approval_shows_the_frozen_tensors_that_the_recipe_sends(tmp_path, line):
+    site = RecipeSite(tmp_path, line)
+    added = run("recipe", "add", site.code, "--data", "scans", "--samples", 42, "--home", site.home.root)
+    approved = prepare_approval(site.gate, site.context, site.task(1), Choices("scans")).offer
+    on_page = review_task(site.gate, site.context, site.task(1), "scans").offer
+    texts = (added.output, *(" ".join(one.get("warnings", ())) for one in (approved, on_page)))
+    assert ['sends the frozen tensors "bank"' in text for text in texts] == [bool(line)] * 3
+    assert site.command("recipe", "list")[0]["send_frozen"] == ["bank"] * bool(line)

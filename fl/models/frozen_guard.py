@@ -1,0 +1,117 @@
+"""Chooses the frozen tensors that sites send, and notices when training changes another one. Imports torch.
+
+All copies of a model share the storage of the frozen parameters that are not sent. So a change is found by checksums
+from the time when the model was built, and not by comparing two copies.
+"""
+
+import zlib
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Self
+
+import torch
+from torch import nn
+
+from .frozen_names import DECLARATION, NOT_LITERAL, declared_names, is_declared, refusal_text
+from .own_head import OwnModelError
+
+
+@dataclass(frozen=True, slots=True)
+class FrozenGuard:
+    """A model's frozen tensors. The default guards none.
+
+    Attributes:
+        entries: the recipe's `SEND_FROZEN`.
+        sent: the tensors that are exchanged only because of that list.
+        checksums: of the tensors in the `state_dict` that are not exchanged, as they were built.
+    """
+
+    entries: tuple[str, ...] = ()
+    sent: frozenset[str] = frozenset()
+    checksums: Mapping[str, int] = field(default_factory=dict)
+
+    @classmethod
+    def of(cls, model: nn.Module, entries: tuple[str, ...], sent: frozenset[str], exchanged: Collection[str]) -> Self:
+        """The guard for a newly built model."""
+        state = model.state_dict(keep_vars=True)
+        exempt = {id(state[name]) for name in exchanged}
+        # These renormalise the rows that they read, in prediction too, so the delivered model loses nothing.
+        exempt |= {id(one.weight) for one in model.modules() if isinstance(one, nn.Embedding) and one.max_norm}
+        tensors = (*model.named_parameters(), *model.named_buffers())
+        return cls(
+            entries, sent, {name: _checksum(one) for name, one in tensors if name in state and id(one) not in exempt}
+        )
+
+    def __deepcopy__(self, _: object) -> Self:
+        return self
+
+    def require_unchanged(self, model: nn.Module) -> None:
+        """Raise `OwnModelError` if a tensor that is not exchanged differs from the built one."""
+        if not self.checksums:
+            return
+        state = model.state_dict()
+        changed = [
+            name for name, built in self.checksums.items() if name not in state or _checksum(state[name]) != built
+        ]
+        if not changed:
+            return
+        for name in changed:
+            if name not in state or not is_sendable(state[name]):
+                raise OwnModelError(f"training changes {name}: to send it, make it finite float32 or int64")
+        parameters = [name for name, _ in model.named_parameters()]
+        frozen = [name for name in parameters if name in self.checksums]
+        trained = [name for name in parameters if name not in self.checksums and name not in self.sent]
+        raise OwnModelError(refusal_text(changed, frozen, trained, self.entries))
+
+    @contextmanager
+    def restoring(self, model: nn.Module) -> Iterator[None]:
+        """Afterwards, undo any change of the sent frozen tensors."""
+        state = model.state_dict()
+        saved = {name: state[name].clone() for name in self.sent}
+        try:
+            yield
+        finally:
+            state = model.state_dict()
+            for name, values in saved.items():
+                state[name].data.copy_(values)  # through `data`, which leaves a recorded graph valid
+
+
+def declared_entries(code: Any) -> tuple[str, ...]:
+    """A recipe's `SEND_FROZEN`; raises `OwnModelError` unless it is the list that an approval shows."""
+    entries = getattr(code, DECLARATION, ())
+    is_list = isinstance(entries, tuple | list) and all(isinstance(one, str) for one in entries)
+    file = getattr(code, "__file__", None)
+    if not is_list or (entries and file and tuple(entries) != declared_names(Path(file))):
+        raise OwnModelError(NOT_LITERAL)
+    return tuple(entries)
+
+
+def declared_tensors(model: nn.Module, entries: tuple[str, ...]) -> set[int]:
+    """The ids of the named tensors that can be sent; raises `OwnModelError` for an entry without any."""
+    state, found = model.state_dict(keep_vars=True), set[int]()
+    for entry in entries:
+        named = [one for name, one in state.items() if is_declared(name, [entry]) and isinstance(one, torch.Tensor)]
+        if not named:
+            raise OwnModelError(f"{DECLARATION} has {entry!r}, which is not in the model's state_dict: remove it")
+        if not (sendable := [one for one in named if is_sendable(one)]):
+            raise OwnModelError(f"{DECLARATION} has {entry!r}: to send it, make it finite float32 or int64")
+        found.update(map(id, sendable))
+    return found
+
+
+def is_sendable(tensor: torch.Tensor) -> bool:
+    """Whether a model file can hold the tensor."""
+    is_plain = tensor.layout == torch.strided and tensor.dtype in (torch.float32, torch.int64)
+    return is_plain and bool(tensor.isfinite().all())
+
+
+def _checksum(tensor: torch.Tensor) -> int:
+    """The CRC-32 of the values. A version counter would miss changes through `tensor.data`."""
+    values = tensor.detach().cpu()
+    if values.layout != torch.strided:
+        sparse = values.to_sparse().coalesce()
+        return _checksum(sparse.indices()) ^ _checksum(sparse.values())
+    dense = values.int_repr() if values.is_quantized else values.resolve_conj()
+    return zlib.crc32(dense.contiguous().reshape(-1).view(torch.uint8).numpy().data) if dense.numel() else 0

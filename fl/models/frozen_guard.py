@@ -114,4 +114,5 @@ def _checksum(tensor: torch.Tensor) -> int:
         sparse = values.to_sparse().coalesce()
         return _checksum(sparse.indices()) ^ _checksum(sparse.values())
     dense = values.int_repr() if values.is_quantized else values.resolve_conj()
-    return zlib.crc32(dense.contiguous().reshape(-1).view(torch.uint8).numpy().data) if dense.numel() else 0
+    flat = dense.contiguous().as_strided((dense.numel(),), (1,))  # a single value keeps any stride in `reshape`
+    return zlib.crc32(flat.view(torch.uint8).numpy().data)

@@ -320,15 +320,18 @@ class OwnNetwork(Architecture):
             copies = map_tensors(torch.clone, (batch, targets))
             return self.hooks.objective(module, *copies) if with_loss else module(copies[0])
 
-        classifier = replace(self, is_channels_last=False).build().to(device).eval()
+        classifier, failure = replace(self, is_channels_last=False).build().to(device).eval(), self.test_loss_failure
         with seeded(0), torch.no_grad(), ExitStack() as hooks:
             for layer in self.template.modules():
                 if not isinstance(layer, torch.jit.ScriptModule):
                     hooks.enter_context(layer.register_forward_pre_hook(_refuse_template))
             try:
-                if not runs_step:
+                if runs_step:
+                    failure = _test_loss_failure(classifier, run)
+                else:
                     run(classifier, with_loss=False)
-                failure = _test_loss_failure(classifier, run) if has_loss else self.test_loss_failure
+                    with suppress(OwnModelError):  # the loss may need the task's own batch size
+                        failure = _test_loss_failure(classifier, run) if has_loss else failure
             except (OwnModelError, torch.cuda.OutOfMemoryError):
                 raise
             except USER_ERRORS as error:

@@ -19,7 +19,7 @@ from .installation import Installation, RecipeConfig
 from .learner import RecipeLearner, count_samples, describe, recipe_learner
 from .own_model import request_round
 from .settings import resolve_settings
-from .trial_steps import try_module
+from .trial_steps import try_steps
 
 LOSS_TOLERANCE = 1e-5
 """Validators accept this difference between two evaluations of one model."""
@@ -52,10 +52,10 @@ def check_recipe(
     settings = resolve_settings(Path(installation.folder), tuple(json.loads(installation.settings).items()))
     progress("building the model")
     spec, initial = describe(installation, config, data)
-    if spec.module is not None:
-        try_module(installation, config, data)  # for the same messages as before a publication
     declaration = declare(installation, config, data)
     learner = recipe_learner(installation, spec)
+    if spec.module is not None:
+        try_steps(learner, initial, data, config)  # for the same messages as before a publication
     progress("evaluating the initial model")
     before = learner.measure(initial, data, config)
     progress("training one round")

@@ -1,38 +1,42 @@
-"""Asks a recipe for a few real training steps before its task is published. The result is dropped."""
+"""Asks a recipe for a few real training steps before its task is published. The trained weights are dropped."""
 
+import re
 from dataclasses import replace
 from pathlib import Path
 
-from .installation import Installation, RecipeConfig, RecipeError
+from bflnode.fl.tensors.weights import Tensors
+
+from .installation import RecipeConfig, RecipeError
+from .learner import RecipeLearner
+from .own_loop import try_loop
 from .own_model import run_on_module
 from .runner.channel import Fault
 
 TIME_LIMIT_S = 300.0
-"""For a few steps on the requester's CPU, with loading the data."""
-
-LEARNING_RATE = 0.001
-"""The default of tasks."""
+"""For a few steps on the requester's machine, with loading the data."""
 
 _LIMITS = (Fault.TIMEOUT, Fault.MEMORY, Fault.KILLED)
 """These describe the requester's machine, and not the recipe."""
 
+_NO_GPU = re.compile(r"not compiled with CUDA|no NVIDIA driver|No CUDA GPUs")
 
-def try_module(installation: Installation, config: RecipeConfig, data: Path, metric: str = "") -> tuple[str, ...]:
-    """Try a model that bflnode trains. Returns a warning if the trial did not end; others are in the recipe's log.
+
+def try_steps(learner: RecipeLearner, initial: Tensors, data: Path, config: RecipeConfig, metric: str = "") -> str:
+    """Try a recipe.py's torch module. Returns the reason if the trial did not end; other warnings are in its log.
 
     Raises:
         RecipeError: a site would fail, or could not report the `metric` by which the task selects its best model.
     """
-    limited = replace(config, timeout_s=TIME_LIMIT_S, learning_rate=LEARNING_RATE)
+    config = replace(config, timeout_s=TIME_LIMIT_S)
     try:
-        run_on_module(installation, "bflnode.fl.train.trial_steps:try_training", limited, data, metric=metric)
+        if learner.spec.module is not None:
+            run_on_module(learner.installation, "bflnode.fl.train.own_trial:try_training", config, data, metric=metric)
+        elif try_loop(learner, initial, data, config) is None:
+            return "load_data cannot read the given dataset"
     except RecipeError as error:
-        return _unfinished(error)
-    return ()
-
-
-def _unfinished(error: RecipeError) -> tuple[str, ...]:
-    fault = next((one for one in _LIMITS if str(error).startswith(f"the recipe {one.value}")), None)
-    if fault is None:
-        raise error
-    return (f"the recipe {fault.value} in its trial steps here: run `bflnode recipe check` on a site's machine",)
+        if _NO_GPU.search(error.output):
+            return "it needs a GPU"
+        if limit := next((one for one in _LIMITS if str(error).startswith(f"the recipe {one.value}")), None):
+            return f"it {limit.value.rstrip(',')} on this machine"
+        raise
+    return ""

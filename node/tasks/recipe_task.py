@@ -26,10 +26,11 @@ from bflnode.fl.recipes.declaration import Declaration, declare
 from bflnode.fl.recipes.folder import is_flower, recipe_digest
 from bflnode.fl.recipes.in_process import defined_names
 from bflnode.fl.recipes.installation import Installation
-from bflnode.fl.recipes.learner import describe, recipe_learner, trial
+from bflnode.fl.recipes.learner import RecipeLearner, describe, recipe_learner, trial
 from bflnode.fl.recipes.settings import resolve_settings
+from bflnode.fl.recipes.trial_steps import try_steps
 from bflnode.fl.recipes.validation import pack_validation, unpack_validation
-from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, parse, serialize
+from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, Tensors, parse, serialize
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, read_data
 from bflnode.node.data.recipes import RecipeStore
@@ -47,6 +48,8 @@ SEAL_BYTES = 1024
 """More than sealing adds to a validation set."""
 
 NEEDS_EIGHTH_EDITION = "needs edition 8: use a recipe folder with both, or see `bflnode chain upgrade status`"
+
+_NOT_TRIED = "Warning: the recipe's training was not tried, because {}. Run `bflnode recipe check` on a site's data."
 
 _NOT_RUN = (
     "the recipe did not run, because initial describes it, so the task uses FedAvg. If the recipe is an app with "
@@ -103,6 +106,7 @@ class RecipeSite:
         node_config: the site's own settings, such as a script's command line.
         home: the home whose sandbox applies, if there is one.
         readable: further paths that the recipe can read in that sandbox.
+        tries_loop: whether a recipe's own `train` gets a trial. A model that bflnode trains always does.
     """
 
     python: str | Path | None = None
@@ -110,6 +114,7 @@ class RecipeSite:
     node_config: Mapping[str, object] = field(default_factory=dict)
     home: Home | None = None
     readable: tuple[Path, ...] = ()
+    tries_loop: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,7 +141,8 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
     if described and (is_hash or not has_other_settings):
         is_unknown = bool(is_hash or is_flower(code)) and not any(map(settings.is_given, AGGREGATION_KEYS))
         is_unknown = is_unknown and described[0].module is None and not settings.evaluate  # which aggregates nothing
-        return RecipeStart(*described, Declaration(notes=(_NOT_RUN,) * is_unknown + (_UNCHECKED,) * has_other_settings))
+        declaration = Declaration(notes=(_NOT_RUN,) * is_unknown + (_UNCHECKED,) * has_other_settings)
+        return RecipeStart(*described, declaration, () if is_hash else _try_described(settings, code, site, *described))
     if is_hash:
         raise OrderError("recipe is a hash, and initial is not a model of that recipe: name the recipe's folder")
     with recipe_errors():
@@ -150,22 +156,56 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
                 shard = _imported(data, plain.module or plain.loop or ModuleSpec(), settings.classes)
                 save_shard(data := Path(scratch, "data.npz"), shard)
             spec, tensors = describe(installation, config, data)
+            learner = RecipeLearner(installation, spec) if spec.module else recipe_learner(installation, spec)
+            untried = _try_training(settings, learner, tensors, replace(site, data=data))
             declaration = declare(installation, config, data)
     if spec.module is not None:
         _check_metric(settings.select, defined_names(code), has_classes=bool(spec.module.classes or spec.module.scores))
     spec = replace(spec, settings=values)
     if not settings.initial:
-        return RecipeStart(spec, serialize(tensors), declaration)
+        return RecipeStart(spec, serialize(tensors), declaration, untried)
     path = folder / expanded(settings.initial)
     weights, other = _read_initial(path)
     if described:
-        return RecipeStart(spec, _checked(weights, spec, path), declaration)
+        return RecipeStart(spec, _checked(weights, spec, path), declaration, untried)
     origin = "names no recipe" if other is None else f"comes from another recipe ({other.name}, {other.digest[:12]})"
     warning = (
         f"Warning: the model in {path.name} {origin}, so only its tensors' names and shapes are checked: make sure "
         "that its classes and inputs are this recipe's."
     )
-    return RecipeStart(spec, _checked(weights, spec, path), declaration, (warning,))
+    return RecipeStart(spec, _checked(weights, spec, path), declaration, (warning, *untried))
+
+
+def _needs_trial(settings: TaskSettings, spec: RecipeSpec, site: RecipeSite) -> bool:
+    return not settings.evaluate and (spec.module is not None or (spec.loop is not None and site.tries_loop))
+
+
+def _try_training(
+    settings: TaskSettings, learner: RecipeLearner, initial: Tensors, site: RecipeSite
+) -> tuple[str, ...]:
+    """Take real training steps on the site's data, and return a warning if that is impossible; raises `RecipeError`."""
+    if not _needs_trial(settings, learner.spec, site):
+        return ()
+    if site.data is None:
+        return (_NOT_TRIED.format("it has no samples here (--recipe-data, or `data` in Python)"),)
+    device = "cpu" if learner.spec.module else "auto"  # a loop keeps the task's whole batches
+    config = RecipeConfig(**settings.training.model_dump(), rounds=settings.rounds, seed=settings.seed, device=device)
+    reason = try_steps(learner, initial, site.data, config, settings.select)
+    return (_NOT_TRIED.format(reason),) if reason else ()
+
+
+def _try_described(
+    settings: TaskSettings, code: Path, site: RecipeSite, spec: RecipeSpec, weights: bytes
+) -> tuple[str, ...]:
+    """The trial of a task that continues from a model file. Without readable samples, the recipe still does not run."""
+    if (
+        site.data is None
+        or (site.data.is_dir() and takes_imported_data(code))
+        or not _needs_trial(settings, spec, site)
+    ):
+        return ()
+    with recipe_errors(), _installed(code, site, spec.settings) as installation:
+        return _try_training(settings, recipe_learner(installation, spec), parse(weights, spec.table), site)
 
 
 def takes_imported_data(code: Path) -> bool:

@@ -28,7 +28,7 @@ def _restored_determinism(monkeypatch):
 
 
 def try_training(task, size=8, **arguments):
-    task.call("train.trial_steps:try_training", {}, size=size, **arguments)
+    task.call("train.own_trial:try_training", {}, size=size, **arguments)
 
 
 def advised_line(refusal):
@@ -194,6 +194,15 @@ def test_the_trial_takes_three_small_steps_and_leaves_the_initial_weights(tmp_pa
     try_training(Task(tmp_path, lambda: template, (X[:samples], X[:samples]), step=step), size)
     assert sizes == taken
     torch.testing.assert_close(template.state_dict(), initial, rtol=0, atol=0)
+
+
+def test_any_error_of_a_plain_classifier_fails_the_trial(tmp_path):
+    class Faulty(nn.Linear):
+        def forward(self, rows):
+            return 1 / 0
+
+    with pytest.raises(ZeroDivisionError):
+        try_training(Task(tmp_path, lambda: Faulty(4, 2), (X, Y)))
 
 
 def test_data_that_the_recipe_cannot_read_gives_a_warning(tmp_path, capsys):

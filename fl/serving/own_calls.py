@@ -23,6 +23,7 @@ from bflnode.fl.train.own_data import evaluation_batches
 from bflnode.fl.train.own_site import OwnSite, Response, evaluate_model
 from bflnode.fl.train.prior import WithPrior, folded_tensors, with_prior
 
+from .constant_prediction import is_no_better_than_constant
 from .program import ABOUT, EXAMPLES, Signature, exported_file
 
 
@@ -55,10 +56,17 @@ def assess(site: OwnSite, tensors: Tensors, *, counts: Sequence[int]) -> Respons
     arrays: dict[str, Any] = {} if test.units is None else {"units": np.unique(test.units, return_inverse=True)[1]}
     with repeatable_torch(site.config.threads), torch.no_grad():
         if site.network.head is None:
-            return evaluate_model(site, tensors)[0], arrays | {"losses": _sample_losses(site, tensors)}
+            losses = _sample_losses(site, tensors)
+            verdict = {"is_uninformative": _is_uninformative(site, tensors, losses)}
+            return evaluate_model(site, tensors)[0] | verdict, arrays | {"losses": losses}
         module = _module(site, tensors, counts).to(site.config.device)
         arrays |= {"logits": forward_in_batches(module, module, test.inputs), "labels": test.labels}
         return {"metrics": _own_metrics(site, module) if site.has_evaluate else {}}, arrays
+
+
+def _is_uninformative(site: OwnSite, tensors: Tensors, losses: Any) -> bool:
+    module = site.network.with_tensors(tensors).to(site.config.device).eval()
+    return is_no_better_than_constant(module, site.data("test"), site.network.scores, losses)
 
 
 def _sample_losses(site: OwnSite, tensors: Tensors) -> Any:

@@ -74,7 +74,8 @@ class OwnModel:
             if not counts:
                 losses = arrays["losses"].astype(np.float64)
                 errors = Errors(losses) if len(losses) and np.isfinite(losses).all() else None
-                return Assessment(metrics, int(response["samples"]), errors, units)
+                is_uninformative = response.get("is_uninformative") is True
+                return Assessment(metrics, int(response["samples"]), errors, units, is_uninformative)
             logits = np.nan_to_num(arrays["logits"], nan=0.0).astype(np.float64)
             found = Assessment.of_logits(logits, arrays["labels"].astype(np.int64), ClassRates.of_counts(counts), units)
         except (Failure, LookupError, TypeError, ValueError) as error:

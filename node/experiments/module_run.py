@@ -32,8 +32,10 @@ from bflnode.fl.train.own_data import LazyData, LazyInputs, first_input, importe
 from bflnode.fl.train.own_trial import tried_network
 from bflnode.node.config.home import expanded
 from bflnode.node.task_profile import recipe_training
+from bflnode.node.tasks.assembly import FEDAVG
 from bflnode.node.tasks.publish import MOST_PROBE_SAMPLES, MOST_VALIDATION_SAMPLES, recipe_samples
 from bflnode.node.tasks.recipe_task import with_recipe
+from bflnode.node.tasks.task_file import DEFAULTS
 from bflnode.node.workers.job_files import model_bytes, read_models
 from bflnode.node.workers.worker_protocol import MatrixJob, MatrixResult, PublicProbe, RecipeRun
 
@@ -44,7 +46,7 @@ from .file import ExperimentError, RunPlan
 from .pool import Pool
 from .recipe_run import site_datasets
 from .round import Simulation, model_id
-from .run_task import with_task_defaults
+from .run_task import with_fedavg_defaults, with_task_defaults
 from .store import ExperimentFolder
 
 Partition = Callable[[PopulationOptions], Population]
@@ -65,12 +67,15 @@ def loaded_module(folder: ExperimentFolder, digest: str) -> Iterator[LoadedModul
     with imported_recipe(path, digest) as code:
         if callable(getattr(code, "train", None)):
             raise ExperimentError(_OTHER_KIND.format("loop"))
-        has_hooks = rules_of(experiment.edition).describes_own_training
+        rules = rules_of(experiment.edition)
+        has_hooks, is_second_version = rules.describes_own_training, rules.has_second_training_version
         with running(code, *EXPLAINED_ERRORS):
             network = own_network(code, settings, spec=None if has_hooks else ModuleSpec())
         if (kind := "loss" if network.head is None else "classifier") != experiment.recipe_kind:
             raise ExperimentError(_OTHER_KIND.format(kind))
-        module = LoadedModule(code, settings, network, bounds_batches=has_hooks)
+        module = LoadedModule(
+            code, settings, network, bounds_batches=has_hooks, has_second_training_version=is_second_version
+        )
         if network.hooks.form.collate is not None and not module.loads_data:
             raise ExperimentError("in an experiment, collate takes the samples of load_data: define load_data")
         yield module
@@ -190,6 +195,16 @@ def _description(folder: ExperimentFolder, digest: str, module: LoadedModule) ->
     return with_recipe(settings, spec)[1]
 
 
+def _with_fedavg_defaults(
+    folder: ExperimentFolder, plan: RunPlan, method: Method
+) -> tuple[ExperimentFolder, RunPlan, Method]:
+    """A run's experiment, entry and method with the values of `with_fedavg_defaults`."""
+    experiment = with_fedavg_defaults(folder.experiment)
+    entry = next(entry for entry in experiment.methods if entry.title == plan.entry.title)
+    values = {key: value for key, value in entry.settings.items() if key in FEDAVG}
+    return replace(folder, experiment=experiment), replace(plan, entry=entry), replace(method, **values)
+
+
 class ModuleRun(Run):
     """One run of a user's module: any method on one population."""
 
@@ -200,6 +215,11 @@ class ModuleRun(Run):
         assert spec.module is not None, "bflnode trains this recipe"
         self._population, self._architecture = population, module.network
         self._code = folder.source / expanded(folder.experiment.recipe)
+        is_classifier = module.network.head is not None or module.network.scores is not None
+        self._has_fedavg_defaults = module.has_second_training_version and not is_classifier
+        if self._has_fedavg_defaults:
+            folder.save_metadata(has_fedavg_defaults=True)  # for the report, which reads no data
+            folder, plan, method = _with_fedavg_defaults(folder, plan, method)
         method = with_task_defaults(method, folder.experiment, plan.entry, is_tabular=False)
         Simulation.__init__(self, folder, plan, method, population, pool, RecipeModel(spec, spec.table))
         probe, validation = recipe_samples(self._settings, folder.source, spec)
@@ -229,6 +249,9 @@ class ModuleRun(Run):
         if setup.keeps_default_terms:  # the screen depends on these terms
             manifest, training = model_id(manifest_bytes(self._model)), recipe_training(self._model.manifest.recipe)
             inputs = replace(inputs, manifest=manifest, recipe_training=training)
+        is_entry = self._task is None and self._has_fedavg_defaults  # which has no key for `weighting`
+        if is_entry and setup.task.rule == DEFAULTS.rule and setup.task.combination == "mean":
+            setup = replace(setup, task=setup.task.model_copy(update={"weighting": FEDAVG["weighting"]}))
         return replace(setup, inputs=inputs)
 
     def _aggregator(self) -> Aggregator:

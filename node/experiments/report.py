@@ -31,7 +31,7 @@ from .results import (
     read_table,
     spread,
 )
-from .run_task import entry_training, with_table_defaults
+from .run_task import entry_training, with_fedavg_defaults, with_table_defaults
 from .store import ExperimentFolder, describe
 
 TITLES = {
@@ -138,6 +138,8 @@ def _title(metric: str) -> str:
 def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
     metadata = folder.metadata()
     experiment = with_table_defaults(folder.experiment) if metadata.get("is_tabular") else folder.experiment
+    if metadata.get("has_fedavg_defaults"):
+        experiment = with_fedavg_defaults(experiment)
     sampled = f", {experiment.sample} per round" if experiment.sample else ""
     used = ", ".join(f"{name} {number}" for name, number in metadata.get("packages", {}).items())
     optimiser = "the recipe's optimiser" if experiment.model.has_own_loop else experiment.training.optimiser

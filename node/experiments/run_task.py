@@ -7,7 +7,13 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.train.settings import OPTION_KEYS, PLAIN, REGULARISED, SiteTraining, TrainingOptions, baseline_options
-from bflnode.node.tasks.assembly import with_default_compression, with_default_steps, with_table_training
+from bflnode.node.tasks.assembly import (
+    FEDAVG,
+    own_loss_defaults,
+    with_default_compression,
+    with_default_steps,
+    with_table_training,
+)
 from bflnode.node.tasks.builder import adapts_clusters
 from bflnode.node.tasks.conflicts import check_settings
 from bflnode.node.tasks.task_file import DEFAULTS, MICRO, STANDARD_TASK, TaskSettings, Training, merge_settings, nest
@@ -141,6 +147,28 @@ def with_table_defaults(experiment: Experiment) -> Experiment:
         steps = {"min_steps": resolved.min_steps} if resolved.min_steps else {}
         task = merge_settings(task, nest({"training.learning_rate": resolved.training.learning_rate, **steps}))
     return experiment.model_copy(update={"training": training, "task": task})
+
+
+def with_fedavg_defaults(experiment: Experiment) -> Experiment:
+    """An experiment whose model has its own loss and is no classifier, with a task's defaults for that filled in.
+
+    Only its data shows this kind. An entry has no key for `weighting`, so its run sets that.
+    """
+    from_task = {} if experiment.task is None else own_loss_defaults(experiment.task_settings)
+    entries = []
+    for entry in experiment.methods:
+        if experiment.task is not None and entry.title == TASK_LABEL:
+            values = from_task  # these replace the values that `expand_task` has derived
+        elif entry.name == DEFAULTS.rule:
+            chosen = entry.settings.keys() | ({"clusters"} if "shared" in entry.settings else set())
+            values = {key: value for key, value in FEDAVG.items() if key not in chosen}
+        elif entry.name == _LOCAL and experiment.task is None and "min_steps" not in entry.settings:
+            values = {"min_steps": FEDAVG["min_steps"]}
+        else:
+            values = {}
+        entries.append(entry.model_copy(update={key: values[key] for key in values.keys() - {"weighting"}}))
+    task = None if experiment.task is None else experiment.task | from_task
+    return experiment.model_copy(update={"task": task, "methods": tuple(entries)})
 
 
 def _is_plain(entry: MethodEntry) -> bool:

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.specification import Combination, TaskSpecification
-from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.chain.terms import Terms, terms_in_force
 from bflnode.consensus.codec.record_json import RecordJsonError, parse_record
 from bflnode.fl.train.clipping import variances
 from bflnode.node.api.learning_types import Task
-from bflnode.node.task_profile import profile_of, training_text
+from bflnode.node.task_profile import profile_of, site_training, training_text
 from bflnode.node.tasks.assembly import lost_steps_warning
 from bflnode.node.tasks.publish import Draft
 
@@ -27,10 +27,27 @@ def training_facts(task: Task) -> list[tuple[str, object]]:
     return [("local training", text)] if text else []
 
 
+def _first_version_warnings(draft: Draft, rules: Rules) -> Iterator[str]:
+    """The faults that an own model's training keeps on a chain before edition 8."""
+    specification, terms, module = draft.body.specification, draft.body.terms, draft.model.manifest.module
+    if module is None or not training_text(specification, terms):
+        return
+    upgrade = "or see `bflnode chain upgrade status`."
+    if specification.batch_size == 1 and variances(draft.model.roles.statistics):
+        yield f"Warning: before edition 8, a batch of one sample turns BatchNorm off. Use larger batches, {upgrade}"
+    if module.scores > 2 and site_training(specification, terms_in_force(terms, rules)).personalises:
+        yield (
+            "Warning: before edition 8, a site leaves the classes that it lacks out of an own loss's softmax, which "
+            f'can make the result much worse. If sites lack classes, set local_training = "plain", {upgrade}'
+        )
+
+
 def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
     """Warnings about a draft that is published under these rules."""
     if draft.settings is not None and (warning := lost_steps_warning(draft.settings, rules)):
         yield warning
+    if not rules.has_second_training_version:
+        yield from _first_version_warnings(draft, rules)
     profile = profile_of(draft.body)
     if not profile.trains_locally or not variances(draft.model.roles.statistics):
         return

@@ -5,7 +5,9 @@
 The entry points differ only in their `Venue`. Nothing here reads a disk or draws a key.
 """
 
+from collections.abc import Mapping
 from dataclasses import replace
+from typing import Any
 
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.specification import TaskSpecification
@@ -37,11 +39,15 @@ from .plans import plan_of, with_used_columns
 from .roles import with_task_schema, with_tree_indicators
 from .sizing import with_valuation_time
 from .sums import resolve_method, with_sum_terms
-from .task_file import DEFAULT_MIN_STEPS, LINEAR_LEARNING_RATE, STANDARD_TASK, TaskSettings, Training
+from .task_file import DEFAULT_MIN_STEPS, DEFAULTS, LINEAR_LEARNING_RATE, STANDARD_TASK, TaskSettings, Training
 from .venues import Venue
 
 LARGE_MODEL_BYTES = 10**7
 """Larger models default to compressed updates. A smaller one crosses a link of 100 Mbit/s in under a second."""
+
+FEDAVG: Mapping[str, Any] = {"server_step": 1.0, "momentum": 0.0, "weighting": "samples", "clusters": 1, "min_steps": 0}
+"""Defaults for a model with its own loss that is no classifier. The default method's were tuned on classifiers, and
+gave a recommender eight times FedAvg's error after three rounds."""
 
 
 def resolve_settings(
@@ -67,7 +73,36 @@ def resolve_settings(
     settings = settings.with_automatic_compression(is_supported=rules.compresses_large_models)
     if settings.columns is not None and settings.model_kind == "linear":
         settings = with_table_training(settings, rules)
-    return with_used_columns(with_default_steps(settings, rules))
+    return with_used_columns(with_own_loss_defaults(with_default_steps(settings, rules)))
+
+
+def own_loss_defaults(settings: TaskSettings) -> dict[str, Any]:
+    """The values of `FEDAVG` that apply to these settings; none for a classifier, or under another strategy."""
+    module = settings.module
+    if module is None or module.head or module.scores or settings.rule != DEFAULTS.rule:
+        return {}
+    chosen = {key for key in FEDAVG if settings.is_given(key)}
+    if settings.combination != "mean":  # robust aggregation cannot trust sample counts
+        chosen.add("weighting")
+    if settings.is_given("shared"):  # which asks for clusters
+        chosen.add("clusters")
+    return {key: value for key, value in FEDAVG.items() if key not in chosen}
+
+
+def with_own_loss_defaults(settings: TaskSettings) -> TaskSettings:
+    """The settings with `own_loss_defaults`."""
+    for key, value in own_loss_defaults(settings).items():
+        settings = settings.model_copy(update={key: value}).with_default(key)
+    return settings
+
+
+def untried_loss_notes(resolved: TaskSettings) -> tuple[str, ...]:
+    """For a model that was described without samples: the note that it may be a classifier with other defaults."""
+    note = (
+        "Without samples, a model with its own loss gets FedAvg's settings. A classifier learns faster with its own "
+        "defaults: publish it with --recipe-data, or from a notebook on a node that has its data."
+    )
+    return (note,) if "momentum" in own_loss_defaults(resolved) else ()
 
 
 def with_table_training(settings: TaskSettings, rules: Rules) -> TaskSettings:
@@ -112,7 +147,8 @@ def with_default_compression(settings: TaskSettings, model_bytes: int) -> TaskSe
 
 def lost_steps_warning(resolved: TaskSettings, rules: Rules) -> str:
     """The warning that an older chain has turned off the default of `with_default_steps`; otherwise empty."""
-    if with_default_steps(resolved, replace(rules, keeps_minimum_steps=True)).min_steps == resolved.min_steps:
+    newer = with_own_loss_defaults(with_default_steps(resolved, replace(rules, keeps_minimum_steps=True)))
+    if newer.min_steps == resolved.min_steps:
         return ""
     return (
         "Warning: before edition 7, any key under [training] turns off the minimum of optimiser steps per round, "

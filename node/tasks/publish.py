@@ -43,7 +43,7 @@ from bflnode.node.privacy.outputs.supplied_files import (
     supplied_model,
 )
 
-from .assembly import assemble, resolve_settings, task_inputs
+from .assembly import assemble, resolve_settings, task_inputs, untried_loss_notes
 from .builder import OrderError, Spelling, fit_on_chain, needs_probe_set, toml_spelling
 from .conflicts import check_settings, unused_settings
 from .declared import declared_settings, explaining
@@ -155,6 +155,8 @@ def build_draft(
         declared = declared_settings(start.declaration, order)
         with explaining(declared):
             order = resolve_settings(order.model_copy(update=declared.settings), PUBLISHED, rules)
+        if not (order.initial or (site and site.data)):
+            cautions += untried_loss_notes(order)
         probe, validation = recipe_samples(order, folder, spec, progress, input_version)
         try_samples(order, folder, site or RecipeSite(), start, {"probe": probe, "validation": validation})
         with explaining(declared):

@@ -10,6 +10,7 @@ from bflnode.fl.data.partition import Spread, iid, shards_of
 from bflnode.fl.loaders.datasets import load_digits, save_shard
 from bflnode.fl.methods.registry import methods
 from bflnode.node.experiments.file import METHODS_WITH_CLASSES, ExperimentError
+from bflnode.node.experiments.module_run import ModuleRun
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.results import read_table
 from bflnode.node.experiments.run import Workers, run_experiment
@@ -198,3 +199,40 @@ def test_the_batch_size_also_bounds_evaluation(tmp_path, loss):
     module_recipe(tmp_path / "recipe", BOUNDED + loss)
     settings = SMALL | {"training": {"epochs": 1, "batch_size": 8}, "methods": entries(["fedavg"])}
     assert "fedavg" in last_rounds(run(make(tmp_path, **settings)))
+
+
+OWN_LOSS_CLASSIFIER = CLASSIFIER + "loss = nn.CrossEntropyLoss()"
+FEDAVG = (1000, 0, "SAMPLES", 0)
+DEFAULT_METHOD = (1250, 700, "UNIFORM", 20)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("source", "edition", "expected", "has_accuracy"),
+    [
+        (SEGMENTER, 8, FEDAVG, False),
+        (SEGMENTER, 7, DEFAULT_METHOD, False),
+        (OWN_LOSS_CLASSIFIER, 8, DEFAULT_METHOD, True),
+        (OWN_LOSS_CLASSIFIER, 7, DEFAULT_METHOD, False),
+    ],
+    ids=["segmenter", "older segmenter", "classifier", "older classifier"],
+)
+def test_an_own_loss_has_the_defaults_and_metrics_of_a_node(
+    tmp_path, monkeypatch, source, edition, expected, has_accuracy
+):
+    def record(self):
+        start(self)
+        task, method = self.chain.task.specification, self._method
+        found.append((task.step_permille, task.momentum_permille, task.weighting.name, method.min_steps))
+        assert (method.server_step, method.momentum) == (task.step_permille / 1000, task.momentum_permille / 1000)
+
+    found, start = [], ModuleRun._open
+    monkeypatch.setattr(ModuleRun, "_open", record)
+    module_recipe(tmp_path / "recipe", source)
+    listed = [{"name": "prior-rows"}, {"name": "prior-rows", "label": "chosen", "momentum": 0.5}]
+    settings = {"data": {"samples": 240}, "clients": 3, "rounds": 1, "edition": edition}
+    folder = run(make(tmp_path, **settings, methods=listed, task={}))
+
+    assert found == [expected, expected, (expected[0], 500, *expected[2:])]
+    assert ("post/auc" in last_rounds(folder)["task"]) == has_accuracy
+    assert f"image shifts auto; min_steps {expected[3]}" in (folder.path / "report.md").read_text()

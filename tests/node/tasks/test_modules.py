@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
-from bflnode.consensus.chain.specification import Rule, Similarity
+from bflnode.consensus.chain.specification import MAX_ADAPTIVE_CLUSTERS, Rule, Similarity
 from bflnode.consensus.chain.terms import RecipeTraining, Screen, screen_of, terms_in_force
 from bflnode.fl.data.manifest import ManifestError, ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.recipes.module_samples import module_samples
@@ -17,12 +17,14 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import summary
 from bflnode.node.duties.models import check_model
 from bflnode.node.founding.network_file import NetworkFile, founding_task
+from bflnode.node.operations.training_review import training_notes
+from bflnode.node.task_profile import baseline_training, site_training
 from bflnode.node.tasks.conflicts import missing_rule
 from bflnode.node.tasks.publish import build_draft
-from bflnode.node.tasks.recipe_task import described_model
+from bflnode.node.tasks.recipe_task import RecipeSite, described_model
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.node.testnets.models import founding_model
-from tests.fl.recipes.modules import module_recipe
+from tests.fl.recipes.modules import SEGMENTER, module_recipe
 from tests.node.tasks.site_data import COLOURS, write_images
 from tests.node.tasks.test_models import initialised
 
@@ -31,6 +33,7 @@ TENSORS = {"out.bias": np.zeros(3, np.float32), "out.weight": np.ones((3, 4), np
 LOOP = RecipeSpec(name="own", digest="a" * 64, tensors=table_of(TENSORS).tensors)
 CLASSIFIER = ModuleSpec(head=("out.weight", "out.bias"), classes=3, input_shape=(4,), loads_data=True)
 OWN_LOSS = ModuleSpec(loads_data=True)
+OWN_LOSS_CLASSIFIER = replace(OWN_LOSS, scores=3)
 IMAGE_MODEL = """
 from torch import nn
 INPUT_SHAPE = (3, 5, 5)
@@ -66,17 +69,83 @@ def behaviour(draft):
 
 
 @pytest.mark.parametrize("entry", [published, founded])
-@pytest.mark.parametrize("module", [CLASSIFIER, OWN_LOSS])
+@pytest.mark.parametrize("module", [CLASSIFIER, OWN_LOSS_CLASSIFIER])
 @pytest.mark.parametrize(
     "settings",
     [{}, {"secure_aggregation": True}, {"server_optimiser": "adam"}, {"combination": "median"}, {"shared": 0.5}],
 )
-def test_a_module_has_the_defaults_of_a_built_in_network(entry, module, settings):
+def test_a_classifier_has_the_defaults_of_a_built_in_network(entry, module, settings):
     own = entry(**described(module), **settings)
 
     assert behaviour(own) == behaviour(entry(architecture="cnn/1x8x8/3", **settings))
     assert own.warnings == ()
     check_model(own.body.specification, own.body.terms, own.model)
+
+
+FEDAVG = {"step": 1000, "momentum": 0, "weighting": "SAMPLES", "clusters": 1, "min_steps": 0}
+
+
+@pytest.mark.parametrize("entry", [published, founded])
+@pytest.mark.parametrize(
+    ("settings", "differences"),
+    [
+        ({}, {}),
+        ({"rule": "prior-rows"}, {}),
+        ({"momentum": 0.5, "min_steps": 9}, {"momentum": 500, "min_steps": 9}),
+        ({"server_step": 2, "clusters": 3}, {"step": 2000, "clusters": 3}),
+        ({"combination": "median"}, {"weighting": "UNIFORM"}),
+        ({"shared": 0.5}, {"clusters": MAX_ADAPTIVE_CLUSTERS}),
+        ({"rule": "paa"}, {"weighting": "UNIFORM", "clusters": 2}),
+    ],
+)
+def test_other_models_with_an_own_loss_default_to_fedavg(entry, settings, differences):
+    draft = entry(**described(OWN_LOSS), **settings)
+
+    task, terms = draft.body.specification, draft.body.terms
+    found = task.step_permille, task.momentum_permille, task.weighting.name, task.clusters, terms.min_steps
+    assert dict(zip(FEDAVG, found, strict=True)) == FEDAVG | differences
+    assert list(training_notes(draft, RULES)) == []
+
+
+@pytest.mark.slow
+def test_an_own_loss_that_is_published_without_samples_gets_a_note():
+    module_recipe(Path("recipe"), SEGMENTER)
+    np.savez("images.npz", x_train=np.ones((4, 1, 8, 8), np.float32))
+
+    def has_note(site):
+        order = parse_settings({"name": "task", "reward": 1, "recipe": "recipe"})
+        return "--recipe-data" in "".join(build_draft(order, Path(), RULES, site=site).warnings)
+
+    assert [has_note(None), has_note(RecipeSite(data=Path("images.npz").absolute()))] == [True, False]
+
+
+@pytest.mark.parametrize(("edition", "is_first_version"), [(7, True), (8, False)])
+def test_sites_and_baselines_train_an_own_model_by_the_tasks_edition(edition, is_first_version):
+    body = published(**described(OWN_LOSS_CLASSIFIER)).body
+    terms = terms_in_force(body.terms, rules_of(edition))
+
+    for rule in Rule.PRIOR_ROWS, Rule.PAA:
+        assert site_training(replace(body.specification, rule=rule), terms).is_first_version == is_first_version
+    assert baseline_training(terms, is_first=False).is_first_version == is_first_version
+
+
+@pytest.mark.parametrize(
+    ("module", "fault", "cause", "remedy"),
+    [
+        (OWN_LOSS, "turns BatchNorm off", {"training": {"batch_size": 1}}, {"training": {"batch_size": 2}}),
+        (OWN_LOSS_CLASSIFIER, "out of an own loss's softmax", {}, {"local_training": "plain"}),
+    ],
+)
+def test_only_an_older_chain_warns_of_its_faults_in_training(module, fault, cause, remedy):
+    tensors = TENSORS | {"norm.running_var": np.ones(3, np.float32)}
+    spec = replace(LOOP, module=module, tensors=table_of(tensors).tensors, statistics=("norm.running_var",))
+    Path("start").write_bytes(described_model(spec, serialize(tensors)))
+
+    def warns(settings, edition):
+        draft = published(recipe=LOOP.digest, initial="start", **settings)
+        return fault in "".join(training_notes(draft, rules_of(edition)))
+
+    assert [warns(cause, 7), warns(remedy, 7), warns(cause, 8)] == [True, False, False]
 
 
 def test_a_recipe_with_its_own_loop_keeps_unscreened_fedavg_and_its_released_manifest():

@@ -16,7 +16,7 @@ from torch.utils.data import ConcatDataset, Dataset
 from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.data.samples import DatasetError, Inputs, LabelledData, Shard
 from bflnode.fl.methods.method import Local, MethodError
-from bflnode.fl.models.inference import repeatable_torch
+from bflnode.fl.models.inference import own_model_kernels, repeatable_torch
 from bflnode.fl.models.networks import interpolated
 from bflnode.fl.models.own_batches import BatchForm
 from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwork
@@ -28,6 +28,7 @@ from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.support.devices import Batching, batching, current_batching
 from bflnode.fl.train.fitting import TrainingError
 from bflnode.fl.train.interpolation import share_of_training
+from bflnode.fl.train.local import choose_device
 from bflnode.fl.train.own_classes import with_model_labels
 from bflnode.fl.train.own_data import LazyData, LazyInputs, as_dataset, imported_data, lazy_data
 from bflnode.fl.train.own_site import own_loss_metrics
@@ -150,7 +151,8 @@ class ModulePlayer(Player):
         if not module.has_second_training_version:
             jobs = [replace(job, config=replace(job.config, is_first_version=True)) for job in jobs]
         limits = Batching(jobs[0].config.batch_size) if jobs and module.bounds_batches else current_batching()
-        with running(module.code, *EXPLAINED_ERRORS), repeatable_torch(1), batching(limits):
+        kernels = own_model_kernels(choose_device(jobs[0].config.device).type if jobs else "cpu")
+        with running(module.code, *EXPLAINED_ERRORS), kernels, repeatable_torch(1), batching(limits):
             return [self._play_with_loss(job) if module.network.head is None else play([job])[0] for job in jobs]
 
     def _architecture(self, job: ClientJob, /) -> OwnNetwork:

@@ -435,7 +435,8 @@ def _round_optimiser(one: Fit, epoch_steps: int) -> Iterator[Optimiser | OwnOpti
     if own is None or not own.hooks.names:
         yield _new_optimiser(one.trained, one.config)
         return
-    config = OptimiserConfig(own.progress, one.config.learning_rate, one.config.epochs * epoch_steps)
+    rate, round_steps = one.config.learning_rate, one.config.epochs * epoch_steps
+    config = OptimiserConfig(own.progress, rate, round_steps, has_legacy_schedules=one.config.is_first_version)
     optimiser = own.start_round(one.trained, config, epoch_steps)
     if not optimiser.optimisers:
         optimiser.fallback = _new_optimiser(one.trained, one.config)

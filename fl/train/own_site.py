@@ -234,8 +234,12 @@ def _measured_by_own_loss(site: OwnSite, current: SiteRound, start: Tensors, bef
 
 
 def _logged(site: OwnSite, module: OwnClassifier) -> Metrics:
-    """The values of Lightning's `self.log` that a report can hold."""
-    means = module.trainer().logged_means() if "training_step" in module.hooks.names else {}
+    """The values of Lightning's `self.log` that a report can hold. Passes on the stand-in trainer's warning."""
+    if "training_step" not in module.hooks.names:
+        return {}
+    if module.trainer().irregularity:
+        site.warn(module.trainer().irregularity)
+    means = module.trainer().logged_means()
     if not 0 <= means.get("accuracy", 0) <= 1:
         means["accuracy_percent"] = means.pop("accuracy")
     kept = [name for name in means if name.isprintable() and 0 < len(name) <= MAX_LOGGED_NAME][:MAX_LOGGED]

@@ -10,6 +10,7 @@ from torch.nn import functional
 from torch.optim import SGD, lr_scheduler
 from torch.utils.data import DataLoader, TensorDataset
 
+from bflnode.fl.tensors.bundles import bundled
 from tests.fl.train.test_own_contract import EPOCHS, RATE, Task, X, Y, assert_same_weights, mlp
 from tests.fl.train.test_own_contract import _restored_determinism as _restored_determinism
 
@@ -82,6 +83,14 @@ def one_halving(_, sgd):
     return [halving(sgd)]
 
 
+def step_with_closure(self, batch, _):
+    def closure():
+        self.zero_grad()
+        self.manual_backward(functional.cross_entropy(self.net(batch[0]), batch[1]))
+
+    self.optimizers().step(closure=closure)
+
+
 MODULES = {
     "the default interval is the epoch": {
         "schedulers": lambda module, sgd: [halving(sgd), {"scheduler": warm_up(module, sgd), "interval": "step"}]
@@ -127,6 +136,11 @@ MODULES = {
         "schedulers": lambda _, sgd: [timm_cosine(sgd, t_initial=36, t_in_epochs=False)],
         "after_step": lambda self, _: self.lr_schedulers().step_update(self.global_step),
     },
+    "manual, with a closure": {
+        "schedulers": lambda *_: [],
+        "after_step": lambda *_: None,
+        "training_step": step_with_closure,
+    },
     "manual, two optimiser steps": {
         "schedulers": lambda *_: [],
         "after_step": lambda self, _: self.optimizers().step(),
@@ -135,7 +149,7 @@ MODULES = {
 
 
 @pytest.mark.parametrize("name", MODULES)
-def test_a_lightning_module_has_the_rates_steps_and_weights_of_its_trainer(tmp_path, name):
+def test_a_lightning_module_has_the_rates_steps_and_weights_of_its_trainer(tmp_path, capsys, name):
     import lightning
 
     seen = []
@@ -147,6 +161,24 @@ def test_a_lightning_module_has_the_rates_steps_and_weights_of_its_trainer(tmp_p
     trainer.fit(model.train(), DataLoader(TensorDataset(*DATA), BATCH_SIZE))
     np.testing.assert_allclose(found, seen, rtol=1e-9)
     assert_same_weights(task, model)
+    assert "only approximately" not in capsys.readouterr().err
+
+
+def test_steps_that_later_rounds_cannot_resume_get_a_warning(tmp_path, capsys):
+    trained(tmp_path, module_class([], one_halving, step_if(lambda self, _: self.global_step < 5)))
+    assert "resume the schedule and global_step only approximately" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("name", "last_rate"),
+    [("the default interval is the epoch", RATE / 32 * (0.1 + 0.9 * 11 / 32)), ("manual, never", RATE / 2)],
+)
+def test_a_task_before_edition_8_keeps_its_schedule(tmp_path, name, last_rate):
+    seen = []
+    task = Task(tmp_path, module_class(seen, **MODULES[name]), DATA)
+    start, settings = bundled({"start": task.weights}), {"is_first_version": True}
+    task.call("train.own_site:run_round", start, 1, BATCH_SIZE, settings=settings, share=1, age=1)
+    assert seen[-1][0] == pytest.approx(last_rate)
 
 
 def rates_with(folder, optimiser):

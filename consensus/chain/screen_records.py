@@ -34,6 +34,9 @@ Sketch = Annotated[bytes, AtMost(SKETCH_BYTES)]
 MIN_SKETCHED_WEIGHTS = 512
 """The sketch of a smaller model would reveal much of its update, and chance would oppose honest sites."""
 
+NO_REPORT, CONFUSED = 0, 0x10
+"""The two values of a site's label report. In tasks from edition 7, the lower bits also hold a grade."""
+
 AgreementSum = Annotated[int, Between(-(2**53), 2**53)]
 Position = Annotated[int, Between(0, MAX_CLIENTS - 1)]
 
@@ -64,7 +67,7 @@ class SiteContext(Record):
     is_confirmed: bool = False
     """That episode of opposition is confirmed."""
     label_strikes: Unsigned = 0
-    """The evidence of earlier rounds against the site's labels; see `rounds.label_check`."""
+    """The evidence of earlier rounds against the site's labels, in edition 7; see `label_grades`."""
 
 
 @dataclass(frozen=True, slots=True)

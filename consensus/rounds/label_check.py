@@ -1,53 +1,23 @@
-"""The label check on the chain: the sites' one-byte reports, and the rule that decides which sites fail.
+"""The label check on the chain: which reports are valid, and which sites fail.
 
-A site measures how the other sites' joint model ranks its classes; see `fl.scoring.label_check`. Nobody can verify a
-report, so the rule stops accidents, not liars.
+A site tests its labels against the other sites' joint model; see `fl.scoring.label_significance`. Its report is one
+bit, "leave me out". Nobody can verify a report, so the rule stops accidents, not liars.
 """
 
 from collections.abc import Sequence
-from statistics import median_high, median_low
-from typing import NamedTuple
 
+from bflnode.consensus.chain.label_grades import MAX_GRADE, grade_of
+from bflnode.consensus.chain.screen_records import CONFUSED as CONFUSED
+from bflnode.consensus.chain.screen_records import NO_REPORT as NO_REPORT
 from bflnode.consensus.chain.task import LearningRound, Revealed
+from bflnode.consensus.chain.terms import SECOND_TRAINING_VERSION, Terms, training_version
 from bflnode.consensus.chain.transaction import CheckedReveal, Reveal
 from bflnode.consensus.codec.rejection import Reason, Rejection
 
-NO_REPORT = 0
 
-MAX_GRADE = 10
-"""A grade is the lead of an AUC over 0.5, in steps of 0.05."""
-
-CONFUSED = 0x10
-"""The bit of a report that says that two classes are ranked backwards. The lower bits are the grade plus 1."""
-
-MIN_REPORTS = 3
-"""The fewest reports whose median grade a mistaken site cannot set."""
-
-LEARNED_GRADE = 3
-"""Below this median grade, the model has learned too little to judge anybody's labels."""
-
-CLEAR_GRADE = 4
-"""Below this median grade, a small honest site may have the grade 0 by chance, so only confused classes count."""
-
-RELIABLE_GRADE = 6
-"""Below this median grade, the model can rank correct classes backwards, or miss a swap, for a round or two."""
-
-FAILING_STRIKES, MAX_STRIKES = 2, 3
-"""With such a model, a site fails at its second suspect report, and keeps failing for up to two clean ones."""
-
-GRADE_DIVISOR = 4
-"""A site is suspect below this fraction of the median grade. Shuffled labels have a grade close to 0."""
-
-
-def encode_report(auc: float, *, is_confused: bool) -> int:
-    """A site's report. It has one of 22 values, and names no class."""
-    grade = min(MAX_GRADE, max(0, round(2 * MAX_GRADE * (auc - 0.5))))
-    return grade + 1 + CONFUSED * is_confused
-
-
-def grade_of(report: int) -> int:
-    """The grade in a report; outside 0 to `MAX_GRADE` if the byte is no report."""
-    return (report & ~CONFUSED) - 1
+def has_binary_label_reports(terms: Terms | None) -> bool:
+    """Whether a task's label check is one test of significance with a one-bit report, which operators can overrule."""
+    return training_version(terms) >= SECOND_TRAINING_VERSION
 
 
 def takes_label_reports(current: LearningRound | None) -> bool:
@@ -61,7 +31,12 @@ def checked_label_report(current: LearningRound, body: Reveal) -> int:
         return NO_REPORT
     if not takes_label_reports(current):
         raise Rejection(Reason.UNSUPPORTED, fault="the round does not check labels")
-    if not 0 <= grade_of(body.label_report) <= MAX_GRADE:
+    if current.screen is not None and current.screen.is_second_version:
+        if body.label_report != CONFUSED:
+            raise Rejection(
+                Reason.UNSUPPORTED, fault="the label report is not the single bit", report=body.label_report
+            )
+    elif not 0 <= grade_of(body.label_report) <= MAX_GRADE:
         raise Rejection(Reason.UNSUPPORTED, fault="the label report has no valid grade", report=body.label_report)
     return body.label_report
 
@@ -71,46 +46,7 @@ def label_report(revealed: Revealed | None) -> int:
     return NO_REPORT if revealed is None else revealed.label_report
 
 
-class LabelVerdict(NamedTuple):
-    """Whether a site fails in this round, and the strikes that it carries into the next."""
-
-    fails: bool
-    strikes: int
-
-
-def label_verdicts(reports: Sequence[int], strikes: Sequence[int]) -> list[LabelVerdict]:
-    """The verdicts of a round, from each site's report and earlier strikes. A site without a report passes."""
-    suspects, typical = _suspects(reports)
-    is_reliable, verdicts = typical >= RELIABLE_GRADE, []
-    for report, is_suspect, earlier in zip(reports, suspects, strikes, strict=True):
-        if is_suspect:
-            total = min(MAX_STRIKES, earlier + (FAILING_STRIKES if is_reliable or grade_of(report) == 0 else 1))
-            verdicts.append(LabelVerdict(total >= FAILING_STRIKES, total))
-        elif is_reliable or report == NO_REPORT:
-            verdicts.append(LabelVerdict(fails=False, strikes=0))
-        else:
-            verdicts.append(LabelVerdict(earlier >= FAILING_STRIKES, max(0, earlier - 1)))
-    return verdicts
-
-
-def _suspects(reports: Sequence[int]) -> tuple[list[bool], int]:
-    """Whether each report suggests wrong labels, and the typical grade, which is 0 if the round gives no evidence."""
-    grades = [grade_of(report) for report in reports if report != NO_REPORT]
-    if len(grades) < MIN_REPORTS:  # one clear pass suffices: the silent sites in both joint models are the majority
-        typical = max((grade_of(report) for report in reports if not report & CONFUSED), default=0)
-        needed, expected = CLEAR_GRADE, 0
-    else:
-        typical = median_low(grades)
-        needed, expected = LEARNED_GRADE, typical if median_high(grades) >= CLEAR_GRADE else 0
-    suspects = [
-        report != NO_REPORT and (bool(report & CONFUSED) or GRADE_DIVISOR * grade_of(report) < expected)
-        for report in reports
-    ]
-    if typical < needed or _is_subpopulation(sum(suspects), len(grades)):
-        return [False] * len(reports), 0
-    return suspects, typical
-
-
-def _is_subpopulation(failures: int, reports: int) -> bool:
-    """Whether too many fail for an accident. Without them the model would never learn their data, nor they pass."""
-    return (failures >= 2 and 3 * failures > reports) or (failures >= 3 and 4 * failures >= reports)
+def failing_sites(reports: Sequence[int]) -> list[bool]:
+    """The sites with a report fail, unless they are half of all: then the joint model is as likely to be wrong."""
+    has_reported = [report != NO_REPORT for report in reports]
+    return has_reported if 2 * sum(has_reported) < len(reports) else [False] * len(reports)

@@ -10,6 +10,7 @@ from dataclasses import replace
 from fractions import Fraction
 from statistics import median_high, median_low
 
+from bflnode.consensus.chain.label_grades import label_verdicts
 from bflnode.consensus.chain.screen_records import (
     MAX_NORM,
     RECENT_ROUNDS,
@@ -36,7 +37,7 @@ from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import Workspace
 
-from .label_check import NO_REPORT, label_report, label_verdicts
+from .label_check import NO_REPORT, failing_sites, label_report
 from .opposition import AGREEING, is_learning, mark_opposed
 from .sums import previous_round
 
@@ -145,6 +146,9 @@ def _test_labels(context: ScreenContext, updates: list[ScreenedUpdate]) -> list[
     """The joint model does not suit inputs on another scale, so such a site's report says nothing about its labels."""
     sites = zip(context.sites, updates, strict=True)
     reports = [NO_REPORT if update.has_outlying_statistics else site.label_report for site, update in sites]
+    if context.is_second_version:
+        failures = zip(updates, failing_sites(reports), strict=True)
+        return [replace(update, fails_label_check=fails) for update, fails in failures]
     verdicts = label_verdicts(reports, [site.label_strikes for site in context.sites])
     return [
         replace(update, fails_label_check=verdict.fails, label_strikes=verdict.strikes)

@@ -18,7 +18,13 @@ _FUNCTION = "bflnode.fl.train.label_check:check_own_labels"
 
 
 def request_label_check(
-    learner: RecipeLearner, joint: Tensors, data: Path, config: RecipeConfig, known: Sequence[int]
+    learner: RecipeLearner,
+    joint: Tensors,
+    data: Path,
+    config: RecipeConfig,
+    known: Sequence[int],
+    *,
+    is_binary: bool = False,
 ) -> LabelCheck:
     """Call `train.label_check.check_own_labels`; raises `RecipeError`."""
 
@@ -28,7 +34,9 @@ def request_label_check(
         are_pairs = pairs.shape[1:] == (2,) and len(pairs) <= MAX_CLASSES**2 and np.isin(pairs, known).all()
         if not (is_auc and are_pairs):
             raise Failure(Fault.PROTOCOL, "The result of the label check is malformed.")
-        return LabelCheck(auc, tuple((int(first), int(second)) for first, second in pairs))
+        confused = tuple((int(first), int(second)) for first, second in pairs)
+        return LabelCheck(auc, confused, is_shuffled=response.get("is_shuffled") is True)
 
-    request = Request("check_labels", data, config, joint, function=_FUNCTION, arguments={"known": list(known)})
+    arguments = {"known": list(known), "is_binary": is_binary}
+    request = Request("check_labels", data, config, joint, function=_FUNCTION, arguments=arguments)
     return call(learner.installation, request, parse)

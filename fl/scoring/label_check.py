@@ -17,15 +17,6 @@ MAX_SAMPLES, MAX_CLASSES, MAX_PER_CLASS = 2000, 100, 200
 MIN_SAMPLES, MIN_PER_CLASS = 50, 5
 """With fewer samples, a result would be noise, and would say much about each of them."""
 
-MIN_PRECISION = 200
-"""The inverse variance that the mean AUC needs unless classes are confused: a standard error of 0.07."""
-
-CLEAR_Z = 3
-"""A less precise mean AUC counts from this z-score. With two classes, many sites have few samples of one."""
-
-BACKWARDS_AUC, BACKWARDS_Z = 0.25, -4
-"""A pair is ranked backwards below both. By chance, one pair in 30,000 has such a z-score."""
-
 MAX_NAMED_PAIRS = 5
 """Another class order can confuse many pairs, and a few examples show it."""
 
@@ -37,10 +28,17 @@ class LabelCheck:
     Attributes:
         auc: the mean over the pairs of classes, weighted by precision; None if the site has too few samples.
         confused: disjoint pairs of classes that are ranked backwards, the clearest first. They stay at the site.
+        is_shuffled: neither the joint model nor a local baseline predicts the labels.
     """
 
     auc: float | None = None
     confused: tuple[tuple[int, int], ...] = ()
+    is_shuffled: bool = False
+
+    @property
+    def fails(self) -> bool:
+        """Whether the labels look wrong."""
+        return bool(self.confused) or self.is_shuffled
 
 
 def checked_samples(labels: NDArray[np.int64], known: Collection[int]) -> NDArray[np.int64]:
@@ -58,29 +56,33 @@ def checked_samples(labels: NDArray[np.int64], known: Collection[int]) -> NDArra
     return np.sort(np.concatenate(chosen))
 
 
-def rank_classes(logits: NDArray[np.float64], labels: NDArray[np.int64]) -> LabelCheck:
-    """The result for the finite logits (samples, classes) of the `checked_samples`."""
+@dataclass(frozen=True, slots=True)
+class PairRanking:
+    """How a model ranks two classes: the AUC, and its inverse variance without any signal (Mann and Whitney 1947)."""
+
+    classes: tuple[int, int]
+    auc: float
+    precision: float
+
+    @property
+    def z_score(self) -> float:
+        """Negative if the classes are ranked backwards."""
+        return float((self.auc - 0.5) * self.precision**0.5)
+
+
+def rank_pairs(logits: NDArray[np.float64], labels: NDArray[np.int64]) -> list[PairRanking]:
+    """The ranking of each pair of the classes in `labels`, by finite logits (samples, classes)."""
     rows = {int(one): logits[labels == one] for one in np.unique(labels)}
-    aucs, precisions, backwards = [], [], []
+    pairs = []
     for first, second in combinations(rows, 2):
         positive, negative = (rows[one][:, first] - rows[one][:, second] for one in (first, second))
         auc = (1 + np.sign(positive[:, None] - negative).mean()) / 2
-        precision = 12 * len(positive) * len(negative) / (len(positive) + len(negative) + 1)  # Mann-Whitney's
-        z_score = (auc - 0.5) * precision**0.5
-        aucs.append(auc)
-        precisions.append(precision)
-        if auc < BACKWARDS_AUC and z_score < BACKWARDS_Z:
-            backwards.append((z_score, (first, second)))
-    if not aucs:
-        return LabelCheck()
-    mean = float(np.average(aucs, weights=precisions))
-    is_clear = (mean - 0.5) * sum(precisions) ** 0.5 >= CLEAR_Z
-    if sum(precisions) < MIN_PRECISION and not (backwards or is_clear):
-        return LabelCheck()
-    return LabelCheck(mean, _disjoint([pair for _, pair in sorted(backwards)]))
+        precision = 12 * len(positive) * len(negative) / (len(positive) + len(negative) + 1)
+        pairs.append(PairRanking((first, second), auc, precision))
+    return pairs
 
 
-def _disjoint(pairs: Sequence[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
+def disjoint_pairs(pairs: Sequence[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
     """Each class only in its first pair: a swapped class is often also ranked backwards against correct ones."""
     kept: list[tuple[int, int]] = []
     for pair in pairs:
@@ -97,3 +99,10 @@ def confusion_text(confused: Sequence[tuple[int, int]], names: Sequence[str]) ->
     ]
     rest = f" ({len(confused)} pairs in all)" if len(confused) > len(pairs) else ""
     return f"the other sites' joint model confuses this site's {', '.join(pairs)}{rest}"
+
+
+def finding_text(found: LabelCheck, names: Sequence[str]) -> str:
+    """Why a site fails the check."""
+    if found.confused:
+        return confusion_text(found.confused, names)
+    return "neither the other sites' joint model nor a local baseline predicts this site's labels, as if shuffled"

@@ -63,6 +63,7 @@ class ClientJob:
         measures_global: whether the general model is measured on the global test set.
         joint: canonical tensors of the other clients' joint model; empty if the labels are not checked.
         known_classes: the classes of those clients.
+        has_binary_report: whether the label report is one bit, as from edition 8.
     """
 
     method: Method
@@ -77,6 +78,7 @@ class ClientJob:
     measures_global: bool
     joint: bytes = b""
     known_classes: tuple[int, ...] = ()
+    has_binary_report: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -202,8 +204,8 @@ class Player:
         train, (sent, kept) = client.local.shard.train, self._travelling(job, update)
         labels = LabelCheck()
         if job.joint:
-            network = client.local.architecture
-            labels = check_labels(network, read_tensors(job.joint), train, job.known_classes, job.config)
+            network, joint = client.local.architecture, read_tensors(job.joint)
+            labels = check_labels(network, joint, train, job.known_classes, job.config, is_binary=job.has_binary_report)
         return ClientResult(
             sent=sent,
             kept=kept,

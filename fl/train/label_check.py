@@ -1,14 +1,19 @@
 """The forward pass of the label check, for nodes, own models and experiments. Importing this imports torch."""
 
 from collections.abc import Collection
+from typing import Any
 
 import numpy as np
+import torch
+from torch import nn
 
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.inference import finite, forward_in_batches, repeatable_torch
-from bflnode.fl.models.networks import load_classifier
-from bflnode.fl.scoring.label_check import LabelCheck, checked_samples, rank_classes
+from bflnode.fl.models.networks import Classifier, load_classifier
+from bflnode.fl.scoring.label_check import MAX_SAMPLES, LabelCheck, checked_samples
+from bflnode.fl.scoring.label_grades import rank_classes
+from bflnode.fl.scoring.label_significance import judge_labels
 from bflnode.fl.tensors.weights import Tensors
 
 from .fitting import TrainingConfig
@@ -17,20 +22,45 @@ from .own_site import OwnSite, Response
 
 
 def check_labels(
-    network: Architecture, joint: Tensors, data: LabelledData, known: Collection[int], config: TrainingConfig
+    network: Architecture,
+    joint: Tensors,
+    data: LabelledData,
+    known: Collection[int],
+    config: TrainingConfig,
+    *,
+    is_binary: bool = False,
 ) -> LabelCheck:
-    """Score a site's training data with the other sites' joint model, on the classes that are `known` to them."""
+    """Score a site's training data with the other sites' joint model, on the classes that are `known` to them.
+
+    `is_binary` says that the task's reports are one bit. Otherwise the statistics are those of edition 7.
+    """
     chosen = checked_samples(data.labels, frozenset(known))
     if not len(chosen):
         return LabelCheck()
-    module = load_classifier(network, joint).to(choose_device(config.device))
+    module, labels = load_classifier(network, joint).to(choose_device(config.device)), data.labels[chosen]
     with repeatable_torch(config.threads):
         logits = finite(forward_in_batches(module, module, data.inputs, chosen))
-    return rank_classes(logits, data.labels[chosen])
+        if not is_binary:
+            return rank_classes(logits, labels)
+        embedding = _BoundedEmbedding(module)
+        return judge_labels(logits, labels, lambda: finite(forward_in_batches(module, embedding, data.inputs, chosen)))
 
 
-def check_own_labels(site: OwnSite, tensors: Tensors, *, known: list[int]) -> Response:
+class _BoundedEmbedding(nn.Module):
+    """At most `MAX_SAMPLES` evenly spaced values of the embedding, which in a linear model is the whole input."""
+
+    def __init__(self, module: Classifier) -> None:
+        super().__init__()
+        self.representation = module.representation
+
+    def forward(self, inputs: Any) -> torch.Tensor:
+        values: torch.Tensor = self.representation(inputs).flatten(1)
+        return values[:, :: -(-values.shape[1] // MAX_SAMPLES)]
+
+
+def check_own_labels(site: OwnSite, tensors: Tensors, *, known: list[int], is_binary: bool = False) -> Response:
     """`check_labels` in the process that trains a recipe's model, whose data and frozen weights it shares."""
     data = site.data("train")  # which completes `site.network`
-    found = check_labels(site.network, tensors, data, known, site.config)
-    return {"auc": found.auc}, {"confused": np.array(found.confused, np.int64)} if found.confused else {}
+    found = check_labels(site.network, tensors, data, known, site.config, is_binary=is_binary)
+    arrays = {"confused": np.array(found.confused, np.int64)} if found.confused else {}
+    return {"auc": found.auc, "is_shuffled": found.is_shuffled}, arrays

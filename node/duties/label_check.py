@@ -17,12 +17,12 @@ from bflnode.consensus.chain.terms import checks_labels
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.rounds.duties import Train
-from bflnode.consensus.rounds.label_check import NO_REPORT, encode_report, takes_label_reports
+from bflnode.consensus.rounds.label_check import NO_REPORT, has_binary_label_reports, takes_label_reports
 from bflnode.consensus.store.tables import SETTLED, round_of, settled_key
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
-from bflnode.fl.scoring.label_check import LabelCheck, confusion_text
+from bflnode.fl.scoring.label_check import LabelCheck, finding_text
 from bflnode.node.data.datasets import recipe_input, summary
-from bflnode.node.data.joint_model import JointSource
+from bflnode.node.data.joint_model import JointSource, report_for
 from bflnode.node.exception_groups import unwrapped_errors
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.outputs.label_warnings import record_check, remedy_text
@@ -83,7 +83,7 @@ class LabelChecking(Work):
             return
         async with self._locks[duty.slot.task]:
             try:
-                if await self._released(duty.slot) == NO_REPORT:
+                if await self._released(duty.slot) is None:
                     with trio.fail_after(TIME_SHARE * self._remaining_s(duty.slot)):
                         await self._check(duty, source)
             except trio.TooSlowError:
@@ -93,12 +93,13 @@ class LabelChecking(Work):
 
     async def report(self, slot: Slot) -> int:
         """The report for the REVEAL of an attempt, or `NO_REPORT`."""
-        return await self._released(slot) if self._is_report_wanted(slot) else NO_REPORT
+        released = await self._released(slot) if self._is_report_wanted(slot) else None
+        return NO_REPORT if released is None else released
 
-    async def _released(self, slot: Slot) -> int:
+    async def _released(self, slot: Slot) -> int | None:
         entries = await trio.to_thread.run_sync(self._gate.ledger.entries, slot.task.hex())
         notes = (one.note for one in entries if (one.event, one.round) == (Event.LABEL_CHECK, slot.number))
-        return int(next(notes, NO_REPORT))
+        return next(map(int, notes), None)
 
     def _is_report_wanted(self, slot: Slot) -> bool:
         """A round of two sites is not screened, and its sites only warn their operators."""
@@ -137,7 +138,7 @@ class LabelChecking(Work):
             return
         await look_at_data(specification, partial(self._tell_operator, duty, model, plan, version, found))
         if self._is_report_wanted(duty.slot):
-            report = encode_report(found.auc, is_confused=bool(found.confused))
+            report = report_for(found, duty.terms)  # a pass is recorded too: the missing report discloses it
             entry = replace(plan.entry, event=Event.LABEL_CHECK, cost=None, note=str(report))
             context, task = self._task(duty.slot.task, specification, duty.terms)
             await look_at_data(specification, partial(self._gate.release, context, task, entry))
@@ -152,6 +153,7 @@ class LabelChecking(Work):
     async def _job(self, duty: Train, model: TaskModel, joint: JointModel, plan: Plan) -> LabelJob:
         specification = duty.specification
         job = LabelJob(specification.architecture, joint, str(plan.path), self._tools.device, manifest_bytes(model))
+        job = replace(job, is_binary=has_binary_label_reports(duty.terms))
         if not task_profile(specification, duty.terms).needs_code_approval:
             return job
         recipe = await approved_recipe(self._tools, duty.slot.task, model, plan.entry.dataset)
@@ -164,12 +166,12 @@ class LabelChecking(Work):
     def _tell_operator(self, duty: Train, model: TaskModel, plan: Plan, version: str, found: LabelCheck) -> None:
         plan.require_unchanged()
         module, text = model.manifest.module, ""
-        if found.confused:
+        if found.fails:
             names = module.class_names if module and module.loads_data else summary(plan.path).class_names
-            text = f"in dataset {plan.entry.dataset}, {confusion_text(found.confused, names)}"
+            text = f"in dataset {plan.entry.dataset}, {finding_text(found, names)}"
         source, dataset, slot = self._source(duty), plan.entry.dataset, duty.slot
         was_omitted = source is not None and source.verdict is not None and source.verdict.is_omitted
-        is_urgent = was_omitted or slot.number == duty.specification.rounds
+        is_urgent = has_binary_label_reports(duty.terms) or was_omitted or slot.number == duty.specification.rounds
         if record_check(self._gate.store.home, slot, version, text, dataset=dataset, is_urgent=is_urgent):
             remedy = remedy_text(dataset, slot.task)
             _log.warning("learning round %d of task %r: %s: %s", slot.number, duty.specification.name, text, remedy)

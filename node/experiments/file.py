@@ -227,6 +227,8 @@ class Experiment(Section):
     """Task-file settings, simulated as the first method; see `task`."""
     edition: Annotated[int, Field(ge=TASK_EDITION, le=LATEST_EDITION)] = LATEST_EDITION
     """The consensus rules that ledgers follow, and whose learning defaults apply."""
+    confirm_labels: Annotated[tuple[Annotated[int, Field(ge=0)], ...], Field(strict=False)] = ()
+    """The clients, numbered from 0, whose operators confirm their labels at the label check's first warning."""
 
     @model_validator(mode="before")
     @classmethod
@@ -256,6 +258,8 @@ class Experiment(Section):
         self._require_runs_have_names()
         if self.sample > self.clients:
             raise ValueError(f"sample is {self.sample} of {self.clients} clients: give at most as many, or 0 for all")
+        if self.confirm_labels:
+            self._require_labels_can_be_confirmed()
         runs = len(self.methods) * len(self.seeds) * len(self.spreads)
         if runs > MAX_RUNS:
             raise ValueError(f"methods, alphas and seeds make {runs} runs: the maximum is {MAX_RUNS}")
@@ -263,6 +267,12 @@ class Experiment(Section):
             if self.is_on_chain(entry):
                 self._require_chain_can(entry)
         return self
+
+    def _require_labels_can_be_confirmed(self) -> None:
+        if (last := max(self.confirm_labels)) >= self.clients:
+            raise ValueError(f"confirm_labels names client {last}: give numbers from 0 to {self.clients - 1}")
+        if not (rules_of(self.edition).has_second_training_version and any(map(self.is_on_chain, self.methods))):
+            raise ValueError("confirm_labels needs a method that runs on a ledger, from edition 8: leave it out")
 
     @property
     def clients_per_round(self) -> int:

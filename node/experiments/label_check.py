@@ -5,11 +5,14 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from bflnode.consensus.chain.terms import terms_in_force
 from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.rounds.label_check import CONFUSED, NO_REPORT, encode_report
+from bflnode.consensus.rounds.label_check import CONFUSED, NO_REPORT, has_binary_label_reports, label_report
+from bflnode.consensus.store.tables import current_rules
 from bflnode.fl.models.task_model import TaskModel
-from bflnode.fl.scoring.label_check import confusion_text
+from bflnode.fl.scoring.label_check import finding_text
 from bflnode.fl.tensors.weights import serialize
+from bflnode.node.data.joint_model import report_for
 from bflnode.node.workers.scoring_jobs import joint_tensors
 
 from .chain import VirtualChain
@@ -25,16 +28,29 @@ _log = logging.getLogger(__name__)
 class LabelChecks:
     """The checks of one run. Malicious clients skip theirs, because an attacker would not report itself.
 
+    The operator of a `confirming` client confirms its labels at the first warning, so it sends at most one report.
+
     Attributes:
         reports: the running round's, by client.
         needed: the hexadecimal ids of the models that the next checks read, which a checkpoint must keep.
     """
 
-    def __init__(self, chain: VirtualChain, folder: RunFolder, model: TaskModel, malicious: Collection[int]) -> None:
+    def __init__(
+        self,
+        chain: VirtualChain,
+        folder: RunFolder,
+        model: TaskModel,
+        malicious: Collection[int],
+        confirming: Collection[int] = (),
+    ) -> None:
         self._chain = chain
+        self._terms = terms_in_force(chain.task.terms, current_rules(chain.tree))
         self._folder = folder
         self._model = model
         self._malicious = malicious
+        self._confirming = confirming
+        self._reported: set[int] = set()
+        self._read_rounds = 0
         self.reports: dict[int, int] = {}
         self.needed: set[str] = set()
         self._warned: set[int] = set()
@@ -42,7 +58,7 @@ class LabelChecks:
     def added_to(self, job: "ClientJob") -> "ClientJob":
         """A client's job with its joint model, if the running round checks labels."""
         source = self._chain.joint_source(job.owners[0])
-        if source is None or job.owners[0] in self._malicious:
+        if source is None or job.owners[0] in self._malicious or self._has_confirmed(job.owners[0]):
             return job
         joint = source.model(lambda blob: str(self._folder.model_path(blob.hex())))
         try:
@@ -51,20 +67,31 @@ class LabelChecks:
             raise ExperimentError(
                 f"a model of the last round cannot be read ({error}): {self._folder.remedy}"
             ) from error
-        return replace(job, joint=serialize(dict(tensors)), known_classes=joint.known_classes)
+        job = replace(job, joint=serialize(dict(tensors)), known_classes=joint.known_classes)
+        return replace(job, has_binary_report=has_binary_label_reports(self._terms))
+
+    def _has_confirmed(self, client: int) -> bool:
+        """Earlier reports are read from the chain, so that a resumed run knows them."""
+        if client not in self._confirming:
+            return False
+        while (settled := self._chain.settled(self._read_rounds + 1)) is not None:
+            reporters = (one.account for one in settled.clients if label_report(one.revealed) != NO_REPORT)
+            self._reported.update(map(self._chain.number_of, reporters))
+            self._read_rounds += 1
+        return client in self._reported
 
     def collect(self, run: str, results: "Mapping[int, ClientResult]") -> None:
-        """Make the round's `reports`. A client's confused classes are logged once, after two rounds in a row."""
+        """Make the round's `reports`. A client's finding is logged once; in edition 7, after two rounds in a row."""
         previous, self.reports = self.reports, {}
         for client, result in results.items():
-            found = result.labels
-            if found.auc is not None:
-                self.reports[client] = encode_report(found.auc, is_confused=bool(found.confused))
-            if found.confused and previous.get(client, NO_REPORT) & CONFUSED and client not in self._warned:
+            if (report := report_for(result.labels, self._terms)) != NO_REPORT:
+                self.reports[client] = report
+            is_due = has_binary_label_reports(self._terms) or previous.get(client, NO_REPORT) & CONFUSED
+            if result.labels.fails and is_due and client not in self._warned:
                 self._warned.add(client)
                 module = self._model.manifest.module
                 names = (module.class_names if module else ()) or result.class_names
-                _log.warning("%s, client %d: %s", run, client, confusion_text(found.confused, names))
+                _log.warning("%s, client %d: %s", run, client, finding_text(result.labels, names))
 
     def keep_models(self, clients: Iterable[int], revealed: Mapping[BlobId, bytes]) -> None:
         """Once a round is settled, store the revealed models that the next round's clients will subtract."""

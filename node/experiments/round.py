@@ -113,7 +113,8 @@ class Simulation(ABC):
         self._folder.prepare(saved)
         is_on_chain = self._experiment.is_on_chain(self._plan.entry)
         self.chain = VirtualChain(self._chain_setup(), self._registration) if is_on_chain else None
-        self._labels = LabelChecks(self.chain, self._folder, self._model, self._cohort.hostile) if self.chain else None
+        hostile, confirming = self._cohort.hostile, self._experiment.confirm_labels
+        self._labels = LabelChecks(self.chain, self._folder, self._model, hostile, confirming) if self.chain else None
         self._private = self._private_client()
         self._state = self._first_state() if saved is None else saved
         self._saved_round, self._saved_s = self._state.round, -CHECKPOINT_INTERVAL_S

@@ -558,6 +558,7 @@ class LabelJob:
     device: str = "cpu"
     manifest: bytes = field(default=b"", repr=False)
     recipe: RecipeRun | None = None
+    is_binary: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,6 +51,18 @@ RETIRED = {
     "consensus.ledger": {
         "money": "consensus.store.supply",
     },
+    "consensus.rounds.label_check": {
+        "CLEAR_GRADE": "consensus.chain.label_grades",
+        "FAILING_STRIKES": "consensus.chain.label_grades",
+        "GRADE_DIVISOR": "consensus.chain.label_grades",
+        "LEARNED_GRADE": "consensus.chain.label_grades",
+        "LabelVerdict": "consensus.chain.label_grades",
+        "MAX_STRIKES": "consensus.chain.label_grades",
+        "MIN_REPORTS": "consensus.chain.label_grades",
+        "RELIABLE_GRADE": "consensus.chain.label_grades",
+        "encode_report": "consensus.chain.label_grades",
+        "label_verdicts": "consensus.chain.label_grades",
+    },
     "consensus.rounds.phases": {
         "NO_AGGREGATOR": "consensus.rounds.replacement",
         "dismiss": "consensus.rounds.replacement",
@@ -118,6 +130,13 @@ RETIRED = {
     "fl.recipes.own_model": {
         "RoundOptions": "_compat.names.node.site_training",
         "train_round": "_compat.names.node.site_training",
+    },
+    "fl.scoring.label_check": {
+        "BACKWARDS_AUC": "fl.scoring.label_grades",
+        "BACKWARDS_Z": "fl.scoring.label_grades",
+        "CLEAR_Z": "fl.scoring.label_grades",
+        "MIN_PRECISION": "fl.scoring.label_grades",
+        "rank_classes": "fl.scoring.label_grades",
     },
     "fl.serving.export": {
         "FORMATS": "_compat.names.fl.serving_export",

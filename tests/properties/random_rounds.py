@@ -7,6 +7,7 @@ from random import Random
 
 from bflnode.consensus.chain import transaction as transactions
 from bflnode.consensus.chain.edition import Rules
+from bflnode.consensus.chain.label_grades import encode_report
 from bflnode.consensus.chain.screen_records import MAX_NORM, OUTLYING_EXPONENT, SKETCH_BYTES, ScreenContext
 from bflnode.consensus.chain.selection_terms import SelectionTerms
 from bflnode.consensus.chain.specification import Combination, Rule, Similarity, TaskSpecification
@@ -18,7 +19,7 @@ from bflnode.consensus.codec.types import TOKEN, AccountId, BlobId
 from bflnode.consensus.rounds.aggregation import round_clusters
 from bflnode.consensus.rounds.cluster_choice import cluster_history
 from bflnode.consensus.rounds.clustering import SIMILARITY_ONE, triangle_from_matrix
-from bflnode.consensus.rounds.label_check import NO_REPORT, encode_report, takes_label_reports
+from bflnode.consensus.rounds.label_check import CONFUSED, NO_REPORT, takes_label_reports
 from bflnode.consensus.rounds.screening import MIN_SITES, claimed_verdicts
 from bflnode.consensus.store.tables import TASKS
 from tests.consensus.economy.contract_harness import TERMS, VALUED_TERMS
@@ -136,6 +137,8 @@ class RandomRound:
     def _label_report(self) -> int:
         if not takes_label_reports(self.current) or self._happens(0.1):
             return NO_REPORT
+        if self.current.screen is not None and self.current.screen.is_second_version:
+            return CONFUSED if self._happens(0.25) else NO_REPORT
         auc = self.random.choice([0.5, 0.65]) if self._happens(0.2) else self.random.uniform(0.7, 1)
         return encode_report(auc, is_confused=self._happens(0.15))
 

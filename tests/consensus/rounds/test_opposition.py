@@ -7,12 +7,12 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.label_grades import encode_report
 from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext
 from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.chain.terms import NO_BLOB, terms_in_force, unsupported_term
 from bflnode.consensus.chain.transaction import screened_body
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.rounds.label_check import encode_report
 from bflnode.consensus.rounds.screening import context_for, judge
 from bflnode.fl.aggregate.screen import measure_fully
 from bflnode.node.runtime.screening_health import ScreeningLog

@@ -4,7 +4,8 @@ import numpy as np
 import pytest
 from sklearn.metrics import roc_auc_score
 
-from bflnode.fl.scoring.label_check import LabelCheck, checked_samples, confusion_text, rank_classes
+from bflnode.fl.scoring.label_check import LabelCheck, checked_samples, confusion_text
+from bflnode.fl.scoring.label_grades import rank_classes
 
 LABELS = np.repeat(np.arange(4), [20, 30, 40, 50])
 LOGITS = 3 * np.eye(4)[LABELS] + np.random.default_rng(0).normal(size=(len(LABELS), 4))

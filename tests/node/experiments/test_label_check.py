@@ -10,6 +10,7 @@ from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.fl.simulation.client_round import read_tensors
 from bflnode.fl.simulation.population import Population
 from bflnode.node.experiments import aggregation
+from bflnode.node.experiments.file import ExperimentError
 from bflnode.node.experiments.label_check import LabelChecks
 from bflnode.node.workers.worker_protocol import AggregateJob
 
@@ -36,11 +37,26 @@ def _swapped(monkeypatch):
 
 
 @pytest.mark.usefixtures("_swapped")
-def test_a_swap_is_named_once_and_left_out_also_in_a_resumed_run(make, caplog):
-    settled = play(make({}, **DIGITS), 3)
+def test_a_client_that_confirms_is_left_out_once_also_in_a_resumed_run(make):
+    folder = make({}, **DIGITS | {"rounds": 4}, confirm_labels=[3])
+    rounds = [play(folder, number) for number in (1, 2, 3, 4)]
+    assert [len(settled.included) for settled in rounds] == [4, 3, 4, 4]
+    assert play(make({}, **DIGITS | {"rounds": 4}, confirm_labels=[3]), 4) == rounds[-1]
+
+
+@pytest.mark.parametrize("settings", [{"confirm_labels": [4]}, {"confirm_labels": [3], "edition": 7}])
+def test_a_confirmation_without_effect_is_refused(make, settings):
+    with pytest.raises(ExperimentError, match="confirm_labels"):
+        make({}, **settings)
+
+
+@pytest.mark.usefixtures("_swapped")
+@pytest.mark.parametrize("edition", [7, 8])
+def test_a_swap_is_named_once_and_left_out_also_in_a_resumed_run(make, caplog, edition):
+    settled = play(make({}, **DIGITS, edition=edition), 3)
     assert [client.exclusion for client in settled.clients] == [Exclusion.NONE] * 3 + [Exclusion.LABELS]
     assert caplog.text.count("confuses") == caplog.text.count("this site's '0' with '1'") == 1
-    resumed = make({}, **DIGITS)
+    resumed = make({}, **DIGITS, edition=edition)
     assert [play(resumed, number) for number in (1, 2, 3)][-1] == settled
 
 

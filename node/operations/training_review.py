@@ -35,6 +35,11 @@ def _first_version_warnings(draft: Draft, rules: Rules) -> Iterator[str]:
     upgrade = "or see `bflnode chain upgrade status`."
     if specification.batch_size == 1 and variances(draft.model.roles.statistics):
         yield f"Warning: before edition 8, a batch of one sample turns BatchNorm off. Use larger batches, {upgrade}"
+    if "configure_optimizers" in module.hooks or "optimiser" in module.hooks:
+        yield (
+            "Warning: before edition 8, schedulers do not follow Lightning's rules, and timm's stay at their warm-up "
+            f"rate. If the model has one, use a scheduler of torch with an explicit interval, {upgrade}"
+        )
     if module.scores > 2 and site_training(specification, terms_in_force(terms, rules)).personalises:
         yield (
             "Warning: before edition 8, a site leaves the classes that it lacks out of an own loss's softmax, which "

@@ -148,6 +148,13 @@ def test_only_an_older_chain_warns_of_its_faults_in_training(module, fault, caus
     assert [warns(cause, 7), warns(remedy, 7), warns(cause, 8)] == [True, False, False]
 
 
+@pytest.mark.parametrize(("hooks", "warns"), [(("optimiser",), True), (("configure_optimizers",), True), ((), False)])
+def test_only_an_older_chain_warns_of_its_schedulers(hooks, warns):
+    draft = published(**described(replace(OWN_LOSS, hooks=hooks)))
+    found = ["Lightning's rules" in "".join(training_notes(draft, rules_of(edition))) for edition in (7, 8)]
+    assert found == [warns, False]
+
+
 def test_a_recipe_with_its_own_loop_keeps_unscreened_fedavg_and_its_released_manifest():
     draft = published(**described(None))
 

@@ -27,11 +27,6 @@ GPU_OUT_OF_MEMORY = "the GPU ran out of memory"
 
 _MEMORY_ERROR = re.compile(r"(CUDA|HIP)( driver)?( error:)? out of memory|CU[A-Z]+_STATUS_ALLOC_FAILED")
 _DEVICE_ERROR = re.compile(r"(CUDA|HIP|cuDNN|cuFFT|cusolver)( driver| unknown)? error\b.{0,120}")
-_MIXED_DEVICES = re.compile(
-    r"Expected all tensors to be on the same device|can't convert cuda:\d+ device type tensor to numpy"
-    r"|Input type \(torch\.(cuda\.\w+\) and weight type \(torch\.\w+|\w+\) and weight type \(torch\.cuda\.\w+)\)"
-    r"|Expected a 'cuda' device type for generator|indices should be either on cpu|CPU int64 tensor, but got 1D cuda"
-)
 
 Settings = TypeVar("Settings")
 
@@ -138,11 +133,6 @@ def visible_gpus() -> tuple[str, ...]:
 def make_gpu_checks_fork_safe() -> None:
     """Keep `torch.cuda.is_available` from initialising CUDA. Call this before importing code that may ask it."""
     os.environ.setdefault("PYTORCH_NVML_BASED_CUDA_CHECK", "1")
-
-
-def mixes_devices(message: str) -> bool:
-    """Whether an error message or traceback comes from code that works only while all its tensors are on the CPU."""
-    return _MIXED_DEVICES.search(message) is not None
 
 
 def cpu_fallback(settings: Settings) -> Settings:

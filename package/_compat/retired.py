@@ -157,6 +157,9 @@ RETIRED = {
     "fl.sums.analyses.regressions.imputation_report": {
         "imputation_notes": "_compat.names.fl.analyses_notes",
     },
+    "fl.support.devices": {
+        "mixes_devices": "_compat.names.fl.support_devices",
+    },
     "fl.tables.checks.checking": {
         "FEWEST": "fl.tables.schemas.findings",
         "MOST": "fl.tables.schemas.findings",

@@ -62,6 +62,8 @@ class Personalisation(StrEnum):
     """Local Newton steps, which need no torch. From edition 8, for a table's linear model from any solver."""
     BLEND = "blend"
     """A weighted sum of the global head and heads fitted to the site's embeddings, which needs no torch."""
+    LAST_MODEL = "last-model"
+    """The model that the site last trained in a recipe's own loop."""
 
 
 class TaskLike(Protocol):
@@ -119,7 +121,7 @@ class TaskProfile:
     allows_memory: bool
     """A site may average the model that it receives with the model that it last revealed."""
     keeps_personal_model: bool = False
-    """Local training is regularised: a site predicts with a stored model of its own instead of that average."""
+    """A site predicts with a stored model of its own instead of that average, as after regularised training."""
     smooths_rates: bool = False
     """The personalised model predicts with smoothed class rates, so also the classes that only other sites have."""
     trains_with_prior: bool = False
@@ -156,6 +158,11 @@ class TaskProfile:
         return self.trains_with_prior or self.personalisation is Personalisation.BLEND
 
     @property
+    def can_apply_model(self) -> bool:
+        """Bflnode can run the model for prediction and export. Otherwise only an app or a recipe's own code can."""
+        return self.defines_inputs or self.trains_module or self.personalisation is Personalisation.LAST_MODEL
+
+    @property
     def counts_in_pins(self) -> bool:
         """The task publishes exact statistics or histograms, which the differencing rules compare across tasks."""
         return self.needs_exact_consent and (self.reveals_rows or not self.has_model)
@@ -180,6 +187,8 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
     strategy = STRATEGIES[specification.rule.name.lower().replace("_", "-")]
     keeps_personal_model = is_regularised and strategy.has_prior and may_personalise
     by_method = _personalisation(method, is_private=is_private, has_prior=strategy.has_prior)
+    if terms is not None and terms.has_loop_module:
+        keeps_personal_model, by_method = True, Personalisation.LAST_MODEL
     is_second_version = training_version(terms) >= SECOND_TRAINING_VERSION
     is_refitted = is_second_version and _is_linear_table_model(specification, terms) and not keeps_personal_model
     return TaskProfile(
@@ -272,6 +281,11 @@ def recipe_training(recipe: RecipeSpec | None) -> RecipeTraining:
     if recipe.module is None:
         return RecipeTraining.LOOP_WITH_BASELINE if recipe.has_baseline else RecipeTraining.LOOP
     return RecipeTraining.MODULE if recipe.module.loads_data else RecipeTraining.MODULE_ON_IMPORTS
+
+
+def has_loop_module(recipe: RecipeSpec | None) -> bool:
+    """The term of this name that a task with this recipe must state."""
+    return recipe is not None and recipe.loop is not None
 
 
 def profile_of(task: TaskLike) -> TaskProfile:

@@ -237,6 +237,9 @@ class Terms(Record):
     """Whether the data chooses the number of clusters, up to the specification's; see `rounds.cluster_choice`."""
     training_version: Annotated[int, Between(0, 255)] = 0
     """The version of the sites' training and predictions, and of screening; 0 is the first. The chain sets it."""
+    has_loop_module: bool = False
+    """Whether a recipe's own loop trains a torch module, which sites keep. Like `recipe_training`, it repeats the
+    manifest."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -318,6 +321,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "skips_label_check": rules.screens_mistakes,
         "adapts_clusters": rules.adapts_clusters,
         "training_version": rules.has_second_training_version,
+        "has_loop_module": rules.has_second_training_version,
         "screen": rules.screens_updates,
         "local_training": rules.has_regularised_training,
         "min_steps": rules.has_regularised_training,
@@ -550,6 +554,8 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
     has_recipe = terms.manifest != NO_BLOB and specification.architecture.startswith(RECIPE_PREFIX)
     if terms.recipe_training is not RecipeTraining.LOOP and not has_recipe:
         yield FieldFault("terms.recipe_training", "is set, but the task has no recipe", "omit it")
+    if terms.has_loop_module and not (has_recipe and has_own_loop(specification, terms)):
+        yield FieldFault("terms.has_loop_module", "is set, but the task has no recipe with its own loop", "omit it")
     if terms.sums is not None:
         yield from _sum_faults(specification, terms, terms.sums)
     if terms.screen is Screen.STRICT and terms.epsilon_milli:

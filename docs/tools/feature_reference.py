@@ -31,7 +31,8 @@ KINDS: Mapping[str, RecipeSpec | None] = {
     "built-in network": None,
     "own classifier": replace(_LOOP, module=ModuleSpec(head=("decision.weight",), classes=10)),
     "own `loss`": replace(_LOOP, module=ModuleSpec()),
-    "own `train`": _LOOP,
+    "own `train`": replace(_LOOP, loop=ModuleSpec()),
+    "Flower or NVFlare": _LOOP,
 }
 
 
@@ -49,7 +50,7 @@ FEATURES: Mapping[str, tuple[Mapping[str, Any], Callable[[Task], object]]] = {
     "update screening": ({"screen": "on"}, lambda task: screen_of(task.specification, task.terms) is Screen.ON),
     "local-only baseline": ({}, lambda task: task.profile.has_baseline),
     "personalised model": ({}, lambda task: task.profile.keeps_personal_model),
-    "`model predict` and ONNX": ({}, lambda task: task.profile.defines_inputs or task.profile.trains_module),
+    "`model predict` and ONNX": ({}, lambda task: task.profile.can_apply_model),
     "label prior and averaging by class": ({}, lambda task: task.profile.has_classes),
     "`select`": ({"select": "loss"}, lambda task: task.terms.selection),
     "compression": ({"compression": "int8"}, lambda task: compresses(task.terms)),
@@ -92,7 +93,7 @@ def _cell(recipe: RecipeSpec | None, settings: Mapping[str, Any], has_feature: C
     if has_feature(_task(recipe, {})):
         return "yes"
     try:
-        task = _task(recipe and replace(recipe, has_baseline=True), settings)
+        task = _task(recipe and replace(recipe, has_baseline=recipe is not _LOOP), settings)
     except OrderError:
         return "no"
     if not has_feature(task):

@@ -1,6 +1,6 @@
 """Calls of a recipe with its own `train` whose model is a torch module: its trial, and its final test."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,7 @@ from .calls import Request, call
 from .installation import RecipeConfig
 from .learner import MAX_SAMPLES, RecipeLearner, defined_metrics
 from .runner.channel import Arrays
+from .state import baseline_state
 
 LOOP_TRIAL = "bflnode.fl.train.loop_trial"
 """Runs in the recipe's process. It is not imported here, because the node may have no torch."""
@@ -47,6 +48,11 @@ def try_loop(learner: RecipeLearner, tensors: Tensors, data: Path, config: Recip
 
     request = Request("train", data, config, tensors, function=f"{LOOP_TRIAL}:try_round")
     return call(learner.installation, request, parse)
+
+
+def with_baseline_state(learner: RecipeLearner) -> RecipeLearner:
+    """The learner with the state folder of the local-only baseline, which has its own local tensors."""
+    return replace(learner, installation=replace(learner.installation, state=baseline_state(learner.installation)))
 
 
 def assess_loop(

@@ -15,6 +15,11 @@ from .installation import Installation
 _log = logging.getLogger(__name__)
 
 
+def baseline_state(task: Installation) -> str:
+    """The state folder of a task's local-only baseline."""
+    return f"{task.state}@baseline"
+
+
 def is_current(installation: Installation) -> bool:
     """Whether the state is known to belong to the installation's dataset version, or it has none."""
     return not installation.data_version or _recorded_version(installation) == installation.data_version

@@ -134,10 +134,8 @@ def _load_own_model(
     """A file never decides which code runs: the caller names the folder, or a home whose owner has approved it."""
     text = description.manifest if description else ""
     manifest = TaskManifest.from_bytes(text.encode()) if text else TaskManifest()
-    if manifest.module is None:
+    if (spec := manifest.recipe) is None or not (spec.module or spec.loop):
         raise ModelFileError(f"belongs to a recipe, whose code bflnode does not load here: {RECIPE_USE}")
-    spec = manifest.recipe
-    assert spec is not None, "a module is part of a recipe"
     if code is None and home is not None:
         store = RecipeStore(home)
         approval = next((one for one in store.approvals() if one.digest == spec.digest), None)
@@ -152,14 +150,19 @@ def _load_own_model(
             f"needs the code of recipe {spec.name} ({spec.digest[:12]}), which will run in this process: give its "
             "folder as `recipe`, or a `home` that has approved it"
         )
+    if spec.module is None:
+        from bflnode.fl.serving.loaded_loop_model import LoadedLoopModel
+
+        return LoadedLoopModel(code, spec, weights, content_id(weights))
     from bflnode.fl.serving.loaded_own_model import LoadedOwnModel, imported_network
 
-    return LoadedOwnModel(imported_network(code, spec), manifest.module, weights, content_id(weights))
+    return LoadedOwnModel(imported_network(code, spec), spec.module, weights, content_id(weights))
 
 
 def own_module(found: Mapping[str, Any]) -> ModuleSpec | None:
-    """The description of a model that is a recipe's and that bflnode trains; raises as `task_model_of`."""
-    return None if found["defines_inputs"] else task_model_of(found).manifest.module
+    """The description of a recipe's torch module, if bflnode can apply it; raises as `task_model_of`."""
+    recipe = None if found["defines_inputs"] else task_model_of(found).manifest.recipe
+    return None if recipe is None else recipe.module or recipe.loop
 
 
 def export_program(

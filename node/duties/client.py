@@ -48,7 +48,7 @@ from bflnode.node.privacy.owner.enrolment import register_by_node, registered_da
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.model_sources import may_have_trained
 from bflnode.node.state.privacy_ledger import Event
-from bflnode.node.task_profile import UpdateFormat, site_training, task_profile
+from bflnode.node.task_profile import Personalisation, UpdateFormat, site_training, task_profile
 from bflnode.node.workers.aggregation_jobs import stored_memory
 from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.worker_protocol import LookAhead, Memory, PersonalFiles, StatisticJob, TrainJob
@@ -366,6 +366,8 @@ class ClientWork(Work):
         """The job with the task's training techniques, and the files of earlier rounds that those need."""
         slot, training = duty.slot, site_training(duty.specification, duty.terms)
         job = replace(job, training=training)
+        if task_profile(duty.specification, duty.terms).personalisation is Personalisation.LAST_MODEL:
+            return replace(job, personal=PersonalFiles(str(self._tools.scratch_file("personal", slot)), ""))
         if not training.has_prior:
             return job
         if not training.personalises:
@@ -387,7 +389,7 @@ class ClientWork(Work):
             try:
                 keep_personal_model(self._gate.store, duty.slot, plan.entry, files)
             except BaseException:
-                remove_results([Path(files.model_path), Path(files.average_path), update])
+                remove_results([*map(Path, filter(None, (files.model_path, files.average_path))), update])
                 raise
 
         with trio.CancelScope(shield=True):

@@ -221,7 +221,7 @@ class FinalScorer:
         timeout_s = specification.deadlines.commit_ms / 1000
         run = replace(run, round=files.part.round, timeout_s=timeout_s, rounds=specification.rounds)
         job = replace(job, recipe=run, device=tools.device)
-        if files.local is None or profile_of(task).trains_module:
+        if files.local is None or profile_of(task).can_apply_model:
             return await self._run(job, in_background=False)
         *federated, local = job.candidates  # an own loop may keep local layers in its state
         scores = await self._run(replace(job, candidates=tuple(federated)), in_background=False)

@@ -18,6 +18,7 @@ from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.fl.recipes.installation import Installation
+from bflnode.fl.recipes.state import baseline_state
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.guarantee import is_of_table
@@ -158,7 +159,7 @@ class Controls:
 
 def baseline_installation(task: Installation) -> Installation:
     """The baseline has its own state and log, so that it shares no optimiser or local layer with the task."""
-    return replace(task, state=f"{task.state}@baseline", log=f"{task.log.removesuffix('.log')}@baseline.log")
+    return replace(task, state=baseline_state(task), log=f"{task.log.removesuffix('.log')}@baseline.log")
 
 
 def baseline_job(job: TrainJob, terms: Terms | None, *, is_first: bool, is_private: bool = False) -> TrainJob:

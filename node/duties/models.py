@@ -24,7 +24,7 @@ from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_models import model_of
 from bflnode.node.privacy.gate import Plan
-from bflnode.node.task_profile import recipe_training, task_profile
+from bflnode.node.task_profile import has_loop_module, recipe_training, task_profile
 from bflnode.node.workers.aggregation_jobs import choice_name, strategy_of
 from bflnode.node.workers.round_schemes import UpdateCheck, round_scheme
 from bflnode.node.workers.sum_jobs import max_state_bytes, sum_files, sum_task
@@ -60,7 +60,8 @@ def check_model(specification: TaskSpecification, terms: Terms | None, model: Ta
         )
     if terms is None:
         return
-    if terms.recipe_training is not recipe_training(model.manifest.recipe):
+    recipe = model.manifest.recipe
+    if (terms.recipe_training, terms.has_loop_module) != (recipe_training(recipe), has_loop_module(recipe)):
         raise ValueError("its manifest and its terms differ on how the recipe is trained")
     class_names = (model.manifest.module or model.manifest).class_names
     if manifest_id(terms) != NO_BLOB and terms.class_names not in ((), class_names):

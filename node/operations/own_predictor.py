@@ -17,8 +17,10 @@ from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, stop_processes
 from bflnode.fl.recipes.own_model import Measured, class_counts, evaluate_model
+from bflnode.fl.recipes.state import baseline_state, is_current
 from bflnode.fl.scoring.decision_rule import ModelFunction
 from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.serving.loop_model import LoopModel
 from bflnode.fl.serving.own_model import OwnModel, RecipeRun
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
@@ -67,7 +69,12 @@ class OwnPredictor(Predictor):
         if self.dataset is not None:
             return self.dataset.input_shape
         shape = self.spec.input_shape
-        return shape if len(shape) == 3 and not self.spec.loads_data else None
+        return shape if len(shape) == 3 and not (self.spec.loads_data or self.has_own_loop) else None
+
+    @property
+    def has_own_loop(self) -> bool:
+        """Whether the recipe's own loop trains the model, and so may prepare its inputs in any way."""
+        return isinstance(self.own, LoopModel)
 
     @property
     def preprocessing(self) -> Preprocessing:
@@ -149,12 +156,16 @@ def open_predictor(
         yield choose_predictor(home, found, prior, memory, notify, which=which)
         return
     kind, model = wanted_kind(found, prior, memory, notify, which), task_model_of(found)
-    with open_recipe(home, found) as run:
+    with open_recipe(home, found, is_baseline=kind == LOCAL_ONLY) as run:
         is_adapted = found["has_prior"] or kind == LOCAL_ONLY
         is_personal = (is_adapted and run.path is not None) if prior is None else prior
         has_prior = is_personal and spec.classes > 0
         counts = class_counts(run.learner.installation, data_path(run), run.config) if has_prior else ()
         source, weights, has_memory = chosen_weights(home, found, kind, memory, notify, has_prior=is_personal)
+        if run.learner.spec.loop is not None:
+            loop = LoopModel(run, parse(weights, model.table), is_personal=has_memory or kind == LOCAL_ONLY)
+            yield OwnPredictor(model, weights, has_memory, None, None, False, source=source, own=loop, spec=spec)
+            return
         is_imported = not spec.loads_data and run.path is not None and read_samples(run.path) is None
         dataset = load_shard(data_path(run), exact=False) if is_imported else None
         rates = ClassRates.of_counts(counts) if kind == GLOBAL and counts and assumes_equal_rates(found) else None
@@ -191,8 +202,11 @@ def data_path(run: RecipeRun) -> Path:
 
 
 @contextmanager
-def open_recipe(home: Home, found: Model) -> Iterator[RecipeRun]:
-    """A model's recipe as the owner has approved it, with the task's dataset; raises `DatasetError` if it is not."""
+def open_recipe(home: Home, found: Model, *, is_baseline: bool = False) -> Iterator[RecipeRun]:
+    """A model's recipe as the owner has approved it, with the task's dataset; raises `DatasetError` if it is not.
+
+    An own loop keeps its local tensors in its state, and those of the local-only baseline in another.
+    """
     recipe, store = task_model_of(found).manifest.recipe, RecipeStore(home)
     assert recipe is not None, "callers check the architecture id"
     with open_reader(home) as reader:
@@ -216,11 +230,14 @@ def open_recipe(home: Home, found: Model) -> Iterator[RecipeRun]:
         rounds=settings["rounds"],
     )
     path = recipe_input(file) if name and (file := dataset_file(home, name)).is_file() else None
+    if recipe.loop is not None and is_baseline:
+        installation = replace(installation, state=baseline_state(installation))
+    is_outdated = recipe.loop is not None and not is_current(installation)  # as after a withdrawal
     state, log = Path(installation.state), str(Path(installation.log).with_suffix(".eval.log"))
     state.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     # The node may be training with the same state, which an evaluation must not change.
     with tempfile.TemporaryDirectory(prefix="eval-", dir=state.parent) as copy:
-        if state.is_dir():
+        if state.is_dir() and not is_outdated:
             shutil.copytree(state, copy, symlinks=True, dirs_exist_ok=True)
         try:
             yield RecipeRun(recipe_learner(replace(installation, state=copy, log=log), recipe), config, name, path)
@@ -258,7 +275,7 @@ def exported_kind(found: Model, which: str) -> str:
 
 
 def recipe_file(home: Home, found: Model, which: str, notify: Notify) -> tuple[Model, bytes]:
-    """A model of a recipe with its own training loop, which has no personalisation, and its described file."""
+    """A model that only its app or recipe can apply, which has no personalisation, and its described file."""
     kind = chosen_kind(found, which, notify)
     if kind == LOCAL_ONLY:
         stored, weights = local_model(home, found)

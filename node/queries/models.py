@@ -327,8 +327,11 @@ def without_site_models(found: Model, home: Home) -> Model:
 
 
 def _can_predict(home: Home, task: Task) -> bool:
-    """`model predict` needs one input and one output tensor. A model with its own step may return anything."""
-    model = known_model(BlobStore(home.blobs, is_shared=True), task) if profile_of(task).trains_module else None
+    """`model predict` needs one input and one output tensor. A model with its own step or loop may return anything."""
+    is_recipe = not profile_of(task).defines_inputs
+    model = known_model(BlobStore(home.blobs, is_shared=True), task) if is_recipe else None
+    if model is not None and model.manifest.recipe is not None and (loop := model.manifest.recipe.loop) is not None:
+        return bool(loop.scores) and not loop.has_several_inputs
     if model is None or (module := model.manifest.module) is None:
         return True
     has_step = not {"step", "training_step"}.isdisjoint(module.hooks)
@@ -354,7 +357,7 @@ def _command(score: ModelMetrics, files: SiteFiles, can_predict: bool) -> str:
     if score.kind == GLOBAL and score.class_rates not in (None, SITE):
         return f"task result {task.number} -o FILE"
     option = f" --which {score.kind}"
-    if not (profile.defines_inputs or profile.trains_module):
+    if not profile.can_apply_model:
         return f"model get -o FILE --task {task.number}{'' if score.kind == SHARED else option}"
     if score.kind == SHARED:
         option = " --no-prior" if profile.personalisation is Personalisation.NONE else " --prior"

@@ -8,15 +8,22 @@ from typing import TYPE_CHECKING
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import BFLN_TERMS, SECOND_TRAINING_VERSION, terms_in_force, training_version
 from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE, ClassRates, GivenRates, equal_rates_notice
+from bflnode.fl.data.samples import DatasetError
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.selection_types import BEST
-from bflnode.node.api.site_model_types import CHOICES, GLOBAL, ModelScore, SiteModels
+from bflnode.node.api.site_model_types import CHOICES, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
 from bflnode.node.formatting import printable
 from bflnode.node.operations.local_models import chosen_kind, column_mapping, current_model, stored_path, task_records
-from bflnode.node.operations.own_predictor import exported_kind, open_predictor, site_model_file, training_counts
+from bflnode.node.operations.own_predictor import (
+    exported_kind,
+    open_predictor,
+    open_recipe,
+    site_model_file,
+    training_counts,
+)
 from bflnode.node.operations.results import fetch_result
 from bflnode.node.operations.site_models import record_export
 from bflnode.node.operations.waiting import ignore
@@ -71,7 +78,8 @@ class Delivery:
         """A global model's class rates stay outside its weights. Asking for a site's view of it requests the site's."""
         home = self._home(site, which, best)
         if not self._is_global(home, site, which, rates):
-            return load_model(self._site_file(home, which), "", code, self._sites.home)
+            model = load_model(self._site_file(home, which), "", code, self._sites.home)
+            return self._with_local_tensors(model, home, which)
         found = self._result(home, best)
         description = complete_description(found, ())
         is_site_view = site is not None or which not in ("", GLOBAL)
@@ -87,6 +95,17 @@ class Delivery:
             self._report(equal_rates_notice(f"give {offer}class_rates={{CLASS: RATE, ...}}"))
             wanted = description.class_rates
         return load_model(self._described(found), "", code, self._sites.home, wanted)
+
+    def _with_local_tensors(self, model: "LoadedModel", home: Home, which: str) -> "LoadedModel":
+        """A site's model with the tensors that its own loop trains but does not exchange."""
+        from bflnode.fl.serving.loaded_loop_model import LoadedLoopModel
+
+        if isinstance(model, LoadedLoopModel) and model.may_have_local_tensors:
+            found = self._received(home)
+            is_baseline = bool(which) and chosen_kind(found, which, ignore) == LOCAL_ONLY
+            with suppress(DatasetError), open_recipe(home, found, is_baseline=is_baseline) as run:  # if it has trained
+                model.restore_local_tensors(Path(run.learner.installation.state))
+        return model
 
     @cached_property
     def _applies_rates(self) -> bool:

@@ -88,6 +88,8 @@ def _try(home: Home, draft: Draft, site: RecipeSite, report: Report) -> LoopTria
             lines = re.findall(r'recipe\.py", line (\d+)', error.output)
             place = f"{file}, line {lines[-1]}" if lines else file
             raise SettingsError(f"a trial round of {place} failed: {recipe_cause(error)}\n{_CONTRACT}.") from None
-        for warning in logged_warnings(installation):
+        warnings = logged_warnings(installation)
+        reseedings = [one for one in warnings if "secret seed" in one]  # a library's `set_seed` causes three
+        for warning in (one for one in warnings if one not in reseedings[:-1]):
             report(f"Warning: {warning}.")
     return trial

@@ -130,7 +130,10 @@ def _column_and_call(score: ModelScore, *, has_site_rates: bool) -> tuple[str, s
 
 def _chosen_metric(metric: str, known: Sequence[str]) -> str:
     if not known:
-        raise StudyError("this node has no test metrics for the task: only the sites that train have them")
+        raise StudyError(
+            "this node has no test metrics for the task: only the sites that train have them, and with an own "
+            "`train` only from its `evaluate`"
+        )
     metric = metric or next(name for name in ("accuracy", "loss", *known) if name in known)
     if metric not in known:
         raise StudyError(f"the task has no metric {metric!r}: choose from {', '.join(known)}")

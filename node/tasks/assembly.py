@@ -15,7 +15,7 @@ from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, Terms, update_byt
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
-from bflnode.node.task_profile import recipe_training
+from bflnode.node.task_profile import has_loop_module, recipe_training
 
 from .builder import (
     OrderError,
@@ -196,6 +196,7 @@ def task_inputs(
         plan=ids[plan],
         key=key,
         recipe_training=recipe_training(model.manifest.recipe),
+        has_loop_module=has_loop_module(model.manifest.recipe),
         compressed_bytes=0 if settings.compression == "none" else compressed_format(model).size_bytes,
         files=tuple((ids[content], content) for content in contents),
     )
@@ -224,7 +225,7 @@ def assemble(settings: TaskSettings, inputs: TaskInputs, venue: Venue) -> tuple[
 
 def _terms(settings: TaskSettings, inputs: TaskInputs, venue: Venue, specification: TaskSpecification) -> Terms | None:
     terms = build_terms(settings, inputs.key, inputs.schema, inputs.manifest)
-    terms = replace(terms, recipe_training=inputs.recipe_training)
+    terms = replace(terms, recipe_training=inputs.recipe_training, has_loop_module=inputs.has_loop_module)
     if terms != BFLN_TERMS:
         terms = replace(terms, compressed_bytes=inputs.compressed_bytes, **venue.valuation_deadlines)
     elif venue.omits_default_terms:

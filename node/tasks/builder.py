@@ -116,6 +116,7 @@ class TaskInputs:
     files: tuple[tuple[BlobId, bytes], ...] = field(default=(), repr=False)
     plan: BlobId = NO_BLOB
     recipe_training: RecipeTraining = RecipeTraining.LOOP
+    has_loop_module: bool = False
 
 
 PLAN_SETTINGS = "an analysis plan (formula, subset, outcome or analyses)"

@@ -312,6 +312,8 @@ class ExternalLearner:
             received, training = split_received(training)
         report(0.9, "evaluating")
         post = evaluate(tensors, data, config)
+        if job.personal is not None:
+            self._write(job.personal.model_path, tensors)
         self._write(job.output_path, tensors)
         return TrainResult(
             received_accuracy=received.get("accuracy", math.nan),

@@ -13,6 +13,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.recipes.label_check import request_label_check
 from bflnode.fl.recipes.learner import recipe_learner, stop_processes
+from bflnode.fl.recipes.own_loop import assess_loop, with_baseline_state
 from bflnode.fl.scoring.comparison import compare
 from bflnode.fl.scoring.evaluation import evaluation_of
 from bflnode.fl.scoring.label_check import LabelCheck
@@ -110,7 +111,10 @@ def _test_recipe(job: SiteScoreJob, model: TaskModel, threads: int) -> Iterator[
         for one in job.candidates:
             weights = _weights(one, model)
             tensors = parse(weights, model.table)
-            if spec.module is None:
+            if spec.loop is not None:
+                learner = with_baseline_state(run.learner) if one.kind == LOCAL_ONLY else run.learner
+                yield one, weights, assess_loop(learner, tensors, data, config, is_compared=True), counts
+            elif spec.module is None:
                 yield one, weights, Assessment(run.learner.measure(tensors, data, config)), counts
             elif one.is_personalised and counts:
                 own = OwnModel(run, tensors, counts, smooths_rates=one.smooths_rates)

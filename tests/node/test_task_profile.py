@@ -137,6 +137,11 @@ KINDS = {
         | {"has_model": False, "publishes_count": False, "has_baseline": False, "needs_exact_consent": True},
     ),
     "recipe": (RECIPE, PAID, OWN_CODE),
+    "own loop of a torch module": (
+        RECIPE,
+        replace(PAID, has_loop_module=True),
+        OWN_CODE | {"personalisation": "last-model", "keeps_personal_model": True},
+    ),
     "recipe paid by contribution": (
         RECIPE,
         replace(PAID, pay=Pay.SHAPLEY, manifest=bytes([1]) * 32),

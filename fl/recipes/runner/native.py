@@ -249,6 +249,7 @@ class NativeSite:
 
     def model(self, tensors: Arrays) -> Any:
         """See `LoopSite`."""
+        self.recipe._enter_site(self.path or self.config.state, self.config)
         return self.recipe.loaded_model(dict(tensors), self.config)
 
     def samples(self, split: str) -> Any:

@@ -205,7 +205,8 @@ def _check_output(output: Path | None, *, has_classes: bool, needs_classes: bool
             raise CommandError(f"{output} ends in neither {' nor '.join(SUFFIXES)}: choose one of them")
     elif needs_classes or output is None or output.suffix.lower() != ARRAY_SUFFIX:
         raise CommandError(
-            "a model with its own loss returns arrays: give -o FILE.npz, and none of --threshold, --positive and --keep"
+            "a model with its own loss, or with its own `train` and no CLASSES, returns arrays: give -o FILE.npz, and "
+            "none of --threshold, --positive and --keep"
         )
 
 
@@ -237,8 +238,10 @@ def _samples(
     intensity: tuple[float, float] | None,
 ) -> "Unlabelled":
     """Read and encode the command's input."""
+    from bflnode.fl.serving.loop_model import read_loop_inputs
     from bflnode.fl.serving.own_model import read_model_inputs
     from bflnode.fl.serving.unlabelled import encode_sentence, read_unlabelled, takes_text
+    from bflnode.node.operations.own_predictor import OwnPredictor
 
     preprocessing, path = predictor.preprocessing, OwnPath().convert(given, None, None)
     if is_sentence and (text or keep):
@@ -249,7 +252,8 @@ def _samples(
     if shape is None:
         if text or keep or intensity:
             raise click.UsageError("this model takes prepared arrays: leave out --text, --keep and --intensity.")
-        return read_model_inputs(path)
+        has_own_loop = isinstance(predictor, OwnPredictor) and predictor.has_own_loop
+        return read_loop_inputs(path) if has_own_loop else read_model_inputs(path)
     with reading_bar() as progress:
         return read_unlabelled(
             path,

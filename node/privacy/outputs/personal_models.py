@@ -11,6 +11,7 @@ all these files, and pruning none.
 
 import re
 import shutil
+from collections import Counter
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -122,7 +123,8 @@ def keep_personal_model(store: DatasetStore, slot: Slot, entry: Entry, files: Pe
     with store.ledger.locked(), disk_errors(folder, "storing the personalised model"):
         check_withdrawals(store, entry)
         ensure_folder(folder)
-        Path(files.average_path).replace(average)
+        if files.average_path:  # an own loop has no moving average
+            Path(files.average_path).replace(average)
         Path(files.model_path).replace(target)
         others = [one for one in stored_models(store.home, PERSONALISED, task) if one.path != target]
         # A program may just have been given the path of the previous round's model.
@@ -156,12 +158,15 @@ def copy_model(home: Home, kind: str, task: str, number: int, source: Path) -> N
 def discard_averages(home: Home, context: Context) -> None:
     """Delete the moving averages of tasks that have ended, and all but their last personalised models."""
     with disk_errors(home.own_models, "removing moving averages"):
-        for path in home.own_models.glob("*.average"):
-            task = context.task(path.name.partition(".")[0])
+        models = Counter(path.name.partition(".")[0] for path in home.own_models.glob("*.personal"))
+        averaged = {path.name.partition(".")[0] for path in home.own_models.glob("*.average")}
+        for key in averaged | {key for key, count in models.items() if count > 1}:
+            task = context.task(key)
             if task is not None and not task.is_open:
                 for stored in stored_models(home, PERSONALISED, task.key)[:-1]:
                     stored.path.unlink(missing_ok=True)
-                path.unlink(missing_ok=True)
+                for path in home.own_models.glob(f"{key}.*.average"):
+                    path.unlink(missing_ok=True)
 
 
 def migrate_site_models(store: DatasetStore, journal: Journal) -> None:

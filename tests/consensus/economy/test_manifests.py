@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import Similarity
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.consensus.chain.terms import Election, RecipeTraining
+from bflnode.consensus.chain.terms import Election, RecipeTraining, unsupported_term
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.codec.types import BlobId
@@ -41,6 +42,15 @@ def test_an_earlier_edition_refuses_a_manifest():
     harness = network(edition=3)
     body = TaskPublish(ORDER, replace(TERMS, manifest=MANIFEST))
     assert harness.refusal(harness.sign(REQUESTER, body, nonce=harness.nonce(REQUESTER)))[1] is Reason.UNSUPPORTED
+
+
+def test_only_an_own_loop_of_edition_8_has_a_loop_module():
+    terms = replace(TERMS, manifest=MANIFEST, has_loop_module=True)
+
+    assert [unsupported_term(terms, rules_of(edition)) for edition in (7, 8)] == ["has_loop_module", ""]
+    harness, order = network(), replace(ORDER, architecture=RECIPE)
+    body = TaskPublish(order, replace(MODULE_TERMS, has_loop_module=True))
+    assert "has_loop_module" in str(harness.rejection(harness.sign(REQUESTER, body, nonce=harness.nonce(REQUESTER))))
 
 
 def test_a_recipe_task_opens_once_a_named_centre_has_accepted():

@@ -129,7 +129,7 @@ def test_a_part_of_the_built_in_training_is_refused_beside_train(key):
 
 def test_a_loop_with_other_parameters_gets_the_wrapper_as_advice():
     with pytest.raises(SettingsError, match=r"takes \(args, model, device, loader\): define a function of \(model,"):
-        own_code(line, {"train": lambda args, model, device, loader: None})  # noqa: ARG005
+        own_code(line, {"train": lambda args, model, device, loader: None})
     with pytest.raises(SettingsError, match="`get_weights` needs your own `train`"):
         own_code(line, {"get_weights": vars})
 

@@ -1,0 +1,86 @@
+"""A module that a recipe has trained in its own loop, with the interface of `LoadedModel`. This imports torch."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, cast
+
+import torch
+from torch import nn
+
+from bflnode.fl.data.manifest import NO_PREPROCESSING, RecipeSpec
+from bflnode.fl.models.inference import finite
+from bflnode.fl.models.model_file import without_description
+from bflnode.fl.models.own_network import seeded
+from bflnode.fl.models.own_scores import as_logits, ends_in_probabilities, scores_in
+from bflnode.fl.recipes.in_process import imported_recipe, running
+from bflnode.fl.recipes.runner.adapter import Config
+from bflnode.fl.recipes.runner.local_tensors import LocalTensors
+from bflnode.fl.recipes.runner.native import NativeRecipe
+from bflnode.fl.recipes.settings import resolve_settings
+from bflnode.fl.scoring.decision_rule import Threshold, predicted_labels
+from bflnode.fl.tensors.weights import parse
+
+from .loaded_model import LoadedModel
+from .loop_model import read_loop_inputs
+
+
+class LoadedLoopModel(LoadedModel):
+    """Calls the recipe's module, which is `classifier`, with the given arguments, and returns its output.
+
+    Attributes:
+        may_have_local_tensors: whether the recipe exchanges only some tensors.
+    """
+
+    def __init__(self, folder: Path, spec: RecipeSpec, weights: bytes, identifier: str) -> None:
+        """Build the module as the sites do; raises `RecipeError` for a folder of other code, and `InvalidWeights`."""
+        assert spec.loop is not None, "the task describes the module"
+        nn.Module.__init__(self)
+        tensors = {name: one.copy() for name, one in parse(without_description(weights), spec.table).items()}
+        with seeded(0), imported_recipe(folder, spec.digest) as code, TemporaryDirectory(prefix="bflnode-") as state:
+            config = Config(1, 1, 1, 0, 0, "cpu", Path(state), {}, settings=resolve_settings(folder, spec.settings))
+            with running(code):
+                self.classifier = NativeRecipe(code).loaded_model(tensors, config)
+            self.may_have_local_tensors = hasattr(code, "get_weights")
+        self.input_shape, self.class_names = cast(Any, spec.loop.input_shape), spec.loop.predicted_classes
+        self.id, self.schema, self.preprocessing = identifier, None, NO_PREPROCESSING
+        self._encoder = self._trees = None
+        self.eval()
+
+    def restore_local_tensors(self, state: Path) -> None:
+        """Add the tensors that a site keeps in a recipe's state folder, such as personal layers."""
+        LocalTensors(self.classifier, {}, state).restore()
+
+    def forward(self, *inputs: Any, **named: Any) -> Any:
+        """The output of the user's `forward`. Nothing is converted or scaled."""
+        return self.classifier(*inputs, **named)
+
+    def predict(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> Any:
+        """`predict_classes` if the recipe names its classes, and otherwise the outputs."""
+        if self.class_names or threshold is not None or positive:
+            return self.predict_classes(inputs, threshold=threshold, positive=positive)
+        with torch.no_grad():
+            return self._output(inputs)
+
+    def predict_classes(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> torch.Tensor:
+        """Each sample's index into `class_names`. Several inputs are a tuple or a dict."""
+        if not self.class_names:
+            raise ValueError("the recipe names no CLASSES (`classes=` in a notebook): `predict` returns the outputs")
+        rule = Threshold.of(threshold, positive, self.class_names)
+        with torch.set_grad_enabled(True):  # the graph shows whether the scores are probabilities
+            scores = scores_in(self._output(inputs))
+        if scores is None or max(2, scores[0].numel()) != len(self.class_names):
+            raise ValueError("the model's forward does not return a score for each class: call the model yourself")
+        logits = as_logits(scores, are_probabilities=ends_in_probabilities(scores))
+        return torch.from_numpy(predicted_labels(finite(logits.numpy(force=True)), rule)).to(scores.device)
+
+    def read(self, file: str | Path, *, text: str = "") -> torch.Tensor:
+        """The array `inputs` of an .npz, which must be ready for the model."""
+        if text:
+            raise ValueError("this model takes prepared arrays: leave out `text`")
+        return torch.from_numpy(read_loop_inputs(Path(file)).inputs)
+
+    def _output(self, inputs: Any) -> Any:
+        if isinstance(inputs, Mapping):
+            return self(**inputs)
+        return self(*inputs) if isinstance(inputs, tuple) else self(inputs)

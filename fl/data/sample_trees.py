@@ -35,6 +35,18 @@ _JSON_LEAVES = (bool, int, float, str, type(None))
 
 
 @dataclass(frozen=True, slots=True)
+class LoaderForm:
+    """The settings of a program's `DataLoader`. `draws_per_sample` is the length of an epoch, relative to the data."""
+
+    batch_size: int
+    drop_last: bool = False
+    shuffles: bool = False
+    has_weights: bool = False
+    has_replacement: bool = False
+    draws_per_sample: float = 1.0
+
+
+@dataclass(frozen=True, slots=True)
 class ArrayForm:
     """The form in which a program gave its data. The values of such data are never rescaled.
 
@@ -43,23 +55,28 @@ class ArrayForm:
         has_float_labels: whether the class numbers were floats.
         has_label_axis: whether the labels had the shape (samples, 1).
         has_classes: whether each target is one class. Otherwise all labels are 0.
+        train_loader: None unless the training data came in a `DataLoader`.
+        test_loader: likewise for the test data.
     """
 
     sample_shape: tuple[int, ...] = ()
     has_float_labels: bool = False
     has_label_axis: bool = False
     has_classes: bool = True
+    train_loader: LoaderForm | None = None
+    test_loader: LoaderForm | None = None
 
     def to_bytes(self) -> bytes:
         """As JSON."""
-        return json.dumps(asdict(self)).encode()
+        return json.dumps({name: value for name, value in asdict(self).items() if value is not None}).encode()
 
     @classmethod
     def from_bytes(cls, content: bytes) -> Self:
         """The inverse of `to_bytes`."""
         try:
             fields = json.loads(content)
-            return cls(**fields | {"sample_shape": tuple(map(int, fields["sample_shape"]))})
+            loaders = {name: LoaderForm(**fields[name]) for name in ("train_loader", "test_loader") if name in fields}
+            return cls(**fields | loaders | {"sample_shape": tuple(map(int, fields["sample_shape"]))})
         except (TypeError, KeyError, OverflowError, RecursionError) as error:
             raise ValueError("the form of the arrays is malformed") from error
 

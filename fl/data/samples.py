@@ -49,7 +49,9 @@ EXPLICIT_SPLIT = b"explicit"
 _SHARD_ARRAYS = ("x_train", "y_train", "x_test", "y_test", "class_names")
 """The arrays of every shard file, in the order in which they are written."""
 
-_RECORD_FIELDS = ("units", "digests", "targets", "exact", "text_flags", "changes", "person_keys", "row_keys", "trees")
+_STACKED_FIELDS = ("targets", "exact", "text_flags", "changes", "person_keys", "row_keys", "trees", "sampling_weights")
+
+_RECORD_FIELDS = ("units", "digests", *_STACKED_FIELDS)
 """Optional arrays of `LabelledData` with one entry per record; a shard file has them as NAME_train and NAME_test."""
 
 EXACT_TARGET, EXACT_TIME = -2, -1
@@ -114,6 +116,7 @@ class LabelledData:
         row_keys: (samples,) uint64, likewise for the row itself. Both are None for other data.
         trees: (samples,) bytes, the `sample_trees` records of data that only an own model takes. `inputs` has the
             width 0 then. Otherwise None.
+        sampling_weights: (samples,) float64, those of a program's `WeightedRandomSampler`; otherwise None.
         form: how a program gave the data; None for data from files.
     """
 
@@ -129,6 +132,7 @@ class LabelledData:
     person_keys: NDArray[np.uint64] | None = field(default=None, kw_only=True)
     row_keys: NDArray[np.uint64] | None = field(default=None, kw_only=True)
     trees: NDArray[np.object_] | None = field(default=None, kw_only=True)
+    sampling_weights: NDArray[np.float64] | None = field(default=None, kw_only=True)
     form: ArrayForm | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
@@ -160,6 +164,10 @@ class LabelledData:
             raise DatasetError(f"changes is {codes.dtype} of shape {codes.shape}: give one row of uint8 per sample")
         if (flags := self.text_flags) is not None and (flags.dtype != np.uint8 or flags.shape != self.labels.shape):
             raise DatasetError(f"text_flags are {flags.dtype} of shape {flags.shape}: give one uint8 per sample")
+        if (weights := self.sampling_weights) is not None and not (
+            weights.shape == self.labels.shape and weights.dtype == np.float64 and np.isfinite(weights).all()
+        ):
+            raise DatasetError("invalid sampling weights: give one finite float64 per sample")
         if not self.class_names or any(not name or len(name) > MAX_CLASS_NAME for name in self.class_names):
             raise DatasetError(f"class names must have 1 to {MAX_CLASS_NAME} characters, got {self.class_names[:5]}")
         if len(self.labels) and not 0 <= self.labels.min() <= self.labels.max() < self.classes:
@@ -424,8 +432,7 @@ def concatenated(parts: Sequence[LabelledData]) -> LabelledData:
     if any(part.digests is not None for part in parts):
         digests = np.concatenate([part.record_digests() for part in parts])
     labels = np.concatenate([part.labels for part in parts])
-    stacked = ("targets", "exact", "text_flags", "changes", "person_keys", "row_keys", "trees")
-    others = {name: _stacked([getattr(part, name) for part in parts]) for name in stacked}
+    others = {name: _stacked([getattr(part, name) for part in parts]) for name in _STACKED_FIELDS}
     return LabelledData(
         inputs, labels, parts[0].class_names, units=units, digests=digests, form=parts[0].form, **others
     )

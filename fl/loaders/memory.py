@@ -17,6 +17,7 @@ from bflnode.fl.data.sample_trees import (
     TARGET_NAMES,
     ArrayForm,
     ClassSlot,
+    LoaderForm,
     Row,
     encode_sample,
     is_graph,
@@ -29,7 +30,7 @@ from .arrays import Classes, as_array, classification_data, fits_built_in, input
 from .memory_units import Units, columns_without_unit, samples_without_unit
 from .options import split_off_tests
 from .own_split import SPLIT_FORM, explicit_shard, own_split
-from .torch_datasets import declared_classes, is_dataset, read_dataset
+from .torch_datasets import declared_classes, is_dataset, is_loader, read_dataset
 
 _log = logging.getLogger(__name__)
 
@@ -49,6 +50,9 @@ class MemoryData:
         unit: the column that identifies a person, or empty.
         units: the hash of each sample's value in that column.
         train_count: the number of training samples, which come first; None if the program gave no test set.
+        train_loader: the settings of the `DataLoader` in which the training data came, if any.
+        test_loader: likewise for the test data.
+        sampling_weights: each sample's weight in the training loader's sampler, if it has any.
     """
 
     count: int
@@ -61,6 +65,9 @@ class MemoryData:
     unit: str = ""
     units: Units | None = None
     train_count: int | None = None
+    train_loader: LoaderForm | None = None
+    test_loader: LoaderForm | None = None
+    sampling_weights: NDArray[np.float64] | None = None
 
     def to_shard(self, seed: int) -> Shard:
         """With the program's own train/test split, or else a seeded one; raises `DatasetError`."""
@@ -70,8 +77,12 @@ class MemoryData:
         else:
             data = classification_data(self.inputs, self.targets, classes)
         kept = np.flatnonzero(classes.is_labelled)
-        if self.units is not None:
-            data = replace(data, units=self.units[kept])
+        data = replace(
+            data,
+            form=replace(data.form or ArrayForm(), train_loader=self.train_loader, test_loader=self.test_loader),
+            units=None if self.units is None else self.units[kept],
+            sampling_weights=None if self.sampling_weights is None else self.sampling_weights[kept],
+        )
         if self.train_count is None:
             return replace(split_off_tests(data, seed), unit=self.unit)
         train, test = np.flatnonzero(kept < self.train_count), np.flatnonzero(kept >= self.train_count)
@@ -86,7 +97,10 @@ def load_memory(data: Any, seed: int = 0, unit: str = "") -> Shard:
 def read_memory(data: Any, seed: int, unit: str = "") -> MemoryData:
     """One dataset, or the two of `own_split`. `unit` names the person's column. Raises `DatasetError`."""
     halves = own_split(data)
-    found = _joined(*(_read_part(half, seed, unit) for half in halves)) if halves else _read_part(data, seed, unit)
+    if halves:
+        found = _joined(_read_part(halves[0], seed, unit), _read_part(halves[1], seed, unit, "test"))
+    else:
+        found = _read_part(data, seed, unit)
     classes = _classes(found.targets)
     if classes is None:
         return found
@@ -95,26 +109,43 @@ def read_memory(data: Any, seed: int, unit: str = "") -> MemoryData:
     return replace(found, classes=classes)
 
 
-def _read_part(data: Any, seed: int, unit: str) -> MemoryData:
+def _read_loader(data: Any, seed: int, unit: str, split: str) -> MemoryData:
+    """Each sample that the loader can draw, once: a repeated one would weaken differential privacy."""
+    from bflnode.fl.data.user_loaders import UserLoader  # imports torch
+
+    loader = UserLoader(data)
+    form, weights = loader.stored_form()
+    for note in loader.notes(split):
+        _log.warning("%s", note)
+    part = _read_dataset(loader.dataset, seed, unit)
+    return replace(part, train_loader=form, test_loader=LoaderForm(form.batch_size), sampling_weights=weights)
+
+
+def _read_part(data: Any, seed: int, unit: str, split: str = "train") -> MemoryData:
     """A tuple, a dict or a list of two columns holds columns; another list holds samples."""
+    if is_loader(data):
+        return _read_loader(data, seed, unit, split)
     if isinstance(data, list) and len(data) == 2 and not is_graph(data[0]):
         data = tuple(data)
     if is_pandas(data, "DataFrame"):
         raise DatasetError('name the target of the DataFrames with outcome="COLUMN", or give frame.to_numpy()')
-    units = None
-    if isinstance(data, tuple | Mapping | np.ndarray) or is_tensor(data) or is_pandas(data, "Series"):
-        if unit:
-            data, units = columns_without_unit(data, unit)
-        part = _read_columns(data)
-    else:
-        samples = read_dataset(data, seed)
-        if unit:
-            samples, units = samples_without_unit(samples, unit)
-        part = _read_samples(samples)
-        part = part if part.targets is None else replace(part, declared=declared_classes(data))
-    if units is not None and len(units) != part.count:
+    if not (isinstance(data, tuple | Mapping | np.ndarray) or is_tensor(data) or is_pandas(data, "Series")):
+        return _read_dataset(data, seed, unit)
+    if not unit:
+        return _read_columns(data)
+    columns, units = columns_without_unit(data, unit)
+    part = _read_columns(columns)
+    if len(units) != part.count:
         raise DatasetError(f"{unit!r} has {len(units)} values for {part.count} samples: give one for each")
     return replace(part, unit=unit, units=units)
+
+
+def _read_dataset(dataset: Any, seed: int, unit: str) -> MemoryData:
+    samples, units = read_dataset(dataset, seed), None
+    if unit:
+        samples, units = samples_without_unit(samples, unit)
+    part = _read_samples(samples)
+    return replace(part, declared=() if part.targets is None else declared_classes(dataset), unit=unit, units=units)
 
 
 def _read_samples(samples: Sequence[Any]) -> MemoryData:
@@ -147,7 +178,9 @@ def _joined(train: MemoryData, test: MemoryData) -> MemoryData:
         return train.sample(index) if index < train.count else test.sample(index - train.count)
 
     joined = replace(train, count=train.count + test.count, sample=sample, inputs=inputs, targets=targets)
-    return replace(joined, declared=declared, units=units, train_count=train.count)
+    if (weights := train.sampling_weights) is not None:
+        joined = replace(joined, sampling_weights=np.concatenate([weights, np.ones(test.count)]))
+    return replace(joined, test_loader=test.test_loader, declared=declared, units=units, train_count=train.count)
 
 
 def _require_alike(train: MemoryData, test: MemoryData) -> None:

@@ -23,10 +23,13 @@ def is_dataset(value: object) -> bool:
     return any(base.__name__ in ("Dataset", "DataLoader") for base in type(value).__mro__)
 
 
+def is_loader(value: object) -> bool:
+    """Whether this is torch's `DataLoader`; does not import torch."""
+    return "torch" in sys.modules and isinstance(value, sys.modules["torch"].utils.data.DataLoader)
+
+
 def read_dataset(dataset: Any, seed: int) -> list[Any]:
     """Copies of the samples. Warns if they are random, since only one draw is kept; raises `DatasetError`."""
-    if hasattr(dataset, "batch_sampler"):
-        raise DatasetError("a DataLoader is not a dataset: give its .dataset, and its collate_fn to train(collate=...)")
     if is_graph(dataset):
         raise DatasetError(
             "one graph is not a dataset: give a list of graphs. For node classification, give ([graph], [graph]), and "
@@ -36,7 +39,7 @@ def read_dataset(dataset: Any, seed: int) -> list[Any]:
     if is_stream or not (hasattr(dataset, "__len__") and hasattr(dataset, "__getitem__")):
         raise DatasetError(
             f"a {type(dataset).__name__} is not a dataset: give a path, arrays such as (inputs, labels), a list of "
-            "samples, or a Dataset with a length and an index"
+            "samples, a Dataset with a length and an index, or its DataLoader"
         )
     if not len(dataset):
         raise DatasetError("the dataset is empty: give some samples")

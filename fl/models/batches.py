@@ -6,6 +6,7 @@ settings come from `devices.current_batching`. Importing this imports torch.
 
 import copy
 import dataclasses
+from collections import UserDict
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, Sequence, Sized
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
@@ -108,8 +109,8 @@ def map_tensors(function: Callable[[torch.Tensor], Any], tree: Tree) -> Tree:
 
 
 def _is_movable(part: Any) -> bool:
-    """A mapping's own `to`, such as that of Hugging Face's `BatchEncoding`, may skip nested values."""
-    is_transparent = isinstance(part, Mapping | PackedSequence | type) or is_graph(part)
+    """A dict's own `to`, such as that of Hugging Face's `BatchEncoding`, may skip nested values."""
+    is_transparent = isinstance(part, dict | UserDict | PackedSequence | type) or is_graph(part)
     return not is_transparent and callable(getattr(part, "to", None))
 
 

@@ -177,11 +177,19 @@ def unused_hooks(code: Any, model: nn.Module, names: tuple[str, ...]) -> Iterato
         yield "the model has no plain Linear head, so it trains with cross-entropy without a label prior"
     for name in (*_ARGUMENT_COUNTS, *_OTHER_SPELLINGS) if _listed_hooks(code) is None else ():
         hook, value = _OTHER_SPELLINGS.get(name, name), getattr(code, name, None)
+        if hook == "collate" and _gives_collate_to_a_loader(code):
+            continue
         if hook not in names and (callable(value) or isinstance(value, torch.optim.Optimizer)):
             yield (
                 f"bflnode does not train with the recipe's {name}: to use it, make it the function {hook} and set "
                 f"HOOKS = {[*(one for one in names if one in _ARGUMENT_COUNTS), hook]}; otherwise leave it out of HOOKS"
             )
+
+
+def _gives_collate_to_a_loader(code: Any) -> bool:
+    """Whether `load_data` makes a call with the keyword `collate_fn`."""
+    function = getattr(getattr(code, "load_data", None), "__code__", None)
+    return function is not None and any(isinstance(one, tuple) and "collate_fn" in one for one in function.co_consts)
 
 
 def transformers_model(model: Any) -> Any:

@@ -11,14 +11,12 @@ from typing import Any, cast
 import numpy as np
 import torch
 from torch import nn
-from torch.utils.data import ConcatDataset, Dataset
 
 from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.data.samples import DatasetError, Inputs, LabelledData, Shard
 from bflnode.fl.methods.method import Local, MethodError
 from bflnode.fl.models.inference import own_model_kernels, repeatable_torch
 from bflnode.fl.models.networks import interpolated
-from bflnode.fl.models.own_batches import BatchForm
 from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwork
 from bflnode.fl.models.own_optimiser import TaskProgress
 from bflnode.fl.recipes.in_process import running
@@ -30,7 +28,7 @@ from bflnode.fl.train.fitting import TrainingError
 from bflnode.fl.train.interpolation import share_of_training
 from bflnode.fl.train.local import choose_device
 from bflnode.fl.train.own_classes import with_model_labels
-from bflnode.fl.train.own_data import LazyData, LazyInputs, as_dataset, imported_data, lazy_data
+from bflnode.fl.train.own_data import LazyData, as_dataset, imported_data, lazy_data, pooled_inputs
 from bflnode.fl.train.own_site import own_loss_metrics
 
 from .client_round import ClientJob, ClientResult, Player, read_tensors
@@ -77,24 +75,10 @@ class LoadedModule:
     def read(self, paths: Sequence[Path], split: str) -> LabelledData:
         """One split of several datasets together."""
         parts = [self.labelled(path, split) for path in paths]
-        form = self.network.hooks.form
-        inputs = LazyInputs(ConcatDataset([_Samples(self.dataset(path, split), form) for path in paths]), form)
+        inputs = pooled_inputs([self.dataset(path, split) for path in paths], self.network.hooks.form)
         labels = np.concatenate([part.labels for part in parts])
         inputs.labels = None if self.network.head is None else labels
         return LazyData(cast(Inputs, inputs), labels, parts[0].class_names)
-
-
-class _Samples(Dataset[Any]):
-    """Any result of `load_data` as a plain dataset."""
-
-    def __init__(self, dataset: Any, form: BatchForm) -> None:
-        self._inputs = LazyInputs(dataset, form)
-
-    def __len__(self) -> int:
-        return len(self._inputs)
-
-    def __getitem__(self, index: int) -> Any:
-        return self._inputs.sample(index)
 
 
 @dataclass(frozen=True, kw_only=True)

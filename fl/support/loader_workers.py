@@ -99,7 +99,8 @@ class _PackedBatch:
             strides = torch.empty_like(tensor, device="meta").stride()  # without the gaps of a view
             self._layouts.append(_Layout(size_bytes, tensor.dtype, tensor.shape, strides, tensor.requires_grad))
             size_bytes += -(-tensor.nbytes // _ALIGNMENT_BYTES) * _ALIGNMENT_BYTES
-        self._block = torch.empty(size_bytes, dtype=torch.uint8, device="cpu").share_memory_()
+        self._block = torch.empty(size_bytes, dtype=torch.uint8, device="cpu")
+        self._block.untyped_storage().share_memory_()
         for layout, tensor in zip(self._layouts, pickler.tensors, strict=True):
             layout.view(self._block).copy_(tensor.detach())
 

@@ -20,6 +20,7 @@ from numpy.typing import NDArray
 from torch import nn
 
 from bflnode.fl.data.samples import Inputs, LabelledData, as_float
+from bflnode.fl.data.user_loaders import Batches, BatchOrder
 from bflnode.fl.models.batches import Tree, load_batches, mixed_precision
 from bflnode.fl.models.networks import laid_out_for_training
 from bflnode.fl.models.own_optimiser import OptimiserConfig, OwnOptimiser
@@ -27,6 +28,7 @@ from bflnode.fl.models.own_optimiser import OptimiserConfig, OwnOptimiser
 from .augmentation import shift_images
 from .batch_norm import recalibrate_on, set_training_mode, skipping_single_values
 from .optimisers import Adam, GradientDescent, Optimiser
+from .own_data import batch_order
 from .own_modes import OwnModes, own_part
 from .prior import WithPrior
 from .stacked import Stack, dense_parameters, slopes
@@ -337,6 +339,11 @@ class _Course:
         self.left -= batches
         return ahead[:batches]
 
+    def batches(self) -> Iterator[NDArray[np.int64]]:
+        """The indices of each remaining batch."""
+        while self.left:
+            yield from (places[:size] for places, size in zip(self.take(len(self.sizes)), self.sizes, strict=True))
+
     def add(self, losses: NDArray[np.float64]) -> None:
         """The mean losses of the batches that were taken.
 
@@ -356,6 +363,38 @@ class _Course:
                 self._one.on_progress(epoch, config.epochs, mean_loss)
 
 
+class _LoaderCourse(_Course):
+    """The batches of a user's loader. Its epochs may differ in length, so `sizes` is of the one that is trained.
+
+    Attributes:
+        drawn: the epochs so far. Loader workers read ahead, also into later epochs.
+    """
+
+    def __init__(self, one: Fit, order: BatchOrder) -> None:
+        super().__init__(one, order.batch_size)
+        self._order = order
+        self.drawn: list[Batches] = []
+        self._begin_epoch()
+
+    def batches(self) -> Iterator[NDArray[np.int64]]:
+        for number in range(self._one.config.epochs):
+            yield from self._epoch(number)
+
+    def add(self, losses: NDArray[np.float64]) -> None:
+        super().add(losses)
+        if len(self.losses) < self._one.config.epochs:
+            self._begin_epoch()
+
+    def _begin_epoch(self) -> None:
+        self.sizes = np.array([len(batch) for batch in self._epoch(len(self.losses))])
+        self._samples = int(self.sizes.sum())
+
+    def _epoch(self, number: int) -> Batches:
+        if number == len(self.drawn):
+            self.drawn.append(self._order.epoch())
+        return self.drawn[number]
+
+
 def follows_pytorch(module: nn.Module, config: TrainingConfig) -> bool:
     """Whether the module is a user's own, whose layers are trained in the modes that a PyTorch loop gives them."""
     return not config.is_first_version and own_part(module) is not None
@@ -367,14 +406,10 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     before = [parameter.detach().clone() for parameter in one.trained] if one.otherwise else []
     random = np.random.default_rng(one.config.seed)
     layers = list(module.modules())
-    course = _Course(one, min(one.config.batch_size, len(one.data)))
-    sizes = course.sizes.tolist()
     own = own_part(module)
-    own_modes = OwnModes(module) if follows_pytorch(module, one.config) else None
-
-    def order() -> Iterator[NDArray[np.int64]]:
-        while course.left:
-            yield from (places[:size] for places, size in zip(course.take(len(sizes)), sizes, strict=True))
+    order = None if own is None else batch_order(one.data)
+    course = _LoaderCourse(one, order) if order else _Course(one, min(one.config.batch_size, len(one.data)))
+    own_modes = OwnModes(module) if order or follows_pytorch(module, one.config) else None
 
     def shifted(batch: Tree) -> Tree:
         return torch.from_numpy(shift_images(as_float(batch[0].numpy()), random).copy()), batch[1]
@@ -384,25 +419,27 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
 
     def set_modes(step: int) -> None:
         if own_modes is None:
-            if not step or sizes[step] == 1 or not all(layer.training for layer in layers):
-                set_training_mode(module, sizes[step])  # slow beside a small model's step
+            if not step or course.sizes[step] == 1 or not all(layer.training for layer in layers):
+                set_training_mode(module, int(course.sizes[step]))  # slow beside a small model's step
         elif not step:
             own_modes.train()
 
-    single_values = skipping_single_values(module) if own_modes and 1 in sizes else nullcontext()
+    augment = shifted if one.config.shifts_images else None
+    single_values = skipping_single_values(module) if order or (own_modes and 1 in course.sizes) else nullcontext()
     # The distance from an anchor in another memory layout would take half as long as the rest of a step.
     anchors = [one.objective.anchor] if isinstance(one.objective, Near) else []
     with laid_out_for_training(nn.ModuleList([module, *anchors]), one.data.input_shape[1:]):
-        with _round_optimiser(one, len(sizes)) as optimiser, single_values:
+        with _round_optimiser(one, len(course.sizes)) as optimiser, single_values:
             losses: list[torch.Tensor] = []
-            for batch in load_batches(one.data, order(), device, shifted if one.config.shifts_images else None):
+            for batch in load_batches(one.data, course.batches(), device, augment):
                 set_modes(len(losses))
                 losses.append(_step(optimiser, objective, batch, device))
-                if len(losses) == len(sizes):
+                if len(losses) == len(course.sizes):
                     course.add(torch.stack(losses).double().cpu().numpy())
                     losses.clear()
         if own is None or own.has_test_loss:  # recalibration runs the objective in evaluation mode
-            recalibrate = own_modes.recalibrate if own_modes else partial(recalibrate_on, module)
+            drawn = course.drawn[-1] if isinstance(course, _LoaderCourse) else None
+            recalibrate = partial(own_modes.recalibrate, drawn=drawn) if own_modes else partial(recalibrate_on, module)
             recalibrate(objective, one.data, one.config.batch_size, one.config.seed)
     if own is not None:
         own.frozen.require_unchanged(own.model)

@@ -20,15 +20,17 @@ from bflnode.fl.data.samples import (
     read_npz,
 )
 from bflnode.fl.data.stored_samples import SampleSplit
+from bflnode.fl.data.user_loaders import Collate, as_given
 
 AS_GIVEN = "as_given_test"
 """An array of this name marks a validation set from a program, whose uint8 inputs are not scaled."""
 
 
-def stored_split(path: Path, split: str, class_names: tuple[str, ...]) -> Any:
+def stored_split(path: Path, split: str, class_names: tuple[str, ...], collate: Collate | None = None) -> Any:
     """A `Dataset` of the "train" or "test" samples, whose labels index any `class_names`; raises `DatasetError`.
 
-    A program's samples keep their shapes and values. Imported images have pixels from 0 to 1.
+    A program's samples keep their shapes and values, and any `DataLoader`, which batches them with `collate`.
+    Imported images have pixels from 0 to 1.
     """
     if path.is_dir():
         raise DatasetError(
@@ -36,6 +38,10 @@ def stored_split(path: Path, split: str, class_names: tuple[str, ...]) -> Any:
             "`bflnode data add NAME PATH`, or define load_data(path, split)"
         )
     data = _with_class_names(getattr(load_shard(path, exact=False), split), class_names)
+    return as_given(_as_dataset(data), data, split, collate)
+
+
+def _as_dataset(data: LabelledData) -> Any:
     if data.trees is not None:
         return SampleSplit(data)
     if (form := data.form) is None:

@@ -6,9 +6,10 @@ from typing import Any
 
 import numpy as np
 import torch
-from torch.utils.data import ConcatDataset, Dataset, Subset
+from torch.utils.data import ConcatDataset, DataLoader, Dataset, Subset
 
 from bflnode.fl.data.samples import numbered_classes
+from bflnode.fl.data.user_loaders import with_dataset
 from bflnode.fl.models.own_batches import TARGET_NAMES
 from bflnode.fl.models.own_network import OwnModelError, OwnNetwork
 
@@ -25,6 +26,8 @@ def with_model_labels(dataset: Any, network: OwnNetwork) -> Any:
 
     Without `CLASSES`, the dataset's class names must be numbers, which become the labels.
     """
+    if isinstance(dataset, DataLoader):
+        return with_dataset(dataset, with_model_labels(dataset.dataset, network))
     if hasattr(dataset, "classes"):
         return _by_name(dataset, network)
     if isinstance(dataset, Subset):

@@ -2,18 +2,18 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from importlib import import_module
 from itertools import chain, groupby, islice
 from typing import Any, cast
 
 import numpy as np
 import torch
 from numpy.typing import NDArray
-from torch.utils.data import DataLoader, IterableDataset, StackDataset, Subset, TensorDataset, default_collate
+from torch.utils.data import ConcatDataset, DataLoader, IterableDataset, StackDataset, Subset, TensorDataset
 
 from bflnode.fl.data.class_names import number_of
 from bflnode.fl.data.sample_trees import has_graph, is_graph
 from bflnode.fl.data.samples import Inputs, LabelledData, Labels, numbered_classes
+from bflnode.fl.data.user_loaders import BatchOrder, PooledOrder, UserLoader, as_given, default_batch
 from bflnode.fl.models.batches import Tree, in_order, load_batches, map_tensors, read_batch, to_device
 from bflnode.fl.models.inference import as_tensor
 from bflnode.fl.models.own_batches import Arguments, BatchForm, tree_text
@@ -31,32 +31,39 @@ class LazyInputs:
 
     Attributes:
         shape: the number of samples, and for pairs the shape of the first input.
+        dataset: the samples, by index.
         has_pairs: whether each sample is one input and one target, which bflnode converts and stacks as arrays. Any
             other sample is a tree that keeps its types, except that float64 becomes float32.
         has_graphs: whether a sample holds a graph of PyTorch Geometric.
+        loader: the parts of the user's `DataLoader`, if the dataset came in one.
+        order: draws the training batches; None if bflnode shuffles.
         labels: a classifier's, once they are collected.
     """
 
     def __init__(self, dataset: Any, form: BatchForm | None = None) -> None:
+        self.loader = UserLoader(dataset) if isinstance(dataset, DataLoader) else None
+        self.order: BatchOrder | None = self.loader
+        if self.loader is not None:
+            dataset, form = self.loader.dataset, _with_collate(form or BatchForm(), self.loader)
         if is_graph(dataset):
             raise OwnModelError("load_data returns one graph: return a list of graphs, such as [graph]")
-        if isinstance(dataset, DataLoader | IterableDataset | Mapping) or not hasattr(dataset, "__len__"):
+        if isinstance(dataset, IterableDataset | Mapping) or not hasattr(dataset, "__len__"):
             raise OwnModelError(
                 f"load_data returns a {type(dataset).__name__}: return a Dataset with a length and "
-                "an index, because bflnode draws the batches"
+                "an index, or its DataLoader"
             )
         is_columns = isinstance(dataset, tuple) and len(dataset) > 0 and hasattr(dataset[0], "shape")
         if is_columns and (others := set(map(len, dataset)) - {len(dataset[0])}):
             raise OwnModelError(f"load_data returns {len(dataset[0])} inputs and {min(others)} labels: pair them")
-        self._dataset = StackDataset(*dataset) if is_columns else dataset
-        if not len(self._dataset):
+        self.dataset = StackDataset(*dataset) if is_columns else dataset
+        if not len(self.dataset):
             raise OwnModelError("load_data returns no samples: both splits need at least one")
-        self.form, first = form or BatchForm(), self._dataset[0]
+        self.form, first = form or BatchForm(), self.dataset[0]
         self.has_pairs = _is_pair(first, self.form)
         self.has_graphs = has_graph(first)
         self.labels: Labels | None = None
         self._present: set[int] = set()
-        self.shape: tuple[int, ...] = (len(self._dataset), *(_pair(first, 0)[0].shape if self.has_pairs else ()))
+        self.shape: tuple[int, ...] = (len(self.dataset), *(_pair(first, 0)[0].shape if self.has_pairs else ()))
 
     def __len__(self) -> int:
         return self.shape[0]
@@ -70,17 +77,17 @@ class LazyInputs:
 
     def sample(self, index: int) -> Any:
         """One sample as the dataset gives it."""
-        return self._dataset[index]
+        return self.dataset[index]
 
     def pair(self, index: int) -> Pair:
         """One sample. Floats become float32, and integers int64, except uint8 inputs, which are pixels."""
-        return _pair(self._dataset[index], index)
+        return _pair(self.dataset[index], index)
 
     def collated(self, indices: Sequence[int]) -> Tree:
         """The batch of these samples; raises `OwnModelError`."""
-        samples, collate = [self._dataset[index] for index in indices], self.form.collate
+        samples, collate = [self.dataset[index] for index in indices], self.form.collate
         try:
-            batch = collate(samples) if collate else _default_batch([_with_arrays(one) for one in samples])
+            batch = collate(samples) if collate else default_batch([_with_arrays(one) for one in samples])
         except USER_ERRORS as error:
             advice = "correct collate" if collate else "return tensors of one shape, or define collate(samples)"
             raise OwnModelError(f"the samples cannot be batched ({error}): {advice}") from error
@@ -139,7 +146,7 @@ def lazy_data(dataset: Any, network: OwnNetwork) -> LazyData:
     if network.head is None:
         return unlabelled_data(dataset, network.hooks.form)
     inputs = LazyInputs(dataset, network.hooks.form)
-    listed = listed_labels(dataset) if inputs.has_pairs else None
+    listed = listed_labels(inputs.dataset) if inputs.has_pairs else None
     inputs.labels = _labels(inputs, network.classes) if listed is None else listed
     _require_class(int(inputs.labels.max()), int(inputs.labels.argmax()), network.classes)
     return LazyData(cast(Inputs, inputs), inputs.labels, _numbered(network))
@@ -149,6 +156,36 @@ def unlabelled_data(dataset: Any, form: BatchForm) -> LazyData:
     """A dataset whose batches have its own targets."""
     inputs = LazyInputs(dataset, form)
     return LazyData(cast(Inputs, inputs), np.zeros(len(inputs), np.int64), numbered_classes(1))
+
+
+def pooled_inputs(datasets: Sequence[Any], form: BatchForm) -> LazyInputs:
+    """Several sites' results of `load_data` as one, whose samplers still draw the samples."""
+    parts = [LazyInputs(dataset, form) for dataset in datasets]
+    if len(parts) == 1:
+        return parts[0]
+    pooled = LazyInputs(ConcatDataset([part.dataset for part in parts]), parts[0].form)
+    if all(loaders := [part.loader for part in parts]):
+        pooled.order = PooledOrder(cast(list[UserLoader], loaders))
+    return pooled
+
+
+def user_loader(data: LabelledData, split: str) -> UserLoader | None:
+    """The `DataLoader` of the "train" or "test" data, from `load_data` or from a notebook; None if there is none."""
+    if isinstance(data.inputs, LazyInputs):
+        return data.inputs.loader
+    loader = as_given(range(len(data)), data, split)
+    return UserLoader(loader) if isinstance(loader, DataLoader) else None
+
+
+def batch_order(data: LabelledData) -> BatchOrder | None:
+    """The user's source of batches for this training data; None if bflnode shuffles it."""
+    return data.inputs.order if isinstance(data.inputs, LazyInputs) else user_loader(data, "train")
+
+
+def _with_collate(form: BatchForm, loader: UserLoader) -> BatchForm:
+    if form.collate is not None and loader.collate not in (None, form.collate):
+        raise OwnModelError("the DataLoader has another collate_fn than the recipe's collate: remove one of them")
+    return replace(form, collate=form.collate or loader.collate)
 
 
 def listed_labels(dataset: Any) -> Labels | None:
@@ -219,13 +256,6 @@ def _batch_tensor(tensor: torch.Tensor) -> torch.Tensor:
     """Without float64, and without a graph into the dataset, which a loader worker could not send."""
     tensor = tensor.float() if tensor.dtype == torch.float64 else tensor
     return tensor.detach().requires_grad_() if tensor.requires_grad else tensor
-
-
-def _default_batch(samples: list[Any]) -> Tree:
-    """Torch's default, which cannot join graphs, or else that of PyTorch Geometric's loader."""
-    if not has_graph(samples[0]):
-        return default_collate(samples)
-    return import_module("torch_geometric.loader.dataloader").Collater(())(samples)
 
 
 def _concatenated(batches: Sequence[Tree]) -> Tree:

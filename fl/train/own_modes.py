@@ -2,11 +2,13 @@
 
 from collections.abc import Callable
 
+import numpy as np
 import torch
 from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm
 
 from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.data.user_loaders import Batches
 from bflnode.fl.models.batches import Tree, load_batches
 from bflnode.fl.models.own_lightning import is_lightning
 from bflnode.fl.models.own_network import OwnClassifier
@@ -34,11 +36,23 @@ class OwnModes:
         for layer in self._evaluating:
             layer.training = False
 
-    def recalibrate(self, forward: Callable[[Tree], object], data: LabelledData, batch_size: int, seed: int) -> None:
-        """Estimate the BatchNorm statistics anew, and undo all else that `forward` changes, such as an EMA."""
+    def recalibrate(
+        self,
+        forward: Callable[[Tree], object],
+        data: LabelledData,
+        batch_size: int,
+        seed: int,
+        drawn: Batches | None = None,
+    ) -> None:
+        """Estimate the BatchNorm statistics anew, and undo all else that `forward` changes, such as an EMA.
+
+        `drawn` is an epoch of the user's loader, whose sampler may balance the classes or group samples by shape.
+        """
         module = self._module
         if not (order := calibration_order(module, len(data), batch_size, seed, normalises_single_samples=True)):
             return
+        if drawn:
+            order = [drawn[place] for place in np.random.default_rng(seed).permutation(len(drawn))[: len(order)]]
         self.train()
         trained = {name: tensor.clone() for name, tensor in self._other_state().items()}
         estimate_statistics(module, forward, load_batches(data, order, next(module.parameters()).device), self.train)

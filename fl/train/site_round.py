@@ -16,7 +16,7 @@ from bflnode.fl.models.own_network import OwnClassifier, OwnNetwork
 from bflnode.fl.tensors.weights import Tensors
 
 from .fitting import Fit, Losses, ProgressCallback, SmoothedCrossEntropy, TrainingConfig, Work, cross_entropy, doubting
-from .own_data import LazyInputs
+from .own_data import LazyInputs, batch_order
 from .personal import MovingAverage, personalise
 from .prior import WithPrior, with_prior, with_site_rates
 from .settings import SiteTraining
@@ -90,7 +90,9 @@ class SiteRound:
         Raises:
             TrainingError: the settings do not suit the inputs, or training diverged.
         """
-        config = self.training.configured(self.config, self.architecture, len(self.data))
+        order = batch_order(self.data) if isinstance(self.architecture, OwnNetwork) else None
+        config = self.config if order is None else replace(self.config, batch_size=order.batch_size)
+        config = self.training.configured(config, self.architecture, len(self.data))
         if present := self._restricted_classes():
             return (yield from self._restricted_work(cast(OwnClassifier, module), present, config, on_progress))
         model = self._learner(module)

@@ -69,6 +69,13 @@ _CALLS = {
 
 
 @dataclass(frozen=True, slots=True)
+class LoaderCollate:
+    """A `collate` for the sites' stored `DataLoader`s, which an own `train` receives too."""
+
+    function: Callable[..., Any]
+
+
+@dataclass(frozen=True, slots=True)
 class OwnCode:
     """A recipe's functions and constants as live objects, and the variables that may be copied at any size."""
 
@@ -106,6 +113,8 @@ def own_code(model: Callable[[], Any], arguments: Mapping[str, Any], classes: ob
     """The code in a call's `CODE_KEYS`; raises `SettingsError`."""
     functions = {"build_model": model, **{key: arguments[key] for key in RECIPE_FUNCTIONS if key in arguments}}
     _require_one_loop(arguments)
+    if isinstance(collate := functions.get("collate"), LoaderCollate):
+        functions["collate"] = collate.function
     notes = []
     if is_a(functions.get("optimiser"), "torch.optim.Optimizer"):
         functions["optimiser"] = _optimiser_factory(functions["optimiser"])
@@ -134,7 +143,7 @@ def _require_one_loop(arguments: Mapping[str, Any]) -> None:
             raise SettingsError(f"`{key}` needs your own `train`: leave it out, since frozen parameters are not sent")
         return
     for key, place in _PARTS_OF_A_LOOP.items():
-        if key in arguments:
+        if key in arguments and not isinstance(arguments[key], LoaderCollate):
             raise SettingsError(f"`{key}` would be ignored, because `train` is the whole training loop: {place}")
 
 

@@ -31,9 +31,10 @@ from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.home_lock import running_pid
 
 from .errors import SettingsError, StudyError, translated
-from .sites import Sites
+from .sites import SiteLoaders, Sites
 from .study import Node, print_to_stderr
 from .task import PublishedTask, Report
+from .training import TrainingTask
 
 DEFAULT_ALPHA = folder.TestnetOptions().alpha
 
@@ -106,11 +107,15 @@ class Testnet(Node):
 
     __test__ = False  # pytest would collect it in a user's test module
 
-    def __init__(self, sites: _AllSites, report: Report) -> None:
+    def __init__(self, sites: _AllSites, report: Report, loaders: SiteLoaders | None = None) -> None:
         super().__init__(sites.testnet.homes[0], report, sites)
-        self._stop = sites.stop
+        self._stop, self._loaders = sites.stop, loaders or SiteLoaders()
         self.directory = sites.testnet.directory
         self.nodes = {name: Node(home, report) for name, home in sites.homes.items()}
+
+    def train(self, model: str | Callable[[], Any] | None = None, *, data: str = "", **settings: Any) -> TrainingTask:
+        """As `Node.train`. Any `DataLoader`s of the sites give the defaults of `batch_size` and `collate`."""
+        return super().train(model, data=data, **settings | self._loaders.task_settings(model, settings, self.report))
 
     def close(self) -> None:
         """Stop all nodes. Results stay readable."""
@@ -144,8 +149,8 @@ def start_testnet(
 
     Args:
         data: a dataset to partition: arrays, tensors or pandas objects, alone, in a dict, or in a tuple such as
-            (inputs, targets); a torch `Dataset`; an image folder, an .npz file, or "digits". Objects may come as
-            (train, test) or {"train": ..., "test": ...}; otherwise a random fifth becomes test data.
+            (inputs, targets); a torch `Dataset` or `DataLoader`; an image folder, an .npz file, or "digits". Objects
+            may come as (train, test) or {"train": ..., "test": ...}; otherwise a random fifth becomes test data.
         sites: the number of parts. Without `data`: each site's dataset in a dict, a list or a folder.
         alpha: the Dirichlet concentration of the partition's label skew, 0.5 by default; 0 partitions evenly.
         seed: the random seed of the partition and the train/test split. If it is given, training is repeatable
@@ -175,7 +180,8 @@ def start_testnet(
         make = partial(make_consortium, root, datasets, config or {}, report, None if seed is _DEFAULT_SEED else seed)
         testnet, _ = stack.enter_context(launched(root, make))
         processes.up(testnet)
-        return Testnet(_AllSites(testnet, report, stack.pop_all(), scratch.pop_all()), report)
+        loaders = SiteLoaders.of(datasets, sources)
+        return Testnet(_AllSites(testnet, report, stack.pop_all(), scratch.pop_all()), report, loaders)
 
 
 def _datasets(

@@ -14,15 +14,17 @@ import torch
 
 from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.data.samples import DatasetError, LabelledData, numbered_classes
+from bflnode.fl.data.user_loaders import as_given
 from bflnode.fl.models.frozen import FrozenMismatchError, require_same_frozen
 from bflnode.fl.models.inference import own_model_kernels
 from bflnode.fl.models.own_network import OwnModelError, OwnNetwork, own_network
 from bflnode.fl.models.own_optimiser import TaskProgress
+from bflnode.fl.support.devices import batching, current_batching
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.fl.train.fitting import TrainingConfig, TrainingError
 from bflnode.fl.train.own_classes import with_model_labels
-from bflnode.fl.train.own_data import as_dataset, first_input, lazy_data
+from bflnode.fl.train.own_data import as_dataset, first_input, lazy_data, user_loader
 from bflnode.fl.train.own_site import evaluate_model, train_round
 from bflnode.fl.train.own_trial import Trial, stored_samples, tried_network
 
@@ -82,15 +84,16 @@ class ModuleRecipe:
             loaded = self._splits[split]
             self._uses.enter_context(loaded.training(self.state) if split == "train" else loaded.evaluation())
             self._used.add(split)
+        self._limit_passes()
         return self._data[split]
 
     def own_metrics(self, model: torch.nn.Module) -> dict[str, float]:
-        """Call `evaluate` with the result of `load_data`, or else with a `Dataset` of the imported samples."""
+        """Call `evaluate` with the result of `load_data`, or else with the imported samples as they were given."""
         test = self.data("test")
         samples = (
             with_model_labels(self._splits["test"].samples, self.network)
             if self._splits
-            else as_dataset(test, self.network.sample_shape)
+            else as_given(as_dataset(test, self.network.sample_shape), test, "test")
         )
         return metric_numbers(self._code.evaluate(model, samples, self._call))
 
@@ -151,6 +154,7 @@ class ModuleRecipe:
         if self._loads_data:
             seed_all(0)  # a random train/test split must be the same in every process
             self._add_dataset(split, with_settings(self._code.load_data, self._call, self.path, split))
+            self._report_loader(split)
             return
         stored = stored_samples(self.path)
         self._has_stand_in, names = stored.has_stand_in, stored.class_names
@@ -158,7 +162,8 @@ class ModuleRecipe:
             self._data = {name: stored.split(name, self.network) for name in stored.splits}
             self._try(self._data["train"])
         else:
-            self._add_dataset(split, samples)
+            records = getattr(stored.splits[split], "data", stored.splits[split])
+            self._add_dataset(split, as_given(samples, records, split, self.network.hooks.form.collate))
         if self.network.scores and not self.network.label_names and names != numbered_classes(len(names)):
             alert(
                 "the task names no classes, so this site numbers its own: unless all sites have the same classes, "
@@ -174,6 +179,22 @@ class ModuleRecipe:
             self._try(data)
         elif "train" not in self._data:  # `evaluate` may cut large test images into windows, so these are not tried
             self._load("train")
+
+    def _report_loader(self, split: str) -> None:
+        if (loader := user_loader(self._data[split], split)) is None:
+            return
+        for note in loader.notes(split):
+            alert(note)
+        if split == "train" and loader.batch_size != self._call.batch_size:
+            alert(
+                f"training uses the DataLoader's batch size {loader.batch_size}, not the task's {self._call.batch_size}"
+            )
+
+    def _limit_passes(self) -> None:
+        """For the rest of this call, passes without gradients take the batch size of the user's test loader."""
+        loaders = (user_loader(self._data[split], split) for split in ("test", "train") if split in self._data)
+        if loader := next(filter(None, loaders), None):
+            self._uses.enter_context(batching(replace(current_batching(), batch_size=loader.batch_size)))
 
     def _try(self, data: LabelledData) -> None:
         self.network = tried_network(self.network, data, self.config.device, warn)

@@ -145,7 +145,7 @@ def test_trees_have_fingerprints_and_a_keyed_split_and_fit_no_built_in_model():
         ((FRAME.assign(sex=NAMES), Y), "sex are not numeric"),
         ((FRAME.assign(age=np.nan), Y), "age have missing values"),
         ({"ids": IDS, "labels": Y[1:]}, r"\(120, 2\), \(119,\)"),
-        (DataLoader(TensorDataset(X)), r"give its \.dataset"),
+        (DataLoader(TensorDataset(X), batch_sampler=[[0, 1]]), r"give loader\.dataset"),
         ((TensorDataset(X), TensorDataset(X), Y), "several datasets"),
         ([(Image.new("L", (2, 2)), 0)] * 9, "ToTensor"),
         ([(X, 0), (X, 1), X], "sample 2 is a single value"),

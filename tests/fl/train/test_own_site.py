@@ -194,7 +194,7 @@ def test_a_named_head_replaces_the_last_layer_of_a_model_that_cannot_be_traced(t
         ({"load_data": lambda *_: (ROWS, LABELS / 2)}, "give one class number"),
         ({"load_data": lambda *_: (ROWS / 0, LABELS)}, "NaN or an infinity"),
         ({"load_data": lambda *_: [(ROWS[0], 0), (ROWS[1, :3], 1)]}, "shapes (4,) and (3,)"),
-        ({"load_data": lambda *_: DataLoader(ROWS)}, "returns a DataLoader"),
+        ({"load_data": lambda *_: DataLoader(ROWS, None)}, "has batch_size=None"),
         ({"build_model": lambda: nn.Linear(4, 1), "loss": nn.MSELoss()}, "outputs of shape (33, 1)"),
     ],
 )

@@ -73,6 +73,7 @@ bflnode.add_lazy_section(
             subcommands=(
                 "datasets.tables:data_schema",
                 "datasets.tables:data_check",
+                "datasets.data_labels:data_labels",
                 "datasets.data_policy:data_policy",
                 "datasets.data_report:data_report",
                 "datasets.data_withdraw:data_withdraw",

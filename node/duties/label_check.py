@@ -1,4 +1,4 @@
-"""A client's label check: it scores the other sites' joint model, and tells its operator of confused classes.
+"""A client's label check: it scores the other sites' joint model, and tells its operator of any finding.
 
 At most one report per round passes the gate. The privacy ledger has its value, so a restarted node can reveal it.
 """
@@ -24,8 +24,9 @@ from bflnode.fl.scoring.label_check import LabelCheck, finding_text
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.data.joint_model import JointSource, report_for
 from bflnode.node.exception_groups import unwrapped_errors
+from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.gate import Plan
-from bflnode.node.privacy.outputs.label_warnings import record_check, remedy_text
+from bflnode.node.privacy.outputs.label_warnings import clear_warning, record_check, remedy_text
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.trainer import TrainerError
@@ -123,15 +124,19 @@ class LabelChecking(Work):
         return source if source.is_usable else None
 
     async def _check(self, duty: Train, source: JointSource) -> None:
-        specification, joint = duty.specification, await self._fetch(duty, source)
+        specification = duty.specification
+        context, task = self._task(duty.slot.task, specification, duty.terms)
+        plan = await look_at_data(specification, partial(self._gate.plan_model, context, task, duty.slot.number))
+        version = await look_at_data(specification, partial(self._gate.store.recipe_version, plan.entry.dataset))
+        if await trio.to_thread.run_sync(are_labels_confirmed, self._gate.store, plan.entry.dataset, version):
+            _log.info("learning round %d: the operator has confirmed the labels", duty.slot.number)
+            return
+        joint = await self._fetch(duty, source)
         if joint is None:
             reason = "the global model did not arrive during training, and the round would have to wait for it"
             _log.warning("learning round %d: the label check is skipped: %s", duty.slot.number, reason)
             return
         model = await fetch_task_model(self._tools, specification, duty.terms)
-        context, task = self._task(duty.slot.task, specification, duty.terms)
-        plan = await look_at_data(specification, partial(self._gate.plan_model, context, task, duty.slot.number))
-        version = await look_at_data(specification, partial(self._gate.store.recipe_version, plan.entry.dataset))
         found = await self._tools.trainer.run(await self._job(duty, model, joint, plan))
         if found.auc is None:
             _log.info("learning round %d: too few samples of shared classes for the label check", duty.slot.number)
@@ -165,6 +170,9 @@ class LabelChecking(Work):
 
     def _tell_operator(self, duty: Train, model: TaskModel, plan: Plan, version: str, found: LabelCheck) -> None:
         plan.require_unchanged()
+        if has_binary_label_reports(duty.terms) and not found.fails:
+            clear_warning(self._gate.store.home, duty.slot.task)
+            return
         module, text = model.manifest.module, ""
         if found.fails:
             names = module.class_names if module and module.loads_data else summary(plan.path).class_names

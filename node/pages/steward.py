@@ -2,7 +2,7 @@
 
     /steward                  the inbox: what needs attention
     /steward/tasks/T          a task's review, and later its result and downloads
-    /steward/datasets         policies and budgets
+    /steward/datasets         policies, budgets, and the confirmation of labels
     /steward/withdraw         withdrawal of people: a preview, then a confirmation
     /steward/decisions[/K]    the members' pending decisions
     /steward/audit            the audit report
@@ -93,6 +93,8 @@ class StewardPages:
         forms: dict[str, Handler] = {
             f"{task}/approve": partial(self._act, actions.approve),
             f"{task}/reject": partial(self._act, actions.reject),
+            f"{INBOX_PATH}/datasets/confirm-labels": partial(self._act, actions.confirm_labels),
+            f"{INBOX_PATH}/datasets/undo-labels": partial(self._act, actions.undo_labels),
             WITHDRAW: self._preview_withdrawal,
             f"{WITHDRAW}/confirm": partial(self._act, actions.withdraw),
             DECISIONS: self._add_decision,

@@ -13,6 +13,8 @@ from bflnode.node.formatting import listed
 from bflnode.node.operations.errors import NotReadyError
 from bflnode.node.operations.sending import send, submit
 from bflnode.node.operations.site_models import record_held_models
+from bflnode.node.privacy.datasets.confirmed_labels import confirm_labels, undo_confirmation
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.withdrawal_plan import WithdrawalPlan, plan_withdrawal
 from bflnode.node.privacy.datasets.withdrawing import withdraw
 from bflnode.node.state.decision_file import MAX_FILE_BYTES, DecisionFile, parse_decision
@@ -20,6 +22,7 @@ from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.stewardship import decisions
 from bflnode.node.stewardship.approvals import load_gate, open_task, reject_task
 from bflnode.node.stewardship.descriptions import ABSTAINED, next_step, people_text
+from bflnode.node.stewardship.label_status import CONFIRMED, UNDONE, LabelStatus
 from bflnode.node.stewardship.pending_decisions import discard_decision
 from bflnode.node.stewardship.sent_decisions import SentDecisions
 from bflnode.node.stewardship.task_review import TaskReview, approve_reviewed
@@ -54,6 +57,16 @@ class StewardActions:
         reason = "".join(one if one.isprintable() else " " for one in fields.get("reason", "")).strip()
         note = reject_task(gate, context, task, reason, self._send if fields.get("abstain") else None)
         return f"Rejected: the task gets none of this site's data. {note if note == ABSTAINED else ''}".strip()
+
+    def confirm_labels(self, shown: LabelStatus, _: Fields) -> str:
+        """Confirm the labels of the shown version of a dataset."""
+        confirm_labels(DatasetStore.of(self._home), shown["dataset"], shown["version"])
+        return f"Confirmed the labels of dataset {shown['dataset']}. {CONFIRMED}"
+
+    def undo_labels(self, shown: LabelStatus, _: Fields) -> str:
+        """Take back the confirmation of a dataset's labels."""
+        undo_confirmation(DatasetStore.of(self._home), shown["dataset"])
+        return f"The labels of dataset {shown['dataset']} are no longer confirmed. {UNDONE}"
 
     def plan_withdrawal(self, fields: Fields) -> WithdrawalPlan:
         """Plan the withdrawal of the people on the form. The plan has keyed hashes, and no identifiers."""

@@ -28,6 +28,7 @@ from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.stewardship import decisions
 from bflnode.node.stewardship.approvals import abstention_advice, load_gate
 from bflnode.node.stewardship.descriptions import ABSTAINED, policy_badge, policy_facts
+from bflnode.node.stewardship.label_status import LabelStatus, label_status, status_text
 from bflnode.node.stewardship.pending_decisions import awaits_signature, decision_key, stored_decisions
 from bflnode.node.stewardship.query_report import query_facts
 from bflnode.node.stewardship.sent_decisions import SentDecisions
@@ -66,6 +67,7 @@ class StewardViews:
             "status": status,
             "health": self._reader.health(),
             "stuck": stuck,
+            "doubted": [labels for labels in _labels(gate).values() if labels["findings"]],
             "founding": {task.key for task in context.tasks if task.is_founding},
             "own_tasks": own[:LISTED],
             "has_confirmed_withdrawals": self._home.has_confirmed_withdrawals(),
@@ -124,7 +126,7 @@ class StewardViews:
                 size = f"Unreadable: {error}"
             facts = policy_facts(self._home, policy)
             found.append({**policy, "size": size, "badge": policy_badge(policy), "facts": facts})
-        return {"datasets": found}
+        return {"datasets": found, "labels": _labels(gate), "label_text": status_text}
 
     def withdrawals(self) -> Content:
         """The size of the withdrawal list, and the datasets' identifier columns."""
@@ -213,6 +215,15 @@ class StewardViews:
             kind="result", reference=found["id"], number=number or str(found["round"]), task=task["id"]
         )
         return f"{_stem(task)}-round-{found['round']}.safetensors.proof", bytes.fromhex(proof["proof"])
+
+
+def _labels(gate: Gate) -> dict[str, LabelStatus]:
+    """By dataset, without unreadable ones."""
+    found = {}
+    for name in gate.store.names():
+        with suppress(DatasetError):
+            found[name] = label_status(gate.store, name)
+    return found
 
 
 def _part(decision: Event | None, has_joined: bool, *, is_open: bool) -> str:

@@ -31,6 +31,8 @@ REMEDY = (
     "correct but unusual, "
 )
 
+LABEL_REMEDY = "correct this site's labels, or confirm them if they are right: `bflnode data labels` explains both"
+
 
 def screening_findings(state: StateReader, task: Task, account: AccountId, *, since_ms: int) -> Iterator[Finding]:
     """A finding on the task's last round; for an ended task, only on more than disagreement, after `since_ms`.
@@ -111,8 +113,10 @@ def _own_updates(
 def _finding(task: Task, settled: SettledRound, update: ScreenedUpdate) -> Finding:
     place = f"learning round {settled.slot.number} of task {task.number} ({task.specification.name!r})"
     text = f"in {place}, this node's update {screening_text(settled, update)}"
+    if update.fails_label_check and not update.is_oversized:
+        return Finding(Cause.SCREENED, "this node", text, LABEL_REMEDY)
     otherwise = "ignore this" if update.is_accepted else f"ask the requester for a task with {_milder_setting(update)}"
-    is_mislabelled = update.fails_label_check or (update.is_opposed and task.specification.classes > 1)
+    is_mislabelled = update.is_opposed and task.specification.classes > 1
     first = "first check whether this site's classes are swapped or in another order; then " if is_mislabelled else ""
     return Finding(Cause.SCREENED, "this node", text, first + REMEDY + otherwise)
 
@@ -120,6 +124,4 @@ def _finding(task: Task, settled: SettledRound, update: ScreenedUpdate) -> Findi
 def _milder_setting(update: ScreenedUpdate) -> str:
     if update.is_oversized or update.is_opposed:
         return 'screen = "off"'
-    if update.fails_label_check:  # other labels can also be opposed, above all in a new task's first rounds
-        return 'label_check = false, or screen = "off" if the updates are then opposed'
     return 'screen = "on"'

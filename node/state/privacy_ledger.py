@@ -52,7 +52,7 @@ class Event(StrEnum):
     METRIC = "metric"
     """A report of a global model's test metric. With noise, the charge of the round before has paid for it."""
     LABEL_CHECK = "label_check"
-    """A report of the label check. The note has its value."""
+    """A report of the label check. The note has its value; 0 for a pass that the chain shows by no report."""
     ROW_SETS = "row_sets"
     """A step of the leverage rule of an exact analysis; see `privacy.differencing`."""
     PUBLISHED = "published"
@@ -66,6 +66,10 @@ class Event(StrEnum):
     """The owner sent that decision to the chain, to apply it."""
     DISCARDED = "discarded"
     """The owner removed that decision from the pending ones."""
+    LABELS_CONFIRMED = "labels_confirmed"
+    """The owner stated that the labels of this version of a dataset are right."""
+    LABELS_UNCONFIRMED = "labels_unconfirmed"
+    """The owner took that back."""
 
 
 RELEASES = frozenset(
@@ -76,6 +80,7 @@ RELEASES = frozenset(
 ACTIONS = frozenset(
     {Event.ADDED, Event.REMOVED, Event.POLICY, Event.MODE, Event.APPROVED, Event.REJECTED}
     | {Event.PUBLISHED, Event.SIGNED, Event.UPLOADED, Event.SUBMITTED, Event.DISCARDED}
+    | {Event.LABELS_CONFIRMED, Event.LABELS_UNCONFIRMED}
 )
 """Events that a person causes, and that are recorded with an actor."""
 

@@ -211,6 +211,8 @@ def action_text(action: dict[str, Any]) -> str:
         "added": f"added dataset {dataset}",
         "removed": f"removed dataset {dataset}",
         "policy": f"set the policy of dataset {dataset}{f' to: {note}' if note else ''}",
+        "labels_confirmed": f"confirmed the labels of dataset {dataset}",
+        "labels_unconfirmed": f"took back the confirmation of the labels of dataset {dataset}",
         "mode": f"chose {note} approval",
         "approved": f"approved {task} for dataset {dataset}{consents}",
         "registration": f"registered dataset {dataset} for {task}",

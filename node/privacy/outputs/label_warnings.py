@@ -11,21 +11,21 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.node.clock import now_ms
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.held import HeldFiles, ensure_folder
 from bflnode.storage.errors import StorageError, disk_errors
 
 CLEAN_ROUNDS = 3
-"""Rounds without confused classes that end a confirmed episode, so that a borderline site is warned only once."""
+"""In edition 7, the clean rounds that end a confirmed episode, so that a borderline site is warned only once."""
 
 
 def remedy_text(dataset: str, task: Hash) -> str:
-    """The advice. It names no setting: the finding on an excluded update names the one that lifts its verdicts."""
+    """Both ways out: correct the data, or confirm the labels."""
     return (
-        "check whether the folders, names or numbers of these classes are swapped; the node trains on its own copy "
-        f"of imported data, so import the corrected data with `bflnode data add {dataset} SOURCE --task "
-        f"{task.hex()[:16]} --force`; if the classes are right here, another site may have swapped them; "
-        "if the sites label differently on purpose, tell the task's requester"
+        "check the folders, names or numbers of the labels; if they are wrong, import the corrected data with "
+        f"`bflnode data add {dataset} SOURCE --task {task.hex()[:16]} --force`, since the node trains on its own copy; "
+        f"if they are right, confirm them with `bflnode data labels {dataset} --confirm`, or on the steward's page"
     )
 
 
@@ -42,8 +42,10 @@ class LabelWarning:
     dataset: str = FIRST
 
     def is_current(self, store: DatasetStore) -> bool:
-        """Whether the dataset has been neither replaced nor removed since the check."""
+        """Whether the dataset has been neither replaced nor removed since the check, nor its labels confirmed."""
         try:
+            if are_labels_confirmed(store, self.dataset, self.version):
+                return False
             return store.recipe_version(self.dataset) == self.version
         except (DatasetError, HomeError, StorageError):
             return store.path(self.dataset).exists()
@@ -59,6 +61,20 @@ def label_warning(home: Home, task: Hash) -> LabelWarning | None:
         return _WARNING.validate_json(content) if content else None
     except ValidationError:
         return None
+
+
+def stored_warnings(home: Home) -> list[tuple[Hash, LabelWarning]]:
+    """The warnings of all tasks, oldest first."""
+    tasks = (Hash(bytes.fromhex(path.stem)) for path in home.own_models.glob(f"{'[0-9a-f]' * 64}.labels"))
+    found = [(task, warning) for task in tasks if (warning := label_warning(home, task)) is not None]
+    return sorted(found, key=lambda pair: pair[1].time_ms)
+
+
+def clear_warning(home: Home, task: Hash) -> None:
+    """End a task's episode."""
+    path = _path(home, task)
+    with disk_errors(path, "removing a warning"):
+        path.unlink(missing_ok=True)
 
 
 def record_check(
@@ -79,8 +95,7 @@ def record_check(
         HeldFiles(home).write(path, _WARNING.dump_json(warning))
         return is_confirmed and not was_confirmed
     if last is None or not last.is_confirmed or slot.number >= last.round + CLEAN_ROUNDS:
-        with disk_errors(path, "removing a warning"):
-            path.unlink(missing_ok=True)
+        clear_warning(home, slot.task)
     return False
 
 

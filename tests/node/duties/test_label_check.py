@@ -60,27 +60,35 @@ async def start_task(nodes, folder, settings):
         await succeed(node, "data", "add", "images", images, "--task", "colours")
 
 
-def reports(node):
-    return [entry for entry in node.participant.gate.ledger.entries() if entry.event is Event.LABEL_CHECK]
+@pytest.fixture
+def hold_round(monkeypatch):
+    """A function that keeps all nodes from revealing in a round; 0 for none."""
+    reveal = ClientWork.reveal
 
-
-@pytest.mark.slow
-async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_corrects_them(
-    tmp_path, monkeypatch, caplog
-):
-    homes, reveal = small_network(tmp_path).homes, ClientWork.reveal
-
-    def hold_round(number):
+    def hold(number):
         monkeypatch.setattr(
             ClientWork,
             "reveal",
             lambda self, duty: (never_reveal if duty.slot.number == number else reveal)(self, duty),
         )
 
-    def is_held(nodes, number):
-        rounds = map(learning_round, nodes)
-        return all(one and (one.slot.number, one.phase) == (number, Phase.REVEAL) for one in rounds)
+    return hold
 
+
+def is_held(nodes, number):
+    rounds = map(learning_round, nodes)
+    return all(one and (one.slot.number, one.phase) == (number, Phase.REVEAL) for one in rounds)
+
+
+def reports(node):
+    return [entry for entry in node.participant.gate.ledger.entries() if entry.event is Event.LABEL_CHECK]
+
+
+@pytest.mark.slow
+async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_corrects_them(
+    tmp_path, hold_round, caplog
+):
+    homes = small_network(tmp_path).homes
     hold_round(2)
     async with running(homes) as nodes:
         await start_task(nodes, tmp_path, f'{BUILT_IN}rounds = 4\ncompression = "int8"\nclusters = 2')
@@ -91,7 +99,7 @@ async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_co
         await eventually(lambda: is_held(nodes, 3))
         assert CONFUSION in await health(nodes[0])
         assert "confuses" not in str([nodes[0].watch.warnings(is_owner=False), nodes[1].watch.warnings()])
-        assert (await health(nodes[0])).count("a task with") == 1
+        assert "a task with" not in await health(nodes[0])
         corrected = write_folders(tmp_path / "corrected", 0, is_swapped=False)
         advice = re.search("`bflnode (data add .*?)`", await health(nodes[0]))[1]
         await succeed(nodes[0], *(corrected if word == "SOURCE" else word for word in advice.split()))
@@ -115,6 +123,35 @@ async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_co
     assert "first check whether" not in caplog.text
     assert verified(homes[1]) == (True, [1, 4])
     assert read("reward", "audit", "--home", homes[1].root)["is_valid"]
+
+
+@pytest.mark.slow
+async def test_a_site_that_confirms_its_labels_is_included_again_also_after_a_restart_and_in_another_task(
+    tmp_path, hold_round
+):
+    homes = small_network(tmp_path).homes
+    hold_round(2)
+    async with running(homes) as nodes:
+        await start_task(nodes, tmp_path, f"{BUILT_IN}rounds = 4")
+        await eventually(lambda: is_held(nodes, 2))
+        advice = re.search("`bflnode (data labels .*?)`", await health(nodes[0]))[1]
+        await succeed(nodes[0], *advice.split())
+        assert "confuses" not in await health(nodes[0])
+    hold_round(0)
+    async with running(homes) as nodes:
+        await until_done(nodes)
+        (tmp_path / "next.toml").write_text(
+            f"{TASK.replace('colours', 'next').replace('= 3', '= 4')}{BUILT_IN}rounds = 2"
+        )
+        await succeed(nodes[0], "task", "publish", tmp_path / "next.toml", "--yes")
+        await eventually(lambda: all(len(all_tasks(node.chain.tree)) == 3 for node in nodes))
+        await until_done(nodes)
+        rounds = [*settled_rounds(nodes[0], 1), *settled_rounds(nodes[0], 2)]
+        assert [entry.round for entry in reports(nodes[0])] == [2]
+    own = [client_of(settled, nodes[0].key.account) for settled in rounds]
+    paid, unpaid = (Exclusion.NONE, True), (Exclusion.LABELS, False)
+    assert [(one.exclusion, one.gross > 0) for one in own] == [paid, unpaid, paid, paid, paid, paid]
+    assert verified(homes[1]) == (True, [1, 4, 2])
 
 
 @pytest.mark.slow

@@ -276,7 +276,7 @@ ITEMS = (
     SKETCHES,
     Item(
         name="label-reports",
-        text="each site's label report (how well the others' model ranks its labels)",
+        text="each site's label report (whether its labels look wrong; in edition 7, also a grade)",
         is_kept=_has_label_reports,
         tasks="screened classifiers with the label check, without an epsilon, from edition 7",
         fields={

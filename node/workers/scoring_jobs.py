@@ -137,12 +137,14 @@ def run_label_check(job: LabelJob, threads: int) -> LabelCheck:
     joint, run, spec = joint_tensors(job.joint, model), job.recipe, model.manifest.recipe
     if run is not None and spec is not None:
         call = run.site_config(job.device, threads)
-        return request_label_check(recipe_learner(run.installation, spec), joint, data, call, known)
+        learner = recipe_learner(run.installation, spec)
+        return request_label_check(learner, joint, data, call, known, is_binary=job.is_binary)
     from bflnode.fl.train.fitting import TrainingConfig
     from bflnode.fl.train.label_check import check_labels
 
     config = TrainingConfig(device=cast(Literal["auto", "cpu", "cuda"], job.device), threads=threads)
-    return check_labels(model.network, joint, load_shard(data, exact=False).train, known, config)
+    train = load_shard(data, exact=False).train
+    return check_labels(model.network, joint, train, known, config, is_binary=job.is_binary)
 
 
 def joint_tensors(joint: JointModel, model: TaskModel) -> Tensors:

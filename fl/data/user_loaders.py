@@ -176,8 +176,10 @@ def own_collate(loader: DataLoader[Any]) -> Collate | None:
     """The loader's `collate_fn`; None if `default_batch` does the same."""
     collate: Any = loader.collate_fn
     if type(collate).__module__ == _GRAPH_LOADERS:  # this one refers to the dataset, which must stay out of a recipe
-        has_options = collate.follow_batch or collate.exclude_keys
-        return type(collate)((), collate.follow_batch, collate.exclude_keys) if has_options else None
+        if not (collate.follow_batch or collate.exclude_keys):
+            return None
+        if collate.dataset != ():
+            return type(collate)((), collate.follow_batch, collate.exclude_keys)
     return None if collate in (default_collate, default_batch) else collate
 
 

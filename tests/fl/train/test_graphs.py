@@ -7,6 +7,7 @@ from torch.nn import functional
 
 from bflnode.fl.data.sample_trees import decode_sample, encode_sample
 from bflnode.fl.data.samples import DatasetError, save_shard
+from bflnode.fl.data.user_loaders import own_collate
 from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.models import inference
 from bflnode.fl.support.devices import Batching, batching
@@ -55,6 +56,7 @@ def test_stored_graphs_keep_their_attributes():
 def test_a_graph_classifier_learns(source, code, tmp_path):
     loaders = [geometric.loader.DataLoader(part, 8, follow_batch=["x"]) for part in (GRAPHS[:30], GRAPHS[30:])]
     save_shard(tmp_path / "site.npz", load_memory(GRAPHS if source == "list" else loaders))
+    code = code | {"collate": own_collate(loaders[0])} if source == "loaders" else code
     task = Task(tmp_path / "site.npz", Network, loaders[0] if source == "load_data" else None, **code)
 
     with batching(Batching(loader_workers=source == "load_data")):

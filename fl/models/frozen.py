@@ -52,6 +52,18 @@ def require_same_frozen(built: Sequence[int], expected: Sequence[int]) -> None:
         )
 
 
+def names_with_frozen_copy(model: nn.Module, exchanged: Sequence[str]) -> tuple[str, ...]:
+    """The exchanged tensors that equal a parameter that sites build themselves, as in a frozen reference model."""
+    state = model.state_dict(keep_vars=True)
+    sent = {id(state[name]) for name in exchanged}
+    local = [one for one in model.parameters() if id(one) not in sent and one.layout == torch.strided]
+
+    def has_copy(tensor: torch.Tensor) -> bool:
+        return any(one.dtype == tensor.dtype and torch.equal(one, tensor) for one in local)
+
+    return tuple(name for name in exchanged if has_copy(state[name]))
+
+
 def _sketch(name: str, tensor: torch.Tensor) -> NDArray[np.float64]:
     """Every tensor has the same influence, whatever its size. SHAKE gives the same signs with any library version."""
     dense = tensor.dequantize() if tensor.is_quantized else tensor.to_dense()

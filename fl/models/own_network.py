@@ -23,7 +23,7 @@ from bflnode.fl.tensors.weights import Tensors, expected_size, serialize, table_
 
 from .architectures import OWN, Architecture
 from .batches import Tree, map_tensors, to_device
-from .frozen import frozen_fingerprint
+from .frozen import frozen_fingerprint, names_with_frozen_copy
 from .frozen_guard import FrozenGuard, declared_entries, declared_tensors
 from .inference import allow_nondeterministic_kernels, as_tensor
 from .networks import Classifier, set_tensors
@@ -273,8 +273,12 @@ class OwnNetwork(Architecture):
         return serialize(self.initial_tensors(seed))
 
     def initial_tensors(self, seed: int) -> Tensors:
-        """`initial_weights` as tensors, in the module's order."""
-        return _arrays(_built(self.builder, seed) if seed else self.template, self.names)
+        """`initial_weights` as tensors, in the module's order. Those with a frozen copy have its seed, which is 0."""
+        if not seed:
+            return _arrays(self.template, self.names)
+        model = _built(self.builder, seed)
+        copied = _arrays(self.template, names_with_frozen_copy(model, self.names))
+        return {**_arrays(model, self.names), **copied}
 
     def build(self, *, shares_frozen: bool = True) -> OwnClassifier:
         """A module with the template's weights."""

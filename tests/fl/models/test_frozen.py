@@ -1,6 +1,8 @@
 """The fingerprint of frozen tensors."""
 
+import copy
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -10,6 +12,7 @@ import bflnode
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.models import inference
 from bflnode.fl.models.frozen import FrozenMismatchError, frozen_fingerprint, require_same_frozen
+from bflnode.fl.models.own_network import own_network
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, describe, recipe_learner, stop_processes, trial
 from bflnode.fl.recipes.own_model import prototype
 from bflnode.fl.tensors.weights import serialize
@@ -94,3 +97,16 @@ def test_a_recipes_process_and_load_model_refuse_other_pretrained_weights(tmp_pa
     with pytest.raises(ValueError, match="install the requester's pretrained weights"):
         bflnode.load_model(file, recipe=folder)
     assert b"frozen" not in TaskManifest(recipe=replace(spec, module=replace(spec.module, frozen=()))).to_bytes()
+
+
+def test_a_layer_starts_equal_to_its_frozen_copy_and_other_layers_follow_the_seed():
+    def build_model():
+        layer = nn.Linear(4, 4)
+        return nn.Sequential(layer, copy.deepcopy(layer).requires_grad_(False), nn.Linear(4, 4))
+
+    network = own_network(SimpleNamespace(build_model=build_model))
+    first, second = (network.with_tensors(network.initial_tensors(seed)).model for seed in (1, 2))
+
+    assert torch.equal(first[0].weight, first[1].weight)
+    assert torch.equal(first[0].bias, first[1].bias)
+    assert not torch.equal(first[2].weight, second[2].weight)

@@ -56,9 +56,8 @@ def ready_python(*modules: str) -> str:
 
     It has imported `modules` too.
     """
-    folder = fork_server().client.socket_path.with_name(
-        str(os.getpid()) + "+" * len(modules)
-    )  # the server may be shared
+    name = f"{os.getpid()}+{ready_python.cache_info().misses}"  # the server may be shared
+    folder = fork_server().client.socket_path.with_name(name)
     folder.mkdir()
     request = StartProcess("node", "tests.program_server:serve", (f"{folder}/socket", *modules), f"{folder}/log")
     fork_server().client.start(request)

@@ -31,7 +31,7 @@ from bflnode.fl.scoring.metrics import Metrics, metrics_of
 from bflnode.fl.scoring.site_metric import bounded_metric, exact_metric
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.sums.private.predictions import held_out_predictions
-from bflnode.fl.support.devices import FIXED_BATCHING, Batching, batching
+from bflnode.fl.support.devices import FIXED_BATCHING, Batching, batching, cpu_fallback
 from bflnode.fl.tensors.parts import ComputedModel, part_of, parts
 from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.fl.train.momentum import looked_ahead
@@ -252,6 +252,11 @@ class BuiltInLearner:
         """DP-SGD's clipping needs float32, and dense networks train by kernels that have no other precision."""
         if job.noise is not None or not any(len(spec.shape) == 4 for spec in self.model.table.tensors):
             return FIXED_BATCHING
+        if job.device == "auto" and job.precision != "float32":
+            from bflnode.fl.train.local import choose_device, last_gpu_test
+
+            choose_device("auto")
+            job = cpu_fallback(job) if last_gpu_test().has_gpu_failed else job
         return Batching(job.batch_size, precision=job.precision)
 
     def _moving_average(self, files: PersonalFiles | None) -> "MovingAverage | None":

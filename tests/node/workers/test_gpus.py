@@ -179,3 +179,16 @@ def test_gpus_are_those_of_the_environment_or_else_of_nvidia_smi(tmp_path, monke
     (tmp_path / "nvidia-smi").write_text("#!/bin/sh\necho GPU-a\necho GPU-b\n")
     (tmp_path / "nvidia-smi").chmod(0o700)
     assert visible_gpus() == ("GPU-a", "GPU-b")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("condition", ["occupied", "small"])
+async def test_every_fallback_to_the_cpu_trains_in_float32(site, condition):
+    at, network = site("auto"), "cnn/1x8x8/10"
+    Path(at.job.base_path).write_bytes(architecture(network).initial_weights(0))
+    at.job = TrainJob(network, at.job.base_path, at.job.shard_path, at.job.output_path, epochs=1, device="auto")
+    await at.train(device="cpu")
+    expected = Path(at.job.output_path).read_bytes()
+    at.machine.set(condition)
+    assert (await at.train(precision="bfloat16"))[0] == "cpu"
+    assert Path(at.job.output_path).read_bytes() == expected

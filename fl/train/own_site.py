@@ -31,7 +31,7 @@ from .clipping import bounded
 from .fitting import TrainingConfig, together
 from .interpolation import between
 from .local import measure, measured_round
-from .own_data import evaluation_batches, lazy_data
+from .own_data import batch_order, evaluation_batches, lazy_data
 from .personal import MovingAverage
 from .prior import with_site_rates
 from .settings import SiteTraining
@@ -100,6 +100,8 @@ def run_round(site: OwnSite, tensors: Tensors, *, settings: dict[str, Any], shar
     test, train, models = site.data("test"), site.data("train"), unbundled(tensors)
     network, start, before = site.network, _bounded_start(site, models["start"]), models.get("before")
     current = SiteRound(network, train, site.config, SiteTraining(**settings))
+    if (order := batch_order(train)) and order.batch_size != site.config.batch_size:
+        site.warn(f"training uses the DataLoader's batch size {order.batch_size}, not the task's batch_size")
     if network.head is None:
         return _measured_by_own_loss(site, current, start, before or start, share)
     average = MovingAverage(models["average"], age) if "average" in models else None

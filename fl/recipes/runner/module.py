@@ -181,14 +181,9 @@ class ModuleRecipe:
             self._load("train")
 
     def _report_loader(self, split: str) -> None:
-        if (loader := user_loader(self._data[split], split)) is None:
-            return
-        for note in loader.notes(split):
-            alert(note)
-        if split == "train" and loader.batch_size != self._call.batch_size:
-            alert(
-                f"training uses the DataLoader's batch size {loader.batch_size}, not the task's {self._call.batch_size}"
-            )
+        if loader := user_loader(self._data[split], split):
+            for note in loader.notes(split):
+                alert(note)
 
     def _limit_passes(self) -> None:
         """For the rest of this call, passes without gradients take the batch size of the user's test loader."""

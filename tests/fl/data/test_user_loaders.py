@@ -151,6 +151,14 @@ def test_settings_without_an_effect_are_named(tmp_path, capsys):
     assert all(one in said for one in ("set_epoch", "worker_init_fn", "sampler and drop_last", "batch size 7"))
 
 
+def test_only_training_compares_the_batch_sizes_because_other_calls_lack_the_task_s(tmp_path, capsys):
+    task = Task(tmp_path / "data", code=loading(lambda _: DataLoader(DATA, 8)))
+    task.call("train.own_site:count_classes", {}, size=32)
+    train_once(task)
+
+    assert "batch size" not in capsys.readouterr().err
+
+
 class Stream(IterableDataset):
     def __iter__(self):
         return iter(())

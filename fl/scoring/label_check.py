@@ -93,12 +93,26 @@ def disjoint_pairs(pairs: Sequence[tuple[int, int]]) -> tuple[tuple[int, int], .
 
 def confusion_text(confused: Sequence[tuple[int, int]], names: Sequence[str]) -> str:
     """The confused classes by name, or by number where `names` lacks one."""
+    return f"the other sites' joint model confuses this site's {_pairs_text(confused, names)}"
+
+
+def reversal_text(found: LabelCheck, names: Sequence[str]) -> str:
+    """The finding on a task's result; empty if there is none."""
+    if not found.confused:
+        return ""
+    confusion = f"the task's result confuses this site's {_pairs_text(found.confused, names)}"
+    if len(names) == 2:
+        return f"{confusion} (AUC {found.auc:.2f}), so the outcome may be reversed here"
+    return f"{confusion}, so these classes may be swapped here"
+
+
+def _pairs_text(confused: Sequence[tuple[int, int]], names: Sequence[str]) -> str:
     pairs = [
         " with ".join(repr(names[one]) if one < len(names) else f"class {one}" for one in pair)
         for pair in confused[:MAX_NAMED_PAIRS]
     ]
     rest = f" ({len(confused)} pairs in all)" if len(confused) > len(pairs) else ""
-    return f"the other sites' joint model confuses this site's {', '.join(pairs)}{rest}"
+    return ", ".join(pairs) + rest
 
 
 def finding_text(found: LabelCheck, names: Sequence[str]) -> str:

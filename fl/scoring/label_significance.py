@@ -5,11 +5,14 @@ Both findings ignore class proportions and constant offsets of the logits, so la
 
 from collections.abc import Callable
 from statistics import NormalDist
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
-from .label_check import LabelCheck, disjoint_pairs, rank_pairs
+from bflnode.fl.data.samples import Inputs, Shard
+
+from .label_check import LabelCheck, checked_samples, disjoint_pairs, rank_pairs
 
 LEVEL = 0.001
 """The one-sided significance level. It is low because every site repeats the test in every round."""
@@ -34,6 +37,22 @@ def find_reversed(logits: Matrix, labels: NDArray[np.int64]) -> LabelCheck:
     backwards = sorted((pair.z_score, pair.classes) for pair in pairs if pair.z_score < critical)
     auc = np.average([pair.auc for pair in pairs], weights=[pair.precision for pair in pairs])
     return LabelCheck(float(auc), disjoint_pairs([classes for _, classes in backwards]))
+
+
+def check_final_model(predict: Callable[[Inputs], NDArray[Any]], dataset: Shard) -> LabelCheck:
+    """`find_reversed` for a task's result, given as a function from inputs to logits.
+
+    It uses the training rows too. The model has learned from them, which can only hide a finding, while the test split
+    alone is often too small for one.
+    """
+    train, test = dataset.train, dataset.test
+    labels = np.concatenate([train.labels, test.labels])
+    chosen = checked_samples(labels, range(train.classes))
+    if not len(chosen):
+        return LabelCheck()
+    parts = train.take(chosen[chosen < len(train)]), test.take(chosen[chosen >= len(train)] - len(train))
+    logits = np.concatenate([predict(part.inputs) for part in parts if len(part)])
+    return find_reversed(np.nan_to_num(logits).astype(np.float64), labels[chosen])
 
 
 def judge_labels(logits: Matrix, labels: NDArray[np.int64], embeddings: Callable[[], Matrix]) -> LabelCheck:

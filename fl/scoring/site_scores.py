@@ -77,6 +77,8 @@ class SiteScores:
     """The labels that the training split lacks."""
     untested_classes: tuple[int, ...] = ()
     """The labels that the test split lacks too."""
+    label_finding: str = ""
+    """Says which classes the task's result ranks backwards, if its labels were checked."""
 
 
 def absent_labels(counts: Sequence[int]) -> tuple[int, ...]:

@@ -11,7 +11,7 @@ from pathlib import Path
 import trio
 
 from bflnode.consensus.chain.task import Task
-from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.consensus.chain.terms import NO_BLOB, checks_labels
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.store.tree import StateReader
@@ -21,6 +21,7 @@ from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, PERSONALISED
 from bflnode.node.data.datasets import recipe_input, summary
+from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.outputs.final_scores import (
     Outcome,
@@ -31,6 +32,7 @@ from bflnode.node.privacy.outputs.final_scores import (
     site_files,
     site_task,
 )
+from bflnode.node.privacy.outputs.label_warnings import record_check, remedy_text
 from bflnode.node.privacy.outputs.personal_models import RESTORE_ADVICE, DamagedModelError, copy_model
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.results import best_model, description_files
@@ -175,9 +177,19 @@ class FinalScorer:
         try:
             outcome, scores = await self._outcome(files, best, fitted)
             self._tried[task.id] = files.basis
+            if scores.label_finding:
+                await trio.to_thread.run_sync(self._warn_of_labels, files, scores.label_finding)
             return await trio.to_thread.run_sync(keep_scores, self._store, files, outcome, scores, fitted)
         finally:
             remove_results([fitted])
+
+    def _warn_of_labels(self, files: SiteFiles, finding: str) -> None:
+        """Only the operator is told: the task is over, and nothing that the node sends depends on the finding."""
+        task, dataset, text = files.part.task, files.dataset, f"in dataset {files.dataset}, {finding}"
+        slot = Slot(task.id, files.part.round, 0)
+        is_new = record_check(self._store.home, slot, files.version, text, dataset=dataset, is_urgent=True)
+        if is_new and not are_labels_confirmed(self._store, dataset, files.version):
+            _log.warning("task %r: %s: %s", task.specification.name, text, remedy_text(dataset, task.id))
 
     def _keep_average(self, part: SiteTask, model: TaskModel) -> SiteFiles:
         """Store the personalised weights of plain training too: backups do not have the blob of the last update."""
@@ -264,6 +276,7 @@ class FinalScorer:
             files.default,
             baseline_path=str(fitted) if refits else "",
             boosts_small_sites=profile.boosts_small_sites,
+            checks_labels=_checks_result(task),
         )
 
     def _federated(self, files: SiteFiles, best: BlobId) -> list[Candidate]:
@@ -290,3 +303,9 @@ class FinalScorer:
             personal.check()
             own = replace(own, round=personal.round, memory=Memory(str(personal.path), share=1.0))
         return [*candidates, own]
+
+
+def _checks_result(task: Task) -> bool:
+    """Whether the label check is wanted, but had no round to run in. It begins with the second."""
+    is_wanted = task.terms is not None and not task.terms.skips_label_check
+    return is_wanted and not (checks_labels(task.specification, task.terms) and task.specification.rounds > 1)

@@ -27,6 +27,7 @@ from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, SHARED, ModelS
 from bflnode.node.api.task_kinds import consequences
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import UsedData
 from bflnode.node.privacy.guarantee import epsilon_asked
@@ -304,6 +305,9 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
     if site["status"] == "scored" and files.local is None and profile_of(task).has_baseline:
         site["no_baseline_reason"] = _no_baseline_reason(store.home, used, task)
     site["warnings"] = _warnings(site)
+    if scores.label_finding and not are_labels_confirmed(store, files.dataset, files.version):
+        ways_out = "correct the data, or confirm the labels: `bflnode data labels` explains both"
+        site["warnings"].append(f"Check the labels: {scores.label_finding}. Then {ways_out}.")
     if has_new_split and scores.models:
         site["warnings"].append(NEW_SPLIT_WARNING)
     return {**found, "cautions": [*found["cautions"], *site["cautions"]], "site": site}

@@ -9,14 +9,15 @@ from typing import Literal, cast
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.aggregate.leave_one_out import leave_one_out
 from bflnode.fl.data.class_rates import SITE, ClassRates
-from bflnode.fl.data.samples import load_shard
+from bflnode.fl.data.samples import Shard, load_shard
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.recipes.label_check import request_label_check
 from bflnode.fl.recipes.learner import recipe_learner, stop_processes
 from bflnode.fl.recipes.own_loop import assess_loop, with_baseline_state
 from bflnode.fl.scoring.comparison import compare
 from bflnode.fl.scoring.evaluation import evaluation_of
-from bflnode.fl.scoring.label_check import LabelCheck
+from bflnode.fl.scoring.label_check import LabelCheck, reversal_text
+from bflnode.fl.scoring.label_significance import check_final_model
 from bflnode.fl.scoring.model_choice import choose_model
 from bflnode.fl.scoring.site_scores import Assessment, ModelMetrics, SiteScores, absent_labels
 from bflnode.fl.serving.baseline import Baseline, baseline_network, fit_baseline
@@ -57,7 +58,18 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
     default = LOCAL_ONLY if prefers_boosting else job.default
     best = choose_model(errors, default, servable[default].units) if default in errors else default
     is_uninformative = GLOBAL in servable and servable[GLOBAL].is_uninformative
-    return SiteScores(tuple(rows), best, is_uninformative, prefers_boosting, absent, untested)
+    return SiteScores(
+        tuple(rows), best, is_uninformative, prefers_boosting, absent, untested, _label_finding(job, model)
+    )
+
+
+def _label_finding(job: SiteScoreJob, model: TaskModel) -> str:
+    result = next((one for one in job.candidates if one.kind == GLOBAL), None)
+    if result is None or not (job.checks_labels and model.classes > 1 and defines_inputs(model.id)):
+        return ""
+    dataset = load_shard(Path(job.data_path), exact=False)
+    predict = _site_model(result, model, dataset).function(_weights(result, model))
+    return reversal_text(check_final_model(predict, dataset), dataset.train.class_names)
 
 
 def _prefers_boosting(job: SiteScoreJob, model: TaskModel) -> bool:
@@ -77,17 +89,21 @@ def _fitted_baseline(job: SiteScoreJob, local: Candidate) -> Baseline:
     return _baseline(path, (stored.st_ino, stored.st_mtime_ns), is_blended, job.boosts_small_sites)
 
 
+def _site_model(one: Candidate, model: TaskModel, dataset: Shard) -> SiteModel:
+    return SiteModel(
+        model.network,
+        is_newton=one.personalisation == Personalisation.NEWTON_STEPS,
+        is_fitted=one.personalisation == Personalisation.FINE_TUNING,
+        is_blended=one.personalisation == Personalisation.BLEND,
+        rates=ClassRates.of_counts(dataset.train.histogram()) if one.class_rates == SITE else None,
+        smooths_rates=one.smooths_rates,
+    )
+
+
 def _test_built_in(job: SiteScoreJob, model: TaskModel) -> Iterator[_Tested]:
     dataset = load_shard(Path(job.data_path), exact=False)
     for one in job.candidates if len(dataset.train) and len(dataset.test) else ():
-        site = SiteModel(
-            model.network,
-            is_newton=one.personalisation == Personalisation.NEWTON_STEPS,
-            is_fitted=one.personalisation == Personalisation.FINE_TUNING,
-            is_blended=one.personalisation == Personalisation.BLEND,
-            rates=ClassRates.of_counts(dataset.train.histogram()) if one.class_rates == SITE else None,
-            smooths_rates=one.smooths_rates,
-        )
+        site = _site_model(one, model, dataset)
         if one.kind == LOCAL_ONLY and job.baseline_path:
             weights = _fitted_baseline(job, one).weights
             write_result(Path(job.baseline_path), weights)

@@ -612,6 +612,7 @@ class SiteScoreJob:
         default: the kind that is chosen unless another is clearly better.
         baseline_path: if given, the local-only model is first fitted into this file.
         boosts_small_sites: as in `TaskProfile`.
+        checks_labels: whether the site's labels are tested against the global model of a built-in classifier.
     """
 
     architecture_id: str
@@ -623,6 +624,7 @@ class SiteScoreJob:
     manifest: bytes = field(default=b"", repr=False)
     recipe: RecipeRun | None = None
     boosts_small_sites: bool = False
+    checks_labels: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,8 +4,9 @@ import numpy as np
 import pytest
 from scipy.stats import mannwhitneyu
 
-from bflnode.fl.scoring.label_check import LabelCheck
-from bflnode.fl.scoring.label_significance import LEVEL, find_reversed, judge_labels
+from bflnode.fl.data.samples import LabelledData, Shard
+from bflnode.fl.scoring.label_check import LabelCheck, reversal_text
+from bflnode.fl.scoring.label_significance import LEVEL, check_final_model, find_reversed, judge_labels
 
 LABELS = np.repeat(np.arange(4), [20, 30, 40, 50])
 NOISE, OTHER_NOISE = np.random.default_rng(0).normal(size=(2, len(LABELS), 4))
@@ -61,3 +62,14 @@ def test_a_confident_model_promises_little_for_a_rare_class():
 
 def test_a_single_class_gives_no_result():
     assert judge_labels(LOGITS[:20], LABELS[:20], not_needed) == LabelCheck()
+
+
+@pytest.mark.parametrize(
+    ("sign", "expected"), [(1, ""), (-1, "'no' with 'yes' (AUC 0.00), so the outcome may be reversed here")]
+)
+def test_a_final_model_is_tested_on_both_splits(sign, expected):
+    labels = np.arange(60) % 2
+    data = LabelledData(np.eye(2, dtype=np.float32)[labels].reshape(60, 1, 1, 2), labels, ("no", "yes"))
+    dataset = Shard(data.take(np.arange(35)), data.take(np.arange(35, 60)))
+    found = check_final_model(lambda inputs: sign * inputs.reshape(-1, 2), dataset)
+    assert reversal_text(found, data.class_names).removeprefix("the task's result confuses this site's ") == expected

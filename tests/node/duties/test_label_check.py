@@ -16,8 +16,9 @@ from bflnode.node.duties.client import ClientWork
 from bflnode.node.privacy.outputs.label_warnings import label_warning, record_check
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Event
-from tests.node.command_line import read
+from tests.node.command_line import read, run
 from tests.node.duties.test_compression import verified
+from tests.node.duties.test_final_scoring import scored
 from tests.node.duties.test_own_models import IMAGES, write_recipe
 from tests.node.duties.test_recipes import never_reveal
 from tests.node.networks import eventually
@@ -165,6 +166,35 @@ async def test_two_sites_with_an_own_model_are_both_warned_and_report_nothing(tm
         for node in nodes:
             assert CONFUSION in await health(node)
             assert reports(node) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "settings", [[], ["--architecture", "trees", "--epsilon", "0", "--rounds", "12"]], ids=["private", "trees"]
+)
+async def test_without_reports_only_the_operator_reads_that_an_outcome_may_be_reversed(tmp_path, caplog, settings):
+    names, generator = ("east", "north", "west"), np.random.default_rng(1)
+    (sites := tmp_path / "sites").mkdir()
+    for name in names:
+        values = generator.normal(size=(300 if name == "west" else 900, 2))
+        events = (generator.logistic(size=len(values)) < 2 * values.sum(axis=1)) != (name == "west")
+        rows = (f"{a:.2f},{b:.2f},{event:d}\n" for (a, b), event in zip(values.tolist(), events.tolist(), strict=True))
+        (sites / f"{name}.csv").write_text("a,b,event\n" + "".join(rows))
+    made = run("testnet", "init", "--sites", sites, "--outcome", "event", *settings, "-o", tmp_path / "net")
+    assert made.exit_code == 0, made.output
+
+    async def is_told(node):
+        return "may be reversed" in str((await scored(node))["warnings"]), "may be reversed" in await health(node)
+
+    async with running([Home(tmp_path / "net" / name) for name in names]) as nodes:
+        await until_done(nodes)
+        assert [await is_told(node) for node in nodes] == [(False, False), (False, False), (True, True)]
+        west = nodes[2]
+        assert "reversed" not in str(west.watch.warnings(is_owner=False))
+        assert reports(west) == []
+        await succeed(west, "data", "labels", "shard", "--confirm")
+        assert await is_told(west) == (False, False)
+    assert caplog.text.count("may be reversed") == 1
 
 
 def test_an_episode_needs_two_findings_and_ends_after_three_clean_rounds(tmp_path):

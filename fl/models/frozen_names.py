@@ -54,7 +54,7 @@ def refusal_text(
 
     Args:
         changed: their names.
-        frozen: the names of all frozen parameters that it does not list.
+        frozen: the names of the frozen parameters.
         trained: the names of the trainable parameters.
         entries: its present list.
     """

@@ -152,7 +152,8 @@ class Node:
                 `learning_rate`; and for your own model, a recipe's `load_data`, `loss`, `collate`, `step`,
                 `optimiser`, `evaluate`, `head` and `input_shape`. `train` is your own training loop: a function of
                 (model, data, config) that trains the model in place for one round, optionally with `get_weights` and
-                `set_weights`. `include` names large variables that may be copied
+                `set_weights`. `send_frozen` names the frozen tensors or submodules that training changes, such as an
+                EMA, and that sites therefore send. `include` names large variables that may be copied
                 into the recipe. `probe` and `validation` also take a pair (inputs, labels). `sandbox_read` is a path or
                 a list of paths, as for `recipe add`, and applies to this home or to all sites of a testnet.
                 `initial` is a model file, or a task as for `training`.

@@ -165,6 +165,8 @@ def training_settings(
         site = RecipeSite(data=draft_data(home, name, code, home.root / DRAFTS, is_chosen=is_chosen))
     if readable:
         site = replace(site, readable=readable)
+    if "train" in functions:
+        site = replace(site, tries_loop=False)  # `check_loop` tries it, unless the call is a repeated one
     if live is not None:
         from .recipe_check import compare_with_live  # imports torch
 

@@ -149,7 +149,9 @@ def build_draft(
     warn_of_unused(order)
     venue = replace(PUBLISHED, validators=validators)
     if order.needs_code_approval:
-        start = start_recipe(order, folder, site or RecipeSite())
+        site = site or RecipeSite()
+        tries_loop = site.tries_loop is not False and rules.has_second_training_version
+        start = start_recipe(order, folder, replace(site, tries_loop=tries_loop))
         order, spec = with_recipe(order, for_edition(start.spec, rules))
         spec, cautions = (spec, ()) if rules.describes_own_training else for_older_nodes(spec)
         declared = declared_settings(start.declaration, order)
@@ -158,7 +160,7 @@ def build_draft(
         if not (order.initial or (site and site.data)):
             cautions += untried_loss_notes(order)
         probe, validation = recipe_samples(order, folder, spec, progress, input_version)
-        try_samples(order, folder, site or RecipeSite(), start, {"probe": probe, "validation": validation})
+        try_samples(order, folder, site, start, {"probe": probe, "validation": validation})
         with explaining(declared):
             task = draft_recipe(order, spec, start.weights, validation, venue=venue, probe=probe)
         packed = {"probe": probe, "validation": validation}

@@ -106,7 +106,8 @@ class RecipeSite:
         node_config: the site's own settings, such as a script's command line.
         home: the home whose sandbox applies, if there is one.
         readable: further paths that the recipe can read in that sandbox.
-        tries_loop: whether a recipe's own `train` gets a trial. A model that bflnode trains always does.
+        tries_loop: whether a recipe's own `train` gets a trial, as a model that bflnode trains always does. By default
+            it gets one in a published task of edition 8.
     """
 
     python: str | Path | None = None
@@ -114,7 +115,7 @@ class RecipeSite:
     node_config: Mapping[str, object] = field(default_factory=dict)
     home: Home | None = None
     readable: tuple[Path, ...] = ()
-    tries_loop: bool = False
+    tries_loop: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +178,7 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
 
 
 def _needs_trial(settings: TaskSettings, spec: RecipeSpec, site: RecipeSite) -> bool:
-    return not settings.evaluate and (spec.module is not None or (spec.loop is not None and site.tries_loop))
+    return not settings.evaluate and (spec.module is not None or (spec.loop is not None and bool(site.tries_loop)))
 
 
 def _try_training(

@@ -19,7 +19,7 @@ _LOOP_FUNCTIONS = ("train", "get_weights", "set_weights")
 RECIPE_FUNCTIONS = ("load_data", "loss", *HOOKS, "evaluate", *_LOOP_FUNCTIONS)
 """Arguments that go into the recipe of a class, beside `build_model`."""
 
-CODE_KEYS = (*RECIPE_FUNCTIONS, "input_shape", "head", "include")
+CODE_KEYS = (*RECIPE_FUNCTIONS, "input_shape", "head", "send_frozen", "include")
 
 SPELLINGS = {"optimizer": "optimiser", "collate_fn": "collate"}
 """PyTorch's own names, which are accepted too."""
@@ -132,6 +132,8 @@ def own_code(model: Callable[[], Any], arguments: Mapping[str, Any], classes: ob
         constants["INPUT_SHAPE"] = _items(arguments["input_shape"], int, "input_shape=(1, 8, 8)")
     if "head" in arguments:
         (constants["HEAD"],) = _items([arguments["head"]], str, 'head="fc"')
+    if "send_frozen" in arguments:
+        constants["SEND_FROZEN"] = list(_items(arguments["send_frozen"], str, 'send_frozen=["ema"]'))
     include = _items(arguments.get("include", ()), str, 'include=["vocabulary"]')
     return OwnCode(functions, constants, include, tuple(notes))
 

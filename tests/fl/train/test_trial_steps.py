@@ -76,6 +76,35 @@ def test_a_moving_average_is_refused_with_a_line_that_sends_it_and_nothing_else(
     assert {name.partition(".")[0] for name in task.weights} == {"net", "ema"}
 
 
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("is_manual", [False, True])
+def test_a_lightning_module_needs_the_line_too(tmp_path, is_manual):
+    import lightning
+
+    class Lit(Smoothed, lightning.LightningModule):
+        automatic_optimization = not is_manual
+
+        def training_step(self, batch):
+            loss = averaging(when=bool)(self, batch)
+            if is_manual:
+                self.manual_backward(loss)
+                self.optimizers().step()
+                self.optimizers().zero_grad()
+            return loss
+
+        def configure_optimizers(self):
+            return torch.optim.Adam(self.net.parameters(), RATE)
+
+    with pytest.raises(Failure) as refusal:
+        try_training(Task(tmp_path, Lit, (X, Y)))
+    try_training(task := Task(tmp_path, Lit, (X, Y), SEND_FROZEN=advised_line(refusal)))
+    initial = task.weights["ema.0.weight"].copy()
+    assert task.train()["loss"] < 0.2
+    assert not np.allclose(task.weights["ema.0.weight"], initial)
+
+
+@pytest.mark.slow
 def test_a_named_moving_average_is_delivered_as_in_plain_pytorch(tmp_path):
     step = averaging(when=lambda _: True)  # also called for the test loss, which must not move it
     task = Task(tmp_path, Smoothed, (X, Y), step=step, optimiser=torch.optim.SGD, SEND_FROZEN=["ema"])

@@ -84,7 +84,7 @@ def test_a_notebook_follows_the_advice_and_gets_its_moving_average(tmp_path):
     code, sites = notebook(MODEL), {"east": samples(100, 1), "west": samples(100, 2)}
     inputs, labels = map(torch.from_numpy, samples(400, 3))
     folder = module_recipe(tmp_path / "loop", f"{MODEL}\nbuild_model, train = Smoothed, one_round\n")
-    late = MODEL.replace("0.2", "0.2 * (next(calls) > 8)").replace("import copy", "import itertools, copy")
+    late = MODEL.replace("0.2", "0.2 * (next(calls) > 100)").replace("import copy", "import itertools, copy")
     late = module_recipe(
         tmp_path / "late",
         f"{late}\ncalls, HOOKS = itertools.count(), ['step']\nbuild_model, step = Smoothed, averaged_loss\n",
@@ -100,7 +100,7 @@ def test_a_notebook_follows_the_advice_and_gets_its_moving_average(tmp_path):
         assert task.number == 0  # the refused calls published nothing
         assert functional.cross_entropy(task.wait().model().classifier.eval()(inputs), labels) < 0.5
         with pytest.raises(StudyError, match=r"(?s)too few sites can train.*ema\.weight"):
-            net.train(recipe=late, rounds=1).wait()
+            net.train(recipe=late, rounds=1, epochs=100).wait()
 
 
 DIGITS = MODEL.replace("nn.Linear(4, 4)", "nn.Sequential(nn.Flatten(), nn.Linear(64, 10))") + "build_model = Smoothed\n"

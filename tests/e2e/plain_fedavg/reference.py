@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import torch
 from torch import nn
-from torch.utils.data import DataLoader, default_collate
+from torch.utils.data import DataLoader
 
 ROUNDS, EPOCHS, LEARNING_RATE, SEED = 2, 5, 0.02, 1
 
@@ -22,7 +22,7 @@ Batches = list[list[int]]
 
 @dataclass(frozen=True)
 class Site:
-    """A site's data, and the batches of each epoch and of its last recalibration. An own `train` draws its own."""
+    """A site's data, and the batches of each epoch and of its last recalibration. Empty if the recipe draws them."""
 
     folder: Path
     epochs: list[Batches]
@@ -47,9 +47,10 @@ def federated_averaging(job: Job) -> tuple[dict, dict]:
     torch.manual_seed(job.seed)
     models = [code.build_model().state_dict()]
     datasets = [code.load_data(site.folder, "train") for site in job.sites]
+    samples = [len(getattr(data, "dataset", data)) for data in datasets]
     for _ in range(ROUNDS):
         trained = [train_site(code, job, site, data, models) for site, data in zip(job.sites, datasets, strict=True)]
-        models.append(aggregate(trained, [len(data) for data in datasets], job.has_median_statistics))
+        models.append(aggregate(trained, samples, job.has_median_statistics))
     assert "bflnode" not in sys.modules
     return tuple({name: tensor.numpy() for name, tensor in model.items()} for model in (models[0], models[-1]))
 
@@ -90,10 +91,9 @@ def begin_epoch(epoch, model, optimiser, starts):
 def fit(code, model, site, data, starts):
     optimiser, scheduler = optimiser_and_scheduler(code, model, total_steps=sum(map(len, site.epochs)))
     follows_batches = isinstance(scheduler, torch.optim.lr_scheduler.OneCycleLR)
-    collate = getattr(code, "collate", default_collate)
-    for epoch, batches in enumerate(site.epochs[: EPOCHS * len(starts)]):
+    for epoch in range(EPOCHS * len(starts)):
         begin_epoch(epoch, model, optimiser, starts)
-        for batch in DataLoader(data, batch_sampler=batches, collate_fn=collate):
+        for batch in epoch_loader(code, site, data, epoch):
             optimiser.zero_grad()
             batch_loss(code, model, batch).backward()
             optimiser.step()
@@ -101,6 +101,12 @@ def fit(code, model, site, data, starts):
                 scheduler.step()
         if scheduler and not follows_batches:
             scheduler.step()
+
+
+def epoch_loader(code, site, data, epoch):
+    if isinstance(data, DataLoader):
+        return data
+    return DataLoader(data, batch_sampler=site.epochs[epoch], collate_fn=getattr(code, "collate", None))
 
 
 def optimiser_and_scheduler(code, model, total_steps):

@@ -38,6 +38,7 @@ class Case:
         recipe: a file in `recipes/`.
         library: a slow import, which the recipe's processes share by forking.
         uses_defaults: whether the task goes without the manual's settings. It is then screened.
+        draws_batches: whether the recipe makes its own batches, which need no replay.
         initial_seed: of the reference's initial weights.
         site_settings: the nodes' settings under `[training]`.
     """
@@ -46,7 +47,7 @@ class Case:
     library: str = ""
     batch_size: int = 4
     uses_defaults: bool = False
-    has_own_loop: bool = False
+    draws_batches: bool = False
     initial_seed: int = SEED
     site_settings: dict = field(default_factory=dict)
 
@@ -66,8 +67,9 @@ CASES = {
     "step-schedule": Case("step_schedule"),
     "lightning-schedule": Case("lightning_schedule", "lightning"),
     "lightning-manual": Case("lightning_manual", "lightning"),
-    "own-loop": Case("own_loop", has_own_loop=True),
-    "hugging-face-trainer": Case("hugging_face_trainer", "transformers.trainer", has_own_loop=True),
+    "data-loader": Case("data_loader", draws_batches=True),
+    "own-loop": Case("own_loop", draws_batches=True),
+    "hugging-face-trainer": Case("hugging_face_trainer", "transformers.trainer", draws_batches=True),
     "loader-workers": Case("open_file", site_settings={"loader_workers": 2}),
     "bfloat16": Case("lightning_manual", "lightning", site_settings={"precision": "bfloat16"}),
 }
@@ -117,7 +119,7 @@ def test_the_delivered_model_equals_that_of_plain_fedavg(network, plain_python, 
 
     job = Job(
         recipe,
-        network.sites(None if case.has_own_loop else case.batch_size),
+        network.sites(None if case.draws_batches else case.batch_size),
         case.initial_seed,
         case.batch_size,
         is_bfloat16=case.site_settings.get("precision") == "bfloat16",

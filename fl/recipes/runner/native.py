@@ -226,7 +226,7 @@ class NativeRecipe:
             if is_validation_set:
                 return _stored_data().validation_split(data)
             labels = self.task_module["labels"] if self.task_module else _declared(self._code, "CLASSES", str)
-            return _stored_data().stored_split(data, name, tuple(labels))
+            return _stored_data().stored_split(data, name, tuple(labels), getattr(self._code, "collate", None))
 
         # Validators must agree on the loss of a validation set, whichever models each has evaluated before.
         is_validation_set = data.parent == config.state

@@ -21,8 +21,10 @@ from bflnode.fl.data.samples import DatasetError, load_shard, save_shard
 from bflnode.fl.data.user_loaders import UserLoader
 from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.models import inference
+from bflnode.fl.models.own_batches import BatchForm
 from bflnode.fl.recipes.runner.channel import Failure
 from bflnode.fl.tensors.bundles import bundled, unbundled
+from bflnode.fl.train.own_data import pooled_inputs
 from tests.fl.train.test_own_contract import EPOCHS, RATE, Task
 
 X = torch.randn(40, 4, generator=torch.Generator().manual_seed(0))
@@ -157,6 +159,13 @@ def test_only_training_compares_the_batch_sizes_because_other_calls_lack_the_tas
     train_once(task)
 
     assert "batch size" not in capsys.readouterr().err
+
+
+def test_an_experiment_s_pooled_data_keeps_each_site_s_draws_and_collate():
+    loaders = [DataLoader(DATA, 4, sampler=drawn, collate_fn=doubled) for drawn in ([0, 0, 1], [7, 8])]
+    pooled = pooled_inputs(loaders, BatchForm())
+
+    assert sorted(row for batch in pooled.order.epoch() for row in rows(pooled[batch])) == [0, 0, 2, 14, 16]
 
 
 class Stream(IterableDataset):

@@ -57,6 +57,8 @@ _CALLED_METHODS = re.compile(r"__\w+__|forward|backward|train|training_step|conf
 
 _READS_ANY_ATTRIBUTE = re.compile(r"\b(vars\(|__dict__|[gh]..attr\([\w.]+, (?!['\"]\w+['\"][,)]))")
 
+_OPTIMISER_TYPES = ("torch.optim.Optimizer", "torch.optim.lr_scheduler.LRScheduler")
+
 _USE_FOLDER = "write the code to FOLDER/recipe.py, and give recipe=FOLDER"
 
 _RESTORER = '''def {name}(kind, base=None, /, **attributes):
@@ -248,7 +250,8 @@ class _Writer:
             self._blocks.append(f"{name} = {self._expression(variable, value)}{move}")
         except UncopyableError as error:
             expression = lookup.assigned_expression(variable, scope) if scope else None
-            if expression is None or isinstance(error, RecordsError):
+            is_for_other_model = "train" in self._roles and is_a(value, *_OPTIMISER_TYPES)
+            if expression is None or isinstance(error, RecordsError) or is_for_other_model:
                 raise
             self._assign(name, expression, scope)
             self._warnings.append(

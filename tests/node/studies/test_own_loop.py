@@ -114,10 +114,11 @@ def test_a_script_with_global_variables_trains_the_given_model_on_the_given_data
     assert ("0.8125" in written.text, written.notes, recipe.has_baseline) == (False, (), True)
 
 
-def test_a_global_loader_that_train_does_not_assign_is_refused_with_the_remedy():
-    names = notebook(SCRIPT, WITH_GLOBAL.replace("optimizer, loader", "optimizer, other"))
+@pytest.mark.parametrize("variable", ["loader", "optimizer"])
+def test_a_global_that_train_does_not_assign_is_refused_with_the_remedy(variable):
+    names = notebook(SCRIPT, WITH_GLOBAL.replace(f", {variable}", ", other"))
 
-    with pytest.raises(SettingsError, match="assign it in `train`, after `global loader`"):
+    with pytest.raises(SettingsError, match=f"assign it in `train`, after `global {variable}`"):
         own_code(line, {"train": names["one_round"]}).written()
 
 

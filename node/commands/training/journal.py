@@ -34,7 +34,7 @@ from bflnode.node.commands.console.options import (
 from bflnode.node.commands.console.output import emit, paragraph, table
 from bflnode.node.formatting import percent, short
 
-from .model_summary import print_next_step
+from .model_summary import print_next_step, serves_last_model
 
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
@@ -87,7 +87,7 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None, is_full: bool
     emit(answer, as_json, partial(_render_journal if is_full else _render_summary, titles=titles))
     if served is not None:
         site = served.get("site")
-        kind = site["served"] if site is not None and site["status"] != "none" else SHARED
+        kind = site["served"] if site and (site["status"] != "none" or serves_last_model(served)) else SHARED
         paragraph(f"In service: the {model_name(kind)} of task {titles[served['task']]}.")
     if latest is not None and (site := latest.get("site")) and site.get("next_step"):
         print_next_step(site)

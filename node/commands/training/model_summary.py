@@ -7,7 +7,7 @@ import click
 
 from bflnode.node.api import site_model_text
 from bflnode.node.api.comparison_text import worth
-from bflnode.node.api.site_model_types import SiteModels
+from bflnode.node.api.site_model_types import PERSONALISED, SiteModels
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.output import paragraph, printable, table
 
@@ -80,7 +80,7 @@ def _unscored_model(found: "Model") -> str:
     if found.get("is_initial"):
         return "the initial model, which no learning round has changed"
     site = found.get("site")
-    if site is not None and site["status"] != "none":
+    if site is not None and (site["status"] != "none" or serves_last_model(found)):
         return f"the {site_model_text.model_name(site['served'])}"
     return f"the shared model of round {found['round']}" if found.get("round") else "the shared model"
 
@@ -89,4 +89,14 @@ def _unscored_step(found: "Model") -> str:
     site = found.get("site")
     if found.get("is_initial") or (site is not None and site["status"] == "training"):
         return "follow the training with `bflnode journal`"
-    return f"export it with `bflnode model get -o FILE --task {found['task'][:12]}`"
+    which = f" --which {PERSONALISED}" if serves_last_model(found) else ""
+    return f"export it with `bflnode model get -o FILE --task {found['task'][:12]}{which}`"
+
+
+def serves_last_model(found: "Model") -> bool:
+    """Whether the site serves the model that its own loop trained last, which needs no final scores."""
+    from bflnode.node.task_profile import Personalisation
+
+    site = found.get("site")
+    is_last = found.get("personalisation") == Personalisation.LAST_MODEL
+    return is_last and site is not None and site["served"] == PERSONALISED

@@ -298,6 +298,11 @@ class TaskManifest:
         """The recipe's model, if bflnode trains it."""
         return None if self.recipe is None else self.recipe.module
 
+    @property
+    def loop(self) -> ModuleSpec | None:
+        """The recipe's torch module, if its own loop trains it."""
+        return None if self.recipe is None else self.recipe.loop
+
     def to_bytes(self) -> bytes:
         """Canonical JSON. Unset parts are omitted, so that a new optional part changes no existing manifest."""
         encoder, recipe = self.preprocessing.encoder, self.recipe

@@ -134,8 +134,10 @@ def _load_own_model(
     """A file never decides which code runs: the caller names the folder, or a home whose owner has approved it."""
     text = description.manifest if description else ""
     manifest = TaskManifest.from_bytes(text.encode()) if text else TaskManifest()
-    if (spec := manifest.recipe) is None or not (spec.module or spec.loop):
+    if not (manifest.module or manifest.loop):
         raise ModelFileError(f"belongs to a recipe, whose code bflnode does not load here: {RECIPE_USE}")
+    spec = manifest.recipe
+    assert spec is not None, "a module is part of a recipe"
     if code is None and home is not None:
         store = RecipeStore(home)
         approval = next((one for one in store.approvals() if one.digest == spec.digest), None)
@@ -161,8 +163,8 @@ def _load_own_model(
 
 def own_module(found: Mapping[str, Any]) -> ModuleSpec | None:
     """The description of a recipe's torch module, if bflnode can apply it; raises as `task_model_of`."""
-    recipe = None if found["defines_inputs"] else task_model_of(found).manifest.recipe
-    return None if recipe is None else recipe.module or recipe.loop
+    manifest = TaskManifest() if found["defines_inputs"] else task_model_of(found).manifest
+    return manifest.module or manifest.loop
 
 
 def export_program(

@@ -332,9 +332,8 @@ def without_site_models(found: Model, home: Home) -> Model:
 
 def _can_predict(home: Home, task: Task) -> bool:
     """`model predict` needs one input and one output tensor. A model with its own step or loop may return anything."""
-    is_recipe = not profile_of(task).defines_inputs
-    model = known_model(BlobStore(home.blobs, is_shared=True), task) if is_recipe else None
-    if model is not None and model.manifest.recipe is not None and (loop := model.manifest.recipe.loop) is not None:
+    model = None if profile_of(task).defines_inputs else known_model(BlobStore(home.blobs, is_shared=True), task)
+    if model is not None and (loop := model.manifest.loop) is not None:
         return bool(loop.scores) and not loop.has_several_inputs
     if model is None or (module := model.manifest.module) is None:
         return True

@@ -65,6 +65,8 @@ def try_round(site: LoopSite, tensors: Tensors) -> tuple[dict[str, Any], Tensors
 
 
 def _round(site: LoopSite, tensors: Tensors, config: Any, limit: int) -> dict[str, Any]:
+    if hasattr(site.code, "evaluate"):  # a site evaluates the received model before it has ever trained
+        site.evaluate(tensors, config, limit)
     result, training = site.train(tensors, config, limit)
     trained = {name: one.copy() for name, one in result.items()}  # they share the module's memory
     if diverged := [name for name, one in trained.items() if not np.isfinite(one).all()]:

@@ -14,6 +14,7 @@ from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.recipe_task import RecipeSite
+from bflnode.node.tasks.task_file import TaskSettings
 
 from .errors import SettingsError, recipe_cause
 from .task import Report
@@ -42,23 +43,19 @@ def check_loop(home: Home, draft: Draft, site: RecipeSite, given: Collection[str
         report: receives warnings.
     """
     assert draft.settings is not None, "a draft keeps its settings"
-    folder, settings = Path(draft.settings.recipe), draft.settings
-    if (trial := _try(home, draft, site, report)) is None:
-        report(
-            "Warning: `train` was not tried, because it has no samples here: name a dataset that it may read in `data`."
-        )
-        used = set(re.findall(r"\.(\w+)", (folder / "recipe.py").read_text(encoding="utf-8")))
-    elif not trial.has_changed:
-        raise SettingsError(_UNCHANGED)
-    else:
-        used = set(trial.used_fields)
-    if unused := sorted(set(given) - used):
-        raise SettingsError(
-            f"`{unused[0]}` would be ignored, because `train` does not read config.{unused[0]}: use it there, or leave "
-            "the argument out"
-        )
-    if trial is None:
+    if (trial := _try(home, draft, site, report)) is not None:
+        require_usable(trial, draft.settings, given, report)
         return
+    report("Warning: `train` was not tried, because it has no samples here: name a dataset that it may read in `data`.")
+    source = Path(draft.settings.recipe, "recipe.py").read_text(encoding="utf-8")
+    _require_used(given, re.findall(r"\.(\w+)", source))
+
+
+def require_usable(trial: LoopTrial, settings: TaskSettings, given: Collection[str], report: Report) -> None:
+    """The part of `check_loop` that judges a trial's result."""
+    if not trial.has_changed:
+        raise SettingsError(_UNCHANGED)
+    _require_used(given, trial.used_fields)
     metrics = trial.metrics or {}
     for setting, metric in (("select", settings.select), ("validation", "loss" * bool(settings.validation))):
         if metric and metric not in metrics:
@@ -67,6 +64,14 @@ def check_loop(home: Home, draft: Draft, site: RecipeSite, given: Collection[str
         report(f"Warning: the sites will have no test scores, and serve their personalised models: {_EVALUATE}.")
     elif metrics.keys().isdisjoint({"loss", "accuracy"}):
         report("Warning: `evaluate` returns neither `loss` nor `accuracy`, by which each site would choose its model.")
+
+
+def _require_used(given: Collection[str], used: Collection[str]) -> None:
+    if unused := sorted(set(given).difference(used)):
+        raise SettingsError(
+            f"`{unused[0]}` would be ignored, because `train` does not read config.{unused[0]}: use it there, or leave "
+            "the argument out"
+        )
 
 
 def _try(home: Home, draft: Draft, site: RecipeSite, report: Report) -> LoopTrial | None:

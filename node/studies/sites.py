@@ -86,7 +86,8 @@ class SiteLoaders:
         if not self.collates:
             return {}
         given = {key: value for key, value in given.items() if value is not None}
-        is_own_model, is_recipe = callable(model) or "recipe" in given, "recipe" in given
+        folder = given.get("recipe")
+        is_own_model = callable(model) or folder is not None
         training = given.get("training")
         chosen = given.get("batch_size", training.get("batch_size") if isinstance(training, Mapping) else None)
         sizes = sorted({form.batch_size for form in self.forms})
@@ -97,7 +98,7 @@ class SiteLoaders:
             report(f"Warning: a built-in model draws its own batches, without the DataLoaders' {', '.join(unused)}.")
         if is_own_model and "train" not in given and chosen is not None and sizes not in ([], [chosen]):
             raise SettingsError(f"the sites' DataLoaders have the batch size {sizes[0]}: leave out `batch_size`")
-        if is_recipe and any(self.collates):
+        if folder is not None and any(self.collates):
             report("Warning: the DataLoaders' collate_fn does not reach a recipe's folder: define `collate` there.")
         settings: dict[str, Any] = {}
         if sizes and chosen is None and "train" not in given:

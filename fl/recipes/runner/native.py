@@ -327,13 +327,15 @@ def _training_metrics(result: Any) -> dict[str, float]:
         return metric_numbers(result)
     if isinstance(result, int | float) or getattr(result, "shape", None) == ():
         return {"loss": float(result)}
-    if hasattr(result, "items") and not hasattr(result, "state_dict"):
+    kind = type(result).__name__
+    if hasattr(result, "load_state_dict"):
+        raise Failure(
+            Fault.METRICS, f"train returns another {kind}, which would be lost: train the given model in place."
+        )
+    if hasattr(result, "items"):
         return metric_numbers(result)
-    raise Failure(
-        Fault.METRICS,
-        f"train returns a {type(result).__name__}: train the given model in place. Return a dict of numbers, the "
-        "loss, or nothing.",
-    )
+    warn(f"train returns a {kind}, which is not reported: for training metrics, return a dict of numbers or the loss")
+    return {}
 
 
 def metric_numbers(metrics: Any) -> dict[str, float]:

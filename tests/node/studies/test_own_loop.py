@@ -13,12 +13,15 @@ from torch.utils.data import DataLoader, TensorDataset
 
 from bflnode.fl.data.samples import DatasetError, save_shard
 from bflnode.fl.loaders.memory import load_memory
+from bflnode.fl.recipes.own_loop import LoopTrial
 from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.channel import Failure
 from bflnode.fl.recipes.runner.native import NativeRecipe, NativeSite
 from bflnode.fl.train.loop_data import stored_split, validation_file, validation_split
 from bflnode.fl.train.loop_trial import try_round
 from bflnode.node.studies.own_code import own_code
+from bflnode.node.studies.own_loop import require_usable
+from bflnode.node.tasks.task_file import parse_settings
 from bflnode.studies import SettingsError
 from tests.node.studies.test_recipe_source import notebook
 
@@ -163,15 +166,30 @@ def test_a_site_numbers_its_labels_by_the_classes_of_the_task(tmp_path):
         stored_split(data, "train", ("ant", "cat"))
 
 
-def test_train_returns_nothing_metrics_the_loss_or_its_model(config, tmp_path):
+def test_train_returns_nothing_metrics_the_loss_or_its_model(config, tmp_path, capsys):
     def metrics(result):
         recipe, initial = started(config, train=lambda model, *_: result(model))
         return recipe.train(initial, stored(tmp_path, (X, Y)), config)[1]
 
     assert [metrics(lambda _: None), metrics(lambda model: model)] == [{}, {}]
     assert [metrics(lambda _: 0.5), metrics(lambda _: torch.tensor(0.5))] == [{"loss": 0.5}] * 2
-    with pytest.raises(Failure, match="train returns a Linear: train the given model in place"):
+    assert metrics(lambda _: [0.7, 0.5]) == {}
+    assert "train returns a list, which is not reported" in capsys.readouterr().err
+    with pytest.raises(Failure, match="train returns another Linear, which would be lost"):
         metrics(lambda _: line())
+
+
+@pytest.mark.parametrize(
+    ("trial", "given", "refusal"),
+    [
+        (LoopTrial(False, frozenset(), None), (), "did not change the model that it was given"),
+        (LoopTrial(True, frozenset({"epochs"}), None), ("epochs", "batch_size"), "`batch_size` would be ignored"),
+        (LoopTrial(True, frozenset(), {"accuracy": 1}), (), "`select` needs the test metric loss"),
+    ],
+)
+def test_a_trial_that_shows_an_ignored_model_or_setting_is_refused(trial, given, refusal):
+    with pytest.raises(SettingsError, match=refusal):
+        require_usable(trial, parse_settings({"name": "a", "reward": 1, "recipe": "a", "select": "loss"}), given, print)
 
 
 def test_the_trial_takes_few_samples_unless_the_loop_needs_more(config, tmp_path):
@@ -189,6 +207,28 @@ def test_the_trial_takes_few_samples_unless_the_loop_needs_more(config, tmp_path
     assert tried(8) == ([64], True, ["learning_rate"])
     assert tried(100) == ([64, 160], True, ["learning_rate"])
     assert tried(500) == ([64, 160], False, ["learning_rate"])
+
+
+def test_the_trial_evaluates_before_it_trains_as_a_site_does(config, tmp_path):
+    models = []
+    functions = {
+        "train": lambda model, *_: models.append(model),
+        "evaluate": lambda *_: {"size": len(models.pop().bias)},
+    }
+    recipe, initial = started(config, **functions)
+
+    with pytest.raises(IndexError):
+        try_round(NativeSite(recipe, stored(tmp_path, (X, Y)), config), initial)
+
+
+def test_a_loop_gets_the_loader_that_was_given_with_its_collate_function(config, tmp_path):
+    def train(_, data, __):
+        return {"batches": len(data), "first": next(iter(data))}
+
+    loader = DataLoader(TensorDataset(torch.tensor(X), torch.tensor(Y)), 50, collate_fn=len)
+    recipe, initial = started(config, train=train, collate=len)
+
+    assert recipe.train(initial, stored(tmp_path, loader), config)[1] == {"batches": 4, "first": 50}
 
 
 def test_the_parts_of_a_test_split_are_disjoint_and_cover_it(config, tmp_path):

@@ -179,7 +179,7 @@ def own_collate(loader: DataLoader[Any]) -> Collate | None:
         if not (collate.follow_batch or collate.exclude_keys):
             return None
         if collate.dataset != ():
-            return type(collate)((), collate.follow_batch, collate.exclude_keys)
+            return cast(Collate, type(collate)((), collate.follow_batch, collate.exclude_keys))
     return None if collate in (default_collate, default_batch) else collate
 
 

@@ -157,7 +157,7 @@ def build_draft(
         declared = declared_settings(start.declaration, order)
         with explaining(declared):
             order = resolve_settings(order.model_copy(update=declared.settings), PUBLISHED, rules)
-        if not (order.initial or (site and site.data)):
+        if not (order.initial or site.data):
             cautions += untried_loss_notes(order)
         probe, validation = recipe_samples(order, folder, spec, progress, input_version)
         try_samples(order, folder, site, start, {"probe": probe, "validation": validation})

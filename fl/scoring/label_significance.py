@@ -75,16 +75,17 @@ def judge_labels(logits: Matrix, labels: NDArray[np.int64], embeddings: Callable
 def _is_shuffled(logits: Matrix, one_hot: Matrix, embeddings: Callable[[], Matrix]) -> bool:
     """A score at chance level is no evidence by itself, since the model may be weak, or the site merely different.
 
-    So the score must also be significantly below the one that the model's own probabilities promise, and a baseline
-    that is fitted at the site must be at chance level too.
+    So the score must also be significantly below the one that the model's own probabilities promise. The same must
+    hold for a baseline that is fitted at the site.
     """
     critical = -NormalDist().inv_cdf(LEVEL)
     scores = _standardised(logits, one_hot)
-    observed, promised = np.sum(scores * one_hot), np.sum(scores * _probabilities(logits, one_hot))
-    if observed >= critical or promised - observed <= critical:
-        return False
-    baseline = _standardised(_local_baseline(embeddings(), one_hot), one_hot)
-    return bool(np.sum(baseline * one_hot) < critical)
+    promised = np.sum(scores * _probabilities(logits, one_hot))
+
+    def falls_short(standardised: Matrix) -> bool:
+        return bool(np.sum(standardised * one_hot) < min(critical, promised - critical))
+
+    return falls_short(scores) and falls_short(_standardised(_local_baseline(embeddings(), one_hot), one_hot))
 
 
 def _standardised(scores: Matrix, one_hot: Matrix) -> Matrix:

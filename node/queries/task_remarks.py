@@ -14,6 +14,7 @@ from bflnode.consensus.chain.task import (
     SettledClient,
     SettledRound,
     Task,
+    TaskStatus,
 )
 from bflnode.consensus.chain.terms import Screen, screen_of
 from bflnode.consensus.codec.keys import account_text
@@ -165,6 +166,10 @@ def _repeats(state: StateReader, task: Task) -> Iterator[str]:
 
 def _capped_claims(state: StateReader, task: Task) -> Iterator[str]:
     if not (_weighs_samples(task) and current_rules(state).bounds_samples):
+        return
+    if task.status in (TaskStatus.DONE, TaskStatus.CANCELLED, TaskStatus.VALUING):  # departures change no weight now
+        last = SETTLED.get(state, settled_key(task.id, last_settled(state, task)))
+        yield from () if last is None else _capped_counts(last, task)
         return
     claims: Sequence[int] = [one.samples for _, one in PARTICIPANTS.scan(state, task.id) if not one.is_leaving]
     cap = MOST_MEDIAN_SAMPLES * median_low(claims or [0])

@@ -154,6 +154,10 @@ def terminal_width(stream: TextIO) -> int | None:
     return shutil.get_terminal_size().columns if stream.isatty() else None
 
 
+Facts = list[tuple[str, object]]
+"""Names and values, as `facts` prints them."""
+
+
 def facts(pairs: Iterable[tuple[str, object]]) -> None:
     """Print names and values below each other. Values wrap in a terminal; a pipe gets one line for each."""
     known = [(name, printable(value)) for name, value in pairs]

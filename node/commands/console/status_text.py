@@ -13,11 +13,11 @@ from bflnode.node.privacy.budget_text import APPROVALS, budget_text
 from .comparison import comparison_facts
 from .measures import metric_facts
 from .members import Labels
+from .output import Facts
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types
 
-Facts = list[tuple[str, object]]
 
 MAX_NAMED_PEERS = 5
 """Peers that the summary names; `bflnode peers` lists all."""

@@ -13,7 +13,7 @@ from bflnode.node.api.round_view import OWN_TOPIC
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import Labels
 from bflnode.node.commands.console.options import rpc_url
-from bflnode.node.commands.console.output import facts, paragraph, table
+from bflnode.node.commands.console.output import Facts, facts, paragraph, table
 from bflnode.node.formatting import (
     duration,
     moment,
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from bflnode.node.api.learning_types import Round
     from bflnode.node.api.round_view import RoundView, ViewClient
 
-Facts = list[tuple[str, object]]
 
 COMMITMENT_DIGITS = 8
 """No command takes a commitment, so its column can be narrower than an id's."""

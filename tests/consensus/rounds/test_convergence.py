@@ -190,3 +190,16 @@ def test_a_cap_on_sample_weights_is_reported_only_where_it_binds():
             "Sample weights are capped at 400, 4 times the median, which affects 1 of 4 clients: the largest has "
             "9,000 samples, and 57% of the weight instead of 97%."
         ]
+
+
+def test_a_finished_task_reports_the_cap_of_its_last_round():
+    from bflnode.consensus.chain.specification import Weighting
+
+    harness = Harness(specifications=(replace(SPECIFICATION, weighting=Weighting.SAMPLES, rounds=1),))
+    harness.register_all([100, 100, 1000, 9000])
+    harness.play_round()
+    harness.block(harness.leave(0))
+
+    assert task_remarks(harness.tree, harness.task) == [
+        "Sample weights are capped at 400, 4 times the median; clients at the cap: 2."
+    ]

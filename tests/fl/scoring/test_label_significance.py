@@ -60,6 +60,15 @@ def test_a_confident_model_promises_little_for_a_rare_class():
     assert not judge_labels(np.column_stack([0 * scores, scores]), labels, not_needed).fails
 
 
+def test_a_weak_baseline_excuses_a_site_if_the_model_promises_little_more():
+    labels, scores = np.repeat([0, 1], [120, 20]), 2.5 * NOISE[:, 0]
+    logits = np.column_stack([0 * scores, scores])
+    unrelated = OTHER_NOISE[:, :1]
+
+    assert judge_labels(logits, labels, lambda: unrelated).is_shuffled
+    assert not judge_labels(logits, labels, lambda: unrelated + 0.7 * labels[:, None]).fails
+
+
 def test_a_single_class_gives_no_result():
     assert judge_labels(LOGITS[:20], LABELS[:20], not_needed) == LabelCheck()
 

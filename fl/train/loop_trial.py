@@ -2,13 +2,13 @@
 
 import dataclasses
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.models.frozen_names import DECLARATION
 from bflnode.fl.tensors.weights import Tensors
 
 TRIAL_SAMPLES = 64
@@ -54,11 +54,8 @@ def try_round(site: LoopSite, tensors: Tensors) -> tuple[dict[str, Any], Tensors
     used_fields: set[str] = set()
     config = _watched(site.config, used_fields)
     report: dict[str, Any] = {}
-    try:
+    with suppress(Exception):  # a loop may need all of its samples; the next call then reports any real failure
         report = _round(site, tensors, config, max(TRIAL_SAMPLES, 2 * site.config.batch_size))
-    except Exception as error:  # the recipe may raise anything
-        if DECLARATION in str(error):  # more samples would change the same frozen tensors
-            raise
     if not report.get("has_changed"):
         report = _round(site, tensors, config, 0)
     return report | {"used_fields": sorted(used_fields)}, {}

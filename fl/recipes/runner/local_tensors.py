@@ -2,16 +2,13 @@
 
 They are part of the site's model: personal layers, or the batch statistics of a frozen backbone. Without them, a
 restarted node, `model eval` and an experiment would each score another model than the one that was trained.
-
-The opposite case is a frozen parameter that is exchanged, and that training changes. It needs the owner's consent.
 """
 
 import io
 import sys
 import zipfile
 import zlib
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +18,6 @@ from numpy.typing import NDArray
 from .adapter import exchanged
 from .apps import name_list, replace_file
 from .channel import Arrays, Failure, Fault, alert
-from .library import use_library
 
 LOCAL_FILE = "bflnode-local.npz"
 
@@ -36,22 +32,6 @@ class LocalTensors:
         shared = {id(tensors[name]) for name in weights if name in tensors}  # includes tied tensors
         self._exchanged = {name for name, one in tensors.items() if id(one) in shared}
         self._built = {name: checksum(one) for name, one in self._others().items()}
-        parameters = model.named_parameters() if hasattr(model, "named_parameters") else ()
-        self._frozen = [name for name, one in parameters if name in self._exchanged and not one.requires_grad]
-
-    @contextmanager
-    def guarding_frozen(self, code: Any) -> Iterator[None]:
-        """Raise `Failure` if training changes an exchanged frozen parameter that the recipe's `SEND_FROZEN` lacks.
-
-        A parameter that the loop unfreezes counts as trained.
-        """
-        tensors = _tensors(self._model)
-        before = {name: checksum(tensors[name]) for name in self._frozen}
-        yield
-        tensors = _tensors(self._model)
-        frozen = [name for name in before if name in tensors and not tensors[name].requires_grad]
-        if changed := [name for name in frozen if checksum(tensors[name]) != before[name]]:
-            _require_declared(code, self._model, changed, frozen)
 
     def restore(self) -> None:
         """Give the model the values that `keep` has saved, if any."""
@@ -100,20 +80,6 @@ class LocalTensors:
         names = [name for name in changed if own[name] not in sent_values]
         packed_size = sum(size for value, size in sent if value not in known)
         return names if sum(changed[name].size for name in names) > packed_size else []
-
-
-def _require_declared(code: Any, model: Any, changed: list[str], frozen: list[str]) -> None:
-    use_library()
-    from bflnode.fl.models.frozen_guard import declared_entries
-    from bflnode.fl.models.frozen_names import is_declared, refusal_text
-
-    try:
-        entries = declared_entries(code)
-    except ValueError as error:
-        raise Failure(Fault.UNTRAINABLE, str(error)) from None
-    if undeclared := [name for name in changed if not is_declared(name, entries)]:
-        trained = [name for name, one in model.named_parameters() if one.requires_grad]
-        raise Failure(Fault.UNTRAINABLE, refusal_text(undeclared, frozen, trained, entries))
 
 
 def is_dense(value: Any) -> bool:

@@ -92,13 +92,12 @@ class NativeRecipe:
         """Call the recipe's `train`. A trial gives it the config `shown`, and at most `limit` samples."""
         self._enter_site(data, config)
         self._load(tensors, config, is_training=True)
-        assert self._local is not None, "_load sets it"
-        guard = nullcontext() if self.task_module is None else self._local.guarding_frozen(self._code)  # edition 8
-        with guard, self._split(data, "train", config).training(config.state) as samples, warn_of_reseeding():
+        with self._split(data, "train", config).training(config.state) as samples, warn_of_reseeding():
             result = self._code.train(self._model, _limited(samples, limit), shown or config)
         trained = exchanged(self._weights())
         if self._is_module:
             self._model.zero_grad()  # frees a model's worth of memory before the next request arrives
+        assert self._local is not None, "_load sets it"
         self._local.keep(trained)
         return trained, {} if result is self._model and self._is_module else _training_metrics(result)
 

@@ -12,7 +12,6 @@ from torch.nn import functional
 from bflnode.fl.data.samples import save_shard
 from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.recipes.runner.adapter import Config
-from bflnode.fl.recipes.runner.channel import Failure
 from bflnode.fl.recipes.runner.native import NativeRecipe
 from bflnode.node.experiments.file import ExperimentError
 from bflnode.studies import SettingsError, StudyError, start_testnet
@@ -53,9 +52,9 @@ def samples(count, seed):
     return (4 * np.eye(4)[labels] + np.random.default_rng(seed).normal(size=(count, 4))).astype("f"), labels
 
 
-def trained_by_loop(tmp_path, task_module, **names):
+def trained_by_loop(tmp_path, task_module):
     code = notebook(MODEL)
-    recipe = NativeRecipe(SimpleNamespace(**{"build_model": code["Smoothed"], "train": code["one_round"]} | names))
+    recipe = NativeRecipe(SimpleNamespace(build_model=code["Smoothed"], train=code["one_round"]))
     config = Config(1, 1, 16, 0.05, seed=3, device="cpu", state=tmp_path / "state", node_config={})
     config.state.mkdir(exist_ok=True)
     save_shard(tmp_path / "data.npz", load_memory(samples(40, 0)))
@@ -65,39 +64,27 @@ def trained_by_loop(tmp_path, task_module, **names):
     return [name for name in trained if not np.array_equal(trained[name], initial[name])]
 
 
-def test_an_own_loop_stops_at_an_unnamed_frozen_tensor_from_edition_8_on(tmp_path):
-    with pytest.raises(Failure, match=r'ema\.weight, ema\.bias, .* SEND_FROZEN = \["ema"\]'):
-        trained_by_loop(tmp_path, {"labels": ()})
-    assert "ema.weight" in trained_by_loop(tmp_path, {"labels": ()}, SEND_FROZEN=["ema"])
-    assert "ema.weight" in trained_by_loop(tmp_path, None)
-
-
-def test_an_own_loop_may_unfreeze_layers(tmp_path):
-    def train(model, *_):
-        model.ema.requires_grad_().bias.data += 1
-
-    assert trained_by_loop(tmp_path, {"labels": ()}, train=train) == ["ema.bias"]
+@pytest.mark.parametrize("task_module", [None, {"labels": ()}], ids=["edition 7", "edition 8"])
+def test_an_own_loop_sends_its_whole_state_dict(tmp_path, task_module):
+    assert "ema.weight" in trained_by_loop(tmp_path, task_module)
 
 
 @pytest.mark.slow
 def test_a_notebook_follows_the_advice_and_gets_its_moving_average(tmp_path):
     code, sites = notebook(MODEL), {"east": samples(100, 1), "west": samples(100, 2)}
     inputs, labels = map(torch.from_numpy, samples(400, 3))
-    folder = module_recipe(tmp_path / "loop", f"{MODEL}\nbuild_model, train = Smoothed, one_round\n")
     late = MODEL.replace("0.2", "0.2 * (next(calls) > 100)").replace("import copy", "import itertools, copy")
     late = module_recipe(
         tmp_path / "late",
         f"{late}\ncalls, HOOKS = itertools.count(), ['step']\nbuild_model, step = Smoothed, averaged_loss\n",
     )
     with start_testnet(sites=sites, seed=1, config={"training": {"control": False}}, report=print) as net:
-        with pytest.raises(SettingsError, match=r'SEND_FROZEN = \["ema"\]'):
-            net.train(recipe=folder)
         arguments = {"step": code["averaged_loss"], "rounds": 1, "learning_rate": 0.1}
         with pytest.raises(SettingsError, match=r"ema\.weight, ema\.bias") as refusal:
             net.train(code["Smoothed"], **arguments)
         names = ast.literal_eval(re.search(r"send_frozen=(\[.*?\])", str(refusal.value))[1])
         task = net.train(code["Smoothed"], **arguments, send_frozen=names)
-        assert task.number == 0  # the refused calls published nothing
+        assert task.number == 0  # the refused call published nothing
         assert functional.cross_entropy(task.wait().model().classifier.eval()(inputs), labels) < 0.5
         with pytest.raises(StudyError, match=r"(?s)too few sites can train.*ema\.weight"):
             net.train(recipe=late, rounds=1, epochs=100).wait()

@@ -11,16 +11,21 @@ import torch
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec, TaskManifest
 from bflnode.fl.data.samples import DatasetError, save_shard
 from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.recipes.own_loop import LoopTrial
 from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.channel import Failure
 from bflnode.fl.recipes.runner.native import NativeRecipe, NativeSite
+from bflnode.fl.tensors.weights import table_of
 from bflnode.fl.train.loop_data import stored_split, validation_file, validation_split
 from bflnode.fl.train.loop_trial import try_round
 from bflnode.node.studies.own_code import own_code
 from bflnode.node.studies.own_loop import require_usable
+from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.recipe_task import for_edition
 from bflnode.node.tasks.task_file import parse_settings
 from bflnode.studies import SettingsError
 from tests.node.studies.test_recipe_source import notebook
@@ -229,6 +234,18 @@ def test_a_loop_gets_the_loader_that_was_given_with_its_collate_function(config,
     recipe, initial = started(config, train=train, collate=len)
 
     assert recipe.train(initial, stored(tmp_path, loader), config)[1] == {"batches": 4, "first": 50}
+
+
+def test_before_edition_8_a_loop_has_the_released_manifest_and_needs_load_data():
+    tensors = table_of({"weight": np.ones(2, "f")}).tensors
+    released = RecipeSpec(name="own", digest="0" * 64, tensors=tensors)
+    described = replace(released, loop=ModuleSpec(loads_data=True))
+
+    assert [for_edition(described, rules_of(edition)) for edition in (7, 8)] == [released, described]
+    assert TaskManifest.from_bytes(TaskManifest(recipe=described).to_bytes()).loop == described.loop
+    assert b"loop" not in TaskManifest(recipe=released).to_bytes()
+    with pytest.raises(OrderError, match="needs edition 8"):
+        for_edition(replace(released, loop=ModuleSpec()), rules_of(7))
 
 
 def test_the_parts_of_a_test_split_are_disjoint_and_cover_it(config, tmp_path):

@@ -14,11 +14,11 @@ from bflnode.node.commands.console.options import (
     require_valid,
     task_option,
 )
-from bflnode.node.commands.console.output import emit, facts, paragraph, table
+from bflnode.node.commands.console.output import Facts, emit, facts, paragraph, table
 from bflnode.node.commands.console.spellings import round_selector
 from bflnode.node.formatting import duration, moment, plain_tokens, short, task_label
 
-from .round_text import Facts, print_next_steps, render_round, render_view, task_command
+from .round_text import print_next_steps, render_round, render_view, task_command
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types

@@ -36,7 +36,9 @@ def own_split(data: Any) -> tuple[Any, Any] | None:
         if _is_whole(data["train"]):
             raise DatasetError(f"the splits are {', '.join(map(str, data))}: give exactly {SPLIT_FORM}")
     if isinstance(data, tuple | list) and len(data) == 2 and all(map(_is_whole, data)):
-        return _in_memory(*data)
+        first, second = data
+        is_inputs_and_targets = isinstance(first, Mapping) and isinstance(second, Mapping) and set(first) != set(second)
+        return None if is_inputs_and_targets else _in_memory(first, second)
     return None
 
 

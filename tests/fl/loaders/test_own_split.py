@@ -67,6 +67,12 @@ def test_inputs_and_targets_of_one_shape_are_not_taken_for_a_split(data):
     assert (len(shard.train), len(shard.test), shard.split) == (120, 30, b"")
 
 
+def test_dicts_with_different_keys_are_inputs_and_targets():
+    shard = load_memory(({"rows": X, "labels": Y}, {"masks": X, "labels": Y}))
+
+    assert len(shard.train) + len(shard.test) == len(X)
+
+
 def test_a_test_set_that_lacks_a_class_gets_the_training_set_s_numbers():
     train, test = TensorDataset(X[:99], Y[:99]), TensorDataset(X[100:102], torch.tensor([0, 1]))
     train.classes, test.classes = ["ant", "bee", "cat"], ["cat", "dog"]

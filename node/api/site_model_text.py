@@ -133,6 +133,8 @@ def next_step_text(step: NextStep, *, in_python: bool = False, sites: str = "") 
     source = f" for {sites}" if sites else ""
     if step["kind"] == "none":
         return f"The measurements support no next step{source}. {step['reason']}"
+    if step["kind"] == "labels":
+        return f"Next step{source}: check the labels. {step['reason']}"
     pairs = step["settings"].items()
     if in_python:
         settings = ", ".join(f"{'model' if key == 'architecture' else key}={value!r}" for key, value in pairs)

@@ -64,8 +64,8 @@ class AgainstAlone(TypedDict):
 class NextStep(TypedDict):
     """The one change to try after training alone did as well or better."""
 
-    kind: Literal["rounds", "architecture", "trees", "none"]
-    """`none` if the site's measurements support no change."""
+    kind: Literal["rounds", "architecture", "trees", "labels", "none"]
+    """`none` if the site's measurements support no change; `labels` if the data has to be checked before any."""
     settings: dict[str, int | str | bool]
     """Keys of a task file, to replace those of the finished task."""
     reason: str
@@ -93,6 +93,8 @@ class SiteModels(TypedDict):
     """Those of the model's `cautions` that say that the personalised model is old or missing."""
     warnings: list[str]
     """Sentences about the scores; with `is_uninformative`, the first says so."""
+    label_warning: NotRequired[str]
+    """The one of `warnings` that has the label check's finding. It concerns all of the site's models."""
     dataset: NotRequired[str]
     """The name of the task's dataset; empty if there is none, or if this home does not know it."""
     has_new_split: NotRequired[bool]
@@ -111,4 +113,4 @@ class SiteModels(TypedDict):
     against_alone: NotRequired[AgainstAlone | None]
     """With the status `scored`; None if there is no baseline to compare with."""
     next_step: NotRequired[NextStep | None]
-    """With the status `scored`; None if the task has paid, or if `cautions` come first."""
+    """With the status `scored`; None if the task has paid or `cautions` come first, unless labels are in doubt."""

@@ -61,7 +61,8 @@ MAX_SAMPLE_FILES_BYTES = 64 * 1024 * 1024
 """Probe set and validation set of a published task together: every validator keeps them until it is over."""
 
 OTHER_SCHEMA = (
-    "wasn't encoded by the schema of the task: add the table again with `bflnode data add NAME table:FILE --task TASK`"
+    "wasn't encoded by the schema of the task: register the table for all tasks with `bflnode data add NAME FILE "
+    "--schema DICTIONARY --force`, or import it under a new name with `bflnode data add NEW table:FILE --task TASK`"
 )
 """After the name of a data set."""
 

@@ -189,7 +189,7 @@ class FinalScorer:
         slot = Slot(task.id, files.part.round, 0)
         is_new = record_check(self._store.home, slot, files.version, text, dataset=dataset, is_urgent=True)
         if is_new and not are_labels_confirmed(self._store, dataset, files.version):
-            _log.warning("task %r: %s: %s", task.specification.name, text, remedy_text(dataset, task.id))
+            _log.warning("task %r: %s: %s", task.specification.name, text, remedy_text(dataset, task.id, self._store))
 
     def _keep_average(self, part: SiteTask, model: TaskModel) -> SiteFiles:
         """Store the personalised weights of plain training too: backups do not have the blob of the last update."""

@@ -181,5 +181,5 @@ class LabelChecking(Work):
         was_omitted = source is not None and source.verdict is not None and source.verdict.is_omitted
         is_urgent = has_binary_label_reports(duty.terms) or was_omitted or slot.number == duty.specification.rounds
         if record_check(self._gate.store.home, slot, version, text, dataset=dataset, is_urgent=is_urgent):
-            remedy = remedy_text(dataset, slot.task)
+            remedy = remedy_text(dataset, slot.task, self._gate.store)
             _log.warning("learning round %d of task %r: %s: %s", slot.number, duty.specification.name, text, remedy)

@@ -151,6 +151,7 @@ def _import(home: Home, new: NewDataset, path: Path, progress: Progress, ask: Ca
         if not source.columns:
             warnings += withheld_column_warnings(home, name, dataset.schema)
 
+    warnings += _ended_registration(name, replaced, dataset)
     if context.limit and policy.privacy == "default" and _needs_protection(dataset, replaced, is_private):
         policy = policy.model_copy(update={"privacy": "required"})
     stored = store_dataset(store, context, name, dataset, policy=policy, chosen=new.chosen, people=people, ask=ask)
@@ -199,6 +200,18 @@ def _replaced(path: Path) -> Shard | None:
         return load_shard(path, exact=False)
     except DatasetError:
         return None
+
+
+def _ended_registration(name: str, before: Shard | None, now: Shard | FolderDataset) -> list[str]:
+    """The warning if other data replaces a registered table."""
+    if before is None or not before.is_table or (isinstance(now, Shard) and now.is_table):
+        return []
+    is_encoded = isinstance(now, Shard) and bool(now.schema)
+    effect = "its rows are encoded for one schema, so tasks with other columns" if is_encoded else "tasks on tables"
+    return [
+        f"dataset {name} is no longer a registered table: {effect} cannot use it. To register it again, run "
+        f"`bflnode data add {name} FILE --schema DICTIONARY --force` with its earlier --columns or --exclude"
+    ]
 
 
 def _lost_rules(before: Shard, now: Shard, path: Path) -> list[str]:

@@ -111,7 +111,8 @@ def chosen_kind(found: Model, which: str, notify: Notify) -> str:
         if which in (BEST_MODEL, LOCAL_ONLY):
             raise OperationError(f"the node does not report its {which} model: restart it with this version")
         return which
-    for warning in site["warnings"] if not which else site["warnings"][: site["is_uninformative"]]:
+    of_all_models = [*site["warnings"][: site["is_uninformative"]], *filter(None, [site.get("label_warning")])]
+    for warning in of_all_models if which else site["warnings"]:
         if warning != NEW_SPLIT_WARNING:  # it belongs beside a score
             notify(warning)
     if which not in ("", BEST_MODEL):

@@ -37,8 +37,8 @@ def missing_dataset_text(home: Home, task: TaskView) -> str:
         return "no dataset is prepared for it: run `bflnode data add NAME folder:PATH`, then `bflnode recipe add`"
     if manifest_id(task.terms) == NO_BLOB and is_of_table(task.terms):
         return (
-            "no dataset fits it: register a table that offers its columns, or import one for this task with "
-            f"`bflnode data add NAME FILE --task {task.key[:12]}`. Reject it if it asks for a column that you withhold"
+            "no dataset fits it: register a table that offers its columns, or import one under a new name with "
+            f"`bflnode data add NEW FILE --task {task.key[:12]}`. Reject it if it asks for a column that you withhold"
         )
     model = manifest_model(home, task)
     encoder = None if model is None else model.manifest.preprocessing.encoder

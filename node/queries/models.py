@@ -32,6 +32,7 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import UsedData
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.outputs.final_scores import SiteFiles, SiteTask, load_scores, site_files
+from bflnode.node.privacy.outputs.label_warnings import label_warning
 from bflnode.node.privacy.outputs.lost_records import unscored_reason
 from bflnode.node.privacy.outputs.personal_models import personal_memory
 from bflnode.node.state.journal import Journal
@@ -304,10 +305,11 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         site["unscored_reason"] = unscored_reason(task)
     if site["status"] == "scored" and files.local is None and profile_of(task).has_baseline:
         site["no_baseline_reason"] = _no_baseline_reason(store.home, used, task)
-    site["warnings"] = _warnings(site)
-    if scores.label_finding and not are_labels_confirmed(store, files.dataset, files.version):
+    site["warnings"] = _warnings(site, task)
+    if finding := _label_finding(store, files, scores):
         ways_out = "correct the data, or confirm the labels: `bflnode data labels` explains both"
-        site["warnings"].append(f"Check the labels: {scores.label_finding}. Then {ways_out}.")
+        site["label_warning"] = f"Check the labels: {finding}. Then {ways_out}."
+        site["warnings"].append(site["label_warning"])
     if has_new_split and scores.models:
         site["warnings"].append(NEW_SPLIT_WARNING)
     return {**found, "cautions": [*found["cautions"], *site["cautions"]], "site": site}
@@ -371,12 +373,21 @@ def _command(score: ModelMetrics, files: SiteFiles, can_predict: bool) -> str:
     return f"model predict FILE{output} --task {task.number}{option}"
 
 
-def _warnings(site: SiteModels) -> list[str]:
+def _label_finding(store: DatasetStore, files: SiteFiles, scores: SiteScores) -> str:
+    """The label check's finding on the task's result or in its latest round, unless the labels are confirmed."""
+    if scores.label_finding:
+        return "" if are_labels_confirmed(store, files.dataset, files.version) else scores.label_finding
+    warning = label_warning(store.home, files.part.task.id)
+    return warning.text if warning is not None and warning.is_confirmed and warning.is_current(store) else ""
+
+
+def _warnings(site: SiteModels, task: Task) -> list[str]:
     warnings, best = [], site["best"]
     if site["is_uninformative"]:
+        command = ": each operator can look with `bflnode data labels`" if profile_of(task).has_classes else ""
         warnings.append(
-            "The task's result is no better than a constant prediction on this site's test data: check the data and "
-            "the labels."
+            "The task's result is no better than a constant prediction on this site's test data. The labels or the "
+            f"coding may be wrong, here or at another site{command}."
         )
     if best != site["served"]:
         warnings.append(f"{choice_text(site)} Predict with `--which {best}`.")

@@ -271,7 +271,7 @@ class RpcMethods:
             self._node.configuration.rpc.local_metrics == "owner"
             or any(task.is_private and task.participant for task in self._node.participant.context().tasks)
         )
-        return metrics_text(status, vital_signs(self._node, self._disk_use, is_coarse=is_coarse))
+        return metrics_text(status, vital_signs(self._node, self._disk_use, is_coarse=is_coarse, is_owner=is_owner))
 
     async def health(self) -> chain_types.Health:
         """Whether the node takes part as it should, and if not, why: in sentences, and each of them in its parts."""

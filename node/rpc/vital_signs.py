@@ -25,7 +25,7 @@ from bflnode.node.config.memory import memory_limits
 from bflnode.node.duties.failures import is_enrolled, is_learning
 from bflnode.node.queries.validators import validators_away
 from bflnode.node.runtime.duty_health import was_expelled
-from bflnode.node.runtime.health import Cause
+from bflnode.node.runtime.health import OWNER_ONLY, Cause
 
 if TYPE_CHECKING:
     from bflnode.node.runtime.node import Node
@@ -45,13 +45,14 @@ PUBLIC_PARTS = ("chain", "snapshots", "blobs")
 
 
 def vital_signs(
-    node: "Node", disk_use: Mapping[str, Mapping[str, int]], *, is_coarse: bool = False
+    node: "Node", disk_use: Mapping[str, Mapping[str, int]], *, is_coarse: bool = False, is_owner: bool = False
 ) -> Iterator[Metric]:
     """The metrics of one moment.
 
     With `is_coarse` they hide the size of the journal and the log: the length of a stored metric can reveal a record.
+    Without `is_owner` the series of private warnings are omitted, since 0 would claim that there is none.
     """
-    yield from _readiness(node)
+    yield from _readiness(node, is_owner)
     yield from _stake(node)
     usage = shutil.disk_usage(node.home.root)
     yield _gauge(
@@ -77,7 +78,7 @@ def _labelled(name: str, text: str, label: str, values: Mapping[str, float]) -> 
     return gauge
 
 
-def _readiness(node: "Node") -> Iterator[Metric]:
+def _readiness(node: "Node", is_owner: bool) -> Iterator[Metric]:
     facts = node.watch.facts()
     causes = {finding.cause for finding in node.watch.look(is_owner=False)}
     yield _gauge("ready", "1 while the node is healthy, as reported by `/readyz`", not causes)
@@ -85,8 +86,8 @@ def _readiness(node: "Node") -> Iterator[Metric]:
     yield _labelled(
         "problem", "1 for each active problem, labelled with its cause in `bflnode health`", "cause", problems
     )
-    warned = {finding.cause for finding in node.watch.warnings(is_owner=False)}
-    warnings = {cause.value: cause in warned for cause in Cause}
+    warned = {finding.cause for finding in node.watch.warnings(is_owner=is_owner)}
+    warnings = {cause.value: cause in warned for cause in Cause if is_owner or cause not in OWNER_ONLY}
     yield _labelled("warning", "1 for each warning of `bflnode health`, labelled with its cause", "cause", warnings)
     failures = GaugeMetricFamily("bflnode_duty_failures", "Consecutive failures of a duty", labels=["duty", "task"])
     for failure in node.participant.failures.all():

@@ -33,6 +33,7 @@ from bflnode.node.config.account_names import named_account
 from bflnode.node.duties.failures import PERSISTENT_FAILURES, Failure, is_enrolled, is_learning
 from bflnode.node.duties.runner import late_training_remedy
 from bflnode.node.formatting import duration, moment
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.label_warnings import LabelWarning, remedy_text
 from bflnode.node.state.participation import awaited_sites, expulsion_text, has_expelled, task_label
 from bflnode.node.state.task_history import recent_tasks
@@ -195,11 +196,13 @@ def task_findings(
                 yield Rated(Finding(Cause.TASK_CANCELLED, "the task's requester", text, remedy))
 
 
-def label_findings(warning: LabelWarning | None, task: Task, time_ms: int) -> Iterator[Rated]:
+def label_findings(
+    warning: LabelWarning | None, task: Task, time_ms: int, store: DatasetStore | None = None
+) -> Iterator[Rated]:
     """The confused classes of a running or recent task, for the owner only."""
     if warning is not None and warning.is_confirmed and (is_learning(task) or time_ms < warning.time_ms + REPORTED_MS):
         text = f"learning round {warning.round} of {task_label(task)}: {warning.text}"
-        yield Rated(Finding(Cause.LABELS, "this node", text, remedy_text(warning.dataset, task.id)))
+        yield Rated(Finding(Cause.LABELS, "this node", text, remedy_text(warning.dataset, task.id, store)))
 
 
 def missing_site_findings(

@@ -66,6 +66,9 @@ class Cause(StrEnum):
 HALTS = frozenset({Cause.NO_QUORUM, Cause.CLOCKS, Cause.DATE, Cause.STANDSTILL})
 """The causes that explain why the chain produces no block."""
 
+OWNER_ONLY = frozenset({Cause.LABELS, Cause.RECIPE, Cause.EVALUATION})
+"""The warnings whose presence depends on the site's data, and is hidden from others than the owner."""
+
 
 @dataclass(frozen=True, slots=True)
 class Finding:

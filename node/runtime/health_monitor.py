@@ -202,7 +202,7 @@ class Watch:
             yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
         for task in recent_tasks(state) if is_owner else ():
             if (labels := label_warning(node.home, task.id)) and labels.is_current(node.participant.gate.store):
-                yield from label_findings(labels, task, now_ms())
+                yield from label_findings(labels, task, now_ms(), node.participant.gate.store)
             for warning in node.participant.recipe_warnings(task.id):
                 remedy = "correct the recipe, or tell its author; other members cannot see this warning"
                 yield Rated(Finding(Cause.RECIPE, "the recipe's author", f"{task_label(task)}: {warning}", remedy))

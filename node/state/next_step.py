@@ -100,7 +100,9 @@ def with_next_step(site: SiteModels, finished: FinishedTask) -> SiteModels:
     """A site's final scores with the keys `against_alone` and `next_step`."""
     result = _against_alone(site, finished)
     step = None
-    if result is not None and not result["has_gain"] and not site["cautions"]:  # a caution names its own remedy
+    if "label_warning" in site:
+        step = _check_labels("These scores rely on them.")
+    elif result is not None and not result["has_gain"] and not site["cautions"]:  # a caution names its own remedy
         step = _next_step(result, finished, site)
     return {**site, "against_alone": result, "next_step": step}
 
@@ -146,6 +148,8 @@ def _next_step(result: AgainstAlone, finished: FinishedTask, site: SiteModels) -
     prefers_trees = has_boosted and finished.network != forest.TREES
     obstacle = _trees_obstacle(finished) if prefers_trees else ""
     if prefers_trees and not obstacle:
+        if site.get("is_uninformative"):  # no evidence for trees, which would cost privacy
+            return _check_labels("One site's reversed outcome can spoil the result for all, so ask every operator.")
         return _trees(finished)
     if step := _convnet(finished) or _more_rounds(result, finished):
         return step
@@ -158,6 +162,10 @@ def _next_step(result: AgainstAlone, finished: FinishedTask, site: SiteModels) -
 
 def _no_step(reason: str) -> NextStep:
     return NextStep(kind="none", settings={}, reason=reason, caution="")
+
+
+def _check_labels(reason: str) -> NextStep:
+    return NextStep(kind="labels", settings={}, reason=reason, caution="")
 
 
 def _trees_obstacle(finished: FinishedTask) -> str:

@@ -5,7 +5,7 @@ from typing import Literal, TypedDict
 from bflnode.node.formatting import moment
 from bflnode.node.privacy.datasets.confirmed_labels import last_confirmation
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.outputs.label_warnings import stored_warnings
+from bflnode.node.privacy.outputs.label_warnings import active_warnings
 
 CONFIRMED = "From the next round on, the dataset passes the label check in every task, until its data changes."
 UNDONE = "From the next round on, the label check tests the dataset again."
@@ -37,8 +37,8 @@ def label_status(store: DatasetStore, name: str) -> LabelStatus:
     version, last = store.recipe_version(name), last_confirmation(store, name)
     findings: list[LabelFinding] = [
         {"task": task.hex(), "round": warning.round, "text": warning.text}
-        for task, warning in stored_warnings(store.home)
-        if warning.dataset == name and warning.is_confirmed and warning.is_current(store)
+        for task, warning in active_warnings(store)
+        if warning.dataset == name
     ]
     return {
         "dataset": name,

@@ -13,6 +13,7 @@ from .data import data_sets, named
 
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home
+    from bflnode.node.privacy.datasets.store import DatasetStore
     from bflnode.node.stewardship.label_status import LabelStatus
 
 
@@ -51,12 +52,13 @@ def data_labels(name: str | None, confirm: bool, undo: bool, home: "Home", as_js
             confirm_labels(store, name, store.recipe_version(name))
         if undo:
             undo_confirmation(store, name)
-    emit([label_status(store, one) for one in (store.names() if name is None else [name])], as_json, _render)
+    datasets = [label_status(store, one) for one in (store.names() if name is None else [name])]
+    emit(datasets, as_json, lambda _: _render(datasets, store))
     if (confirm or undo) and not as_json:
         paragraph(CONFIRMED if confirm else UNDONE)
 
 
-def _render(datasets: "list[LabelStatus]") -> None:
+def _render(datasets: "list[LabelStatus]", store: "DatasetStore") -> None:
     from bflnode.consensus.codec.types import Hash
     from bflnode.node.privacy.outputs.label_warnings import remedy_text
     from bflnode.node.stewardship.label_status import status_text
@@ -69,4 +71,5 @@ def _render(datasets: "list[LabelStatus]") -> None:
         for one in findings:
             paragraph(printable(f"Warning: round {one['round']} of task {short(one['task'])}: {one['text']}."))
         if findings:
-            paragraph(with_home(f"Next step: {remedy_text(name, Hash(bytes.fromhex(findings[-1]['task'])))}."))
+            task = Hash(bytes.fromhex(findings[-1]["task"]))
+            paragraph(with_home(f"Next step: {remedy_text(name, task, store)}."))

@@ -440,7 +440,8 @@ def _render_status(answer: "chain_types.Status", home: "Home", reader: "Reader",
         is_full=is_full,
         curve=_accuracy_curve(answer, reader),
     )
-    facts([*text.facts(), *(_hold_facts(home) if is_local else ()), *pending_facts(home, answer)])
+    local = [*_hold_facts(home), *_label_facts(home)] if is_local else []
+    facts([*text.facts(), *local, *pending_facts(home, answer)])
     if not is_full:
         paragraph("--full adds the ids and addresses.")
 
@@ -452,6 +453,22 @@ def _peer_accounts(reader: "Reader") -> list[str]:
         return [peer["account"] for peer in reader.net_info()["peers"]]
     except RpcError:  # a node may show its peers to its owner only
         return []
+
+
+def _label_facts(home: "Home") -> list[tuple[str, str]]:
+    """Read from the home, because the node's status also goes to others than the owner."""
+    if not any(home.own_models.glob("*.labels")):  # spares most nodes the slow imports
+        return []
+    from bflnode.node.config.home import HomeError
+    from bflnode.node.privacy.datasets.store import DatasetStore
+    from bflnode.node.privacy.outputs.label_warnings import active_warnings
+    from bflnode.storage.errors import StorageError
+
+    try:
+        names = ", ".join(dict.fromkeys(warning.dataset for _, warning in active_warnings(DatasetStore.of(home))))
+    except (HomeError, StorageError, OSError):  # another user's home, or damage that `doctor` reports
+        return []
+    return [("labels", f"may be wrong in {names}: see `bflnode data labels`")] if names else []
 
 
 def _hold_facts(home: "Home") -> list[tuple[str, str]]:

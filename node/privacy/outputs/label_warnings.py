@@ -1,5 +1,7 @@
 """The label check's warning for a site's operator. It names classes, so it stays here: `data/own/TASK.labels`."""
 
+import shlex
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -11,6 +13,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.node.clock import now_ms
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.held import HeldFiles, ensure_folder
@@ -20,12 +23,27 @@ CLEAN_ROUNDS = 3
 """In edition 7, the clean rounds that end a confirmed episode, so that a borderline site is warned only once."""
 
 
-def remedy_text(dataset: str, task: Hash) -> str:
-    """Both ways out: correct the data, or confirm the labels."""
+def remedy_text(dataset: str, task: Hash, store: DatasetStore | None = None) -> str:
+    """Both ways out: correct the data, or confirm the labels. Without `store`, the data counts as imported samples."""
     return (
-        "check the folders, names or numbers of the labels; if they are wrong, import the corrected data with "
-        f"`bflnode data add {dataset} SOURCE --task {task.hex()[:16]} --force`, since the node trains on its own copy; "
+        f"check the folders, names or numbers of the labels; if they are wrong, {_correction(dataset, task, store)}; "
         f"if they are right, confirm them with `bflnode data labels {dataset} --confirm`, or on the steward's page"
+    )
+
+
+def _correction(dataset: str, task: Hash, store: DatasetStore | None) -> str:
+    """The import that keeps the dataset's kind: `--task` would encode a registered table for one schema."""
+    command, found = f"bflnode data add {dataset}", None
+    with suppress(DatasetError):  # `doctor` reports a damaged file
+        found = store and summary(store.path(dataset))
+    if found and found.folder is not None:
+        source = shlex.quote(f"folder:{found.folder}")
+        return f"correct the folder, run `{command} {source} --force`, and repeat its `recipe add` command"
+    if found and found.is_table:
+        return f"register the corrected table with `{command} FILE --force`, since the node trains on its own copy"
+    return (
+        f"import the corrected data with `{command} SOURCE --task {task.hex()[:16]} --force` and any options that "
+        "name its labels or columns, since the node trains on its own copy"
     )
 
 
@@ -68,6 +86,11 @@ def stored_warnings(home: Home) -> list[tuple[Hash, LabelWarning]]:
     tasks = (Hash(bytes.fromhex(path.stem)) for path in home.own_models.glob(f"{'[0-9a-f]' * 64}.labels"))
     found = [(task, warning) for task in tasks if (warning := label_warning(home, task)) is not None]
     return sorted(found, key=lambda pair: pair[1].time_ms)
+
+
+def active_warnings(store: DatasetStore) -> list[tuple[Hash, LabelWarning]]:
+    """The `stored_warnings` that the operator has yet to act on."""
+    return [(task, one) for task, one in stored_warnings(store.home) if one.is_confirmed and one.is_current(store)]
 
 
 def clear_warning(home: Home, task: Hash) -> None:

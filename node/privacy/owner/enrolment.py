@@ -28,7 +28,7 @@ from bflnode.node.privacy.disclosure.consent import needed_consents
 from bflnode.node.privacy.disclosure.exact import noiseless_tasks, with_footprint
 from bflnode.node.privacy.disclosure.risks import DIFFERENCING_RISKS, with_consents
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.guarantee import has_fixed_delta
+from bflnode.node.privacy.guarantee import has_fixed_delta, is_of_table
 from bflnode.node.privacy.policy import PolicyError, load_policies
 from bflnode.node.privacy.preparation import manifest_model, missing_dataset_text
 from bflnode.node.state.actors import current_actor
@@ -368,4 +368,9 @@ def _with_import_advice(reason: str, gate: Gate, task: TaskView, names: Sequence
             continue
     if command in reason:
         return reason
+    if manifest_id(task.terms) == NO_BLOB and is_of_table(task.terms):
+        return (
+            f"{reason}: register the table for all tasks with `{command} NAME FILE --schema DICTIONARY --force`, or "
+            f"import it for this task under a new name with `{command} NEW FILE --task {short(task.key)}`"
+        )
     return f"{reason}: import your data for this task with `{command} NAME SOURCE --task {short(task.key)}`"

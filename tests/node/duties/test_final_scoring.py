@@ -11,11 +11,14 @@ import torch
 import trio
 
 import bflnode
+from bflnode.consensus.chain.transaction import Slot
 from bflnode.fl.data.samples import as_float, load_shard
 from bflnode.node.config.home import Home
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.duties import client
 from bflnode.node.operations.local_models import own_data
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.outputs.label_warnings import record_check
 from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.studies.training_tables import final_table
@@ -127,11 +130,26 @@ def test_the_best_model_is_served_and_named_but_exported_only_by_name(home):
     for text in told, run("model", "list").output, *pages:
         assert "The local-only model uses gradient boosting" in text
         assert "no better than a constant prediction" in text
+        assert "here or at another site" in text
     assert "give --which local-only" in refusal("get", "--which", "best", "-o", "model")
     assert read("model", "get", "--prior", "-o", "model")["applied"]["kind"] == "personalised"
     assert "not the model in service" in run("model", "get", "-o", "shared").stderr
     assert "not the model in service" not in run("model", "get", "--which", "global", "-o", "global").stderr
     assert "chooses the model by itself" in refusal("predict", "new.csv", "--which", "global", "--cluster", 0)
+
+
+def test_a_round_s_label_finding_is_shown_with_every_model_until_the_labels_are_confirmed(home):
+    task, finding = bytes.fromhex(read("task", "show", "0")["id"]), "it confuses 'cat' with 'dog'"
+    record_check(home, Slot(task, ROUNDS, 0), DatasetStore.of(home).recipe_version("shard"), finding, is_urgent=True)
+
+    def are_warned():
+        commands = [[], ["eval"], ["predict", "new.csv"], ["predict", "new.csv", "--which", "local-only"]]
+        return {finding in " ".join(run("model", *words).output.split()) for words in commands}
+
+    assert are_warned() == {True}
+    assert "Next step: check the labels" in one_screen("model")
+    read("data", "labels", "shard", "--confirm")
+    assert are_warned() == {False}
 
 
 def test_every_report_gives_the_same_next_step_and_no_trees_for_two_sites(home):

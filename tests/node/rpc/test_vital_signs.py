@@ -68,6 +68,12 @@ async def test_a_node_alone_names_its_problem_and_its_disk(tmp_path: Path) -> No
     assert found["bflnode_clock_offset_seconds"] == 0
 
 
+async def test_others_than_the_owner_get_no_series_of_private_warnings(tmp_path: Path) -> None:
+    found = await signs(home_of(tmp_path / "home", missing(1)))
+    assert found["bflnode_warning screened"] == 0
+    assert found.keys().isdisjoint(f"bflnode_warning {cause}" for cause in ("labels", "recipe", "evaluation"))
+
+
 @pytest.mark.parametrize(("actor", "included", "left_out"), [(HONEST[0], 2, 0), (ABSENT, 1, 1), (UNAVAILABLE, 1, 1)])
 def test_learning_rounds_are_counted_by_how_they_ended(actor: int, included: int, left_out: int) -> None:
     harness = faulty_round()

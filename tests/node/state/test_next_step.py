@@ -90,6 +90,20 @@ def test_trees_are_advised_with_their_cost_where_boosting_won(finish, draft, set
     assert draft({"rounds": 3, **settings, **step["settings"]}).body.specification.architecture.endswith("/49x6")
 
 
+def test_a_result_no_better_than_a_constant_is_no_reason_to_give_up_privacy(finish):
+    step = step_of(BEHIND_ON_A_TABLE | {"is_uninformative": True}, finish({}, table_curve("boosting")))
+
+    assert (step["kind"], step["settings"]) == ("labels", {})
+    assert next_step_text(step).startswith("Next step: check the labels. One site's reversed outcome")
+
+
+@pytest.mark.parametrize("alone", [0.6, 1.0])
+def test_a_label_finding_comes_before_any_other_step(finish, alone):
+    scores = site({"accuracy": 0.7}, {"accuracy": alone}, label_warning="Check the labels.")
+
+    assert step_of(scores, finish(IMAGES, image_curve(RISING, alone)))["kind"] == "labels"
+
+
 def test_a_wide_table_gets_the_depth_that_fits(finish, draft):
     columns = {f"x{number}": {"centre": 0, "scale": 1} for number in range(60)}
     wide = {"schema": {"target": "y", "classes": {f"c{n}": [n] for n in range(20)}, "columns": columns}}

@@ -1,23 +1,96 @@
 """An operator confirms a dataset's labels, by command or on the steward's page."""
 
+import re
+import shlex
 from html import unescape
 
 import pytest
 
 from bflnode.consensus.chain.transaction import Slot
+from bflnode.fl.data.samples import DatasetError
+from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.outputs.label_warnings import record_check
+from bflnode.node.privacy.owner.enrolment import usable_datasets
+from bflnode.node.privacy.owner.setup import genesis_context
 from bflnode.node.state.actors import system_user
 from bflnode.node.stewardship.label_status import label_status
 from tests.node.command_line import read, run
-from tests.node.privacy.sites import founded, patients
+from tests.node.privacy.sites import SCHEMA, founded, patients
 from tests.node.rpc.test_logins import HOSTILE, PROXY, command, form, stewarded
+from tests.screens import on_terminal, one_screen
 
 TASK = bytes(32)
 
 
-def warn(home, text):
-    record_check(home, Slot(TASK, 2, 0), DatasetStore.of(home).recipe_version("shard"), text, is_urgent=True)
+DICTIONARY = f"""[schema]
+{SCHEMA[SCHEMA.index("[schema.columns]") :]}ill = {{ levels = ["0", "1"] }}
+"""
+
+
+def warn(home, text, name="shard", task=TASK):
+    version = DatasetStore.of(home).recipe_version(name)
+    record_check(home, Slot(task, 2, 0), version, text, dataset=name, is_urgent=True)
+
+
+def follow(home, text, **places):
+    """Run the first `data add` command of a text, with values for its placeholders."""
+    advice = re.search("`bflnode (data add .*?)`", " ".join(text.split()))[1]
+    return read(*(places.get(word, word) for word in shlex.split(advice)), "--home", home.root)
+
+
+@pytest.mark.parametrize("kind", ["encoded", "table", "folder"])
+def test_the_advised_correction_keeps_the_kind_of_dataset(tmp_path, monkeypatch, kind):
+    [home] = founded(tmp_path)
+    monkeypatch.setenv("BFLNODE_HOME", str(home.root))
+    (dictionary := tmp_path / "dictionary.toml").write_text(DICTIONARY)
+    (folder := tmp_path / "my scans").mkdir()
+    (folder / "scan.bin").write_bytes(b"scan")
+    source = {"table": [tmp_path / "north.csv", "--schema", dictionary], "folder": [f"folder:{folder}"]}
+    if kind in source:
+        read("data", "add", "shard", *source[kind], "--force", "--home", home.root)
+    path = DatasetStore.of(home).path("shard")
+    before = summary(path)
+    warn(home, "a finding", task=bytes.fromhex(read("task", "show", "0", "--home", home.root)["id"]))
+    assert "may be wrong in shard" in one_screen("status")
+
+    corrected = patients(tmp_path, "north", 190)
+    follow(home, on_terminal("data", "labels"), SOURCE=corrected, FILE=corrected)
+
+    assert (summary(path).schema, summary(path).folder) == (before.schema, before.folder)
+    assert "may be wrong" not in one_screen("status")
+
+
+@pytest.mark.slow
+def test_encoding_a_registered_table_for_one_schema_warns_and_can_be_undone(tmp_path):
+    [home], table = founded(tmp_path), tmp_path / "north.csv"
+    (dictionary := tmp_path / "dictionary.toml").write_text(DICTIONARY)
+
+    def ended(*options):
+        warnings = read("data", "add", "shard", table, *options, "--force", "--home", home.root)["warnings"]
+        return [text for text in warnings if "no longer a registered table" in text]
+
+    assert ended("--task", "0") == ended("--schema", dictionary) == ended() == []
+    [warning] = ended("--task", "0")
+    assert follow(home, warning, FILE=table, DICTIONARY=dictionary)["table"]
+
+
+@pytest.mark.parametrize("columns", [["age"], ["age", "pulse"]])
+def test_rows_of_another_schema_are_refused_with_the_advice_to_register_the_table(tmp_path, columns):
+    [home], table = founded(tmp_path), tmp_path / "north.csv"
+    (dictionary := tmp_path / "dictionary.toml").write_text(DICTIONARY)
+    inputs = "".join(f"{name} = {{ centre = 50, scale = 30 }}\n" for name in columns)
+    (other := tmp_path / "other.toml").write_text(SCHEMA[: SCHEMA.index("age =")] + inputs)
+    read("data", "add", "shard", table, "--schema", other, "--force", "--home", home.root)
+    site = genesis_context(home, home.load_genesis())
+    gate, task = Gate(DatasetStore.of(home)), site.tasks[0]
+
+    with pytest.raises(DatasetError) as refusal:
+        usable_datasets(gate, site, task)
+
+    assert follow(home, str(refusal.value), NAME="shard", FILE=table, DICTIONARY=dictionary)["table"]
+    assert usable_datasets(gate, site, task) == ["shard"]
 
 
 def test_a_confirmation_can_be_seen_and_undone_and_lapses_with_the_data(tmp_path):

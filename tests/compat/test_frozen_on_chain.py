@@ -144,7 +144,7 @@ def test_other_proofs_say_what_they_hold(home_of, tmp_path):
 
     assert names(first_round) == ALWAYS | SCREENED - {"label-reports"}
     assert names(from_api) == {"hashes", "similarities", "norms", "sketches"}
-    assert "Warning: if the model is small, a sketch is in effect the site's update" in transaction
+    assert "if the task began under edition 7 and its model has fewer than 512 weights, a sketch" in transaction
     assert balance == ""
 
 

@@ -344,22 +344,28 @@ def held_by_result_proof(task: TaskLike) -> Disclosure:
     return disclosure(items if profile_of(task).has_model else [*items, ANALYSIS_RESULT], task)
 
 
-def disclosure(items: Iterable[Item], task: TaskLike | None) -> Disclosure:
-    """Items in words, with the warning about sketches. `task` is None if the items' task is unknown."""
+def disclosure(items: Iterable[Item], task: TaskLike | None, genesis: Genesis | None = None) -> Disclosure:
+    """Items in words, with the warning about sketches.
+
+    `task` is None if the items' task is unknown. The chain's `genesis` may then still rule out the warning.
+    """
     found: Disclosure = {"items": [], "warning": ""}
     is_private = task is not None and epsilon_asked(task.terms) > 0
     for item in items:
         suffix = " (with noise)" if is_private and item.takes_noise else ""
         if item is SKETCHES:
-            suffix, found["warning"] = _sketch_remarks(task)
+            suffix, found["warning"] = _sketch_remarks(task, genesis)
         found["items"].append({"name": item.name, "text": item.text + suffix})
     return found
 
 
-def _sketch_remarks(task: TaskLike | None) -> tuple[str, str]:
+def _sketch_remarks(task: TaskLike | None, genesis: Genesis | None) -> tuple[str, str]:
     """The condition that follows the item's text, and the warning."""
     if task is None:
-        return "", f"if the model is small, {SKETCH_RISK}"
+        if genesis is not None and rules_of(genesis.edition).has_second_training_version:
+            return "", ""  # no task of such a chain sketches a small model
+        condition = f"the task began under edition 7 and its model has fewer than {MIN_SKETCHED_WEIGHTS} weights"
+        return "", f"if {condition}, {SKETCH_RISK}"
     if not _has_unlimited_sketches(task):
         return f", if the model has at least {MIN_SKETCHED_WEIGHTS} weights", ""
     is_small = task.specification.model_bytes <= SMALL_MODEL_BYTES

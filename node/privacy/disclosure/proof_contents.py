@@ -49,8 +49,9 @@ def proof_contents(data: bytes) -> Disclosure:
     task = None if isinstance(claim, BalanceClaim) else next((one for one in records if isinstance(one, Task)), None)
     if task is not None:  # its terms tell placeholders from real values
         held = [item for item in held if item.is_kept(task) or item is ANALYSIS_RESULT]
-    found = disclosure(held, task)
-    if _has_past_tasks(body):
+    genesis = _genesis(body)
+    found = disclosure(held, task, genesis)
+    if genesis is not None and any(past.clients for past in genesis.past_tasks):
         text = "each site's participation and sample count in tasks of the chain that this one continues"
         found["items"].append({"name": "past-tasks", "text": text})
     return found
@@ -111,11 +112,9 @@ def _claim(body: Body) -> Record:
             return _read(CLAIMS[body.kind], body.claim)
 
 
-def _has_past_tasks(body: Body) -> bool:
-    """Whether the proof starts from the genesis of a continued network, and that lists earlier registrations."""
-    if not body.chain.genesis:
-        return False
-    return any(task.clients for task in Genesis.from_bytes(body.chain.genesis, max_bytes=MAX_GENESIS_BYTES).past_tasks)
+def _genesis(body: Body) -> Genesis | None:
+    """None if the proof starts from a later block."""
+    return Genesis.from_bytes(body.chain.genesis, max_bytes=MAX_GENESIS_BYTES) if body.chain.genesis else None
 
 
 def _read(kind: type[Record], data: bytes) -> Record:

@@ -16,8 +16,11 @@ from bflnode.consensus.store import archive, tables, task_tables
 from bflnode.consensus.store.tree import Cell, Table
 from bflnode.node.privacy.disclosure.on_chain import ITEMS, items_text
 from bflnode.node.privacy.disclosure.proof_contents import declared_fields, fields_of
+from tests.consensus.economy.contract_harness import TERMS, ordered
+from tests.consensus.rounds import test_opposition as opposition
 from tests.node.command_line import read, run
 from tests.node.rpc.test_logins import PROXY, command, stewarded
+from tests.node.stored_homes import home_of
 
 from .sites import SCHEMA, founded, patients
 
@@ -160,3 +163,17 @@ async def test_every_consent_to_a_published_task_has_the_same_list(tmp_path):
 def shows(text, disclosure):
     parts = (*(item["text"] for item in disclosure["items"]), disclosure["warning"])
     return all(part.lower() in text.lower() for part in parts)
+
+
+@pytest.mark.parametrize(("edition", "start", "warns"), [(8, 0, False), (8, 1, True), (7, 0, True)])
+def test_an_aggregations_proof_warns_of_small_models_unless_its_genesis_rules_them_out(tmp_path, edition, start, warns):
+    harness = ordered(TERMS, opposition.FOUR, rounds=1, edition=edition)
+    aggregate = opposition.play(harness, opposition.LEARNING).aggregation.transaction.hex()
+    home = home_of(tmp_path / "home", harness).root
+
+    held = read("proof", "tx", aggregate, "--from", start, "-o", tmp_path / "proof", "--home", home)["in_proof"]
+
+    assert "sketches" in [item["name"] for item in held["items"]]
+    assert held["warning"].partition(",")[0] == warns * (
+        "if the task began under edition 7 and its model has fewer than 512 weights"
+    )

@@ -371,6 +371,10 @@ class RoundClient(TypedDict):
     epsilon: float | None
     """Privacy loss up to this round; None without differential privacy."""
     screening: NotRequired[Screening | None]
+    label_report: NotRequired[int]
+    """As on the chain: 0 for none, 16 if its labels look wrong. A task of edition 7 adds a grade from 1 to 11."""
+    label_report_text: NotRequired[str]
+    """For labels that look wrong: the report, and its effect or why it was ignored. Otherwise empty."""
 
 
 class Cluster(TypedDict):

@@ -28,6 +28,7 @@ from bflnode.consensus.economy.division import expected_division
 from bflnode.consensus.economy.reputation import POINT
 from bflnode.consensus.rounds.aggregators import race_weight
 from bflnode.consensus.rounds.clustering import matrix_from_triangle
+from bflnode.consensus.rounds.label_check import label_report
 from bflnode.consensus.rounds.screening import after_screening, verdicts_of
 from bflnode.consensus.rounds.sums import has_failed
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, current_round, running_rounds, settled_key
@@ -42,6 +43,7 @@ from bflnode.node.api.wait_types import Download, Wait
 from bflnode.node.formatting import listed, short
 from bflnode.node.privacy.guarantee import epsilons_told
 from bflnode.node.state.journal import RoundEntry
+from bflnode.node.state.screening_text import label_report_text
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError
@@ -360,6 +362,8 @@ def _client_json(
         "cluster": label,
         "epsilon": told.get(client.account),
         "screening": _screening_json(verdicts_of(found).get(position)),
+        "label_report": label_report(client.revealed),
+        "label_report_text": label_report_text(found, position),
     }
 
 

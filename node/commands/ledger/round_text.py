@@ -160,7 +160,16 @@ def _detail_facts(answer: "Round", label: Labels) -> Facts:
     )
     lines += [("aggregate", short(answer["aggregate"])), ("attested", ", ".join(verdicts) or "-")]
     lines += [(f"cluster {one['label']}", f"model {short(one['output'])}") for one in answer["clusters"]]
-    return lines + _local_facts(answer)
+    return lines + _label_report_facts(answer, label) + _local_facts(answer)
+
+
+def _label_report_facts(answer: "Round", label: Labels) -> Facts:
+    """The reports of wrong labels; clients whose reports had the same effect share a line."""
+    reporters: dict[str, list[str]] = {}
+    for client in answer["clients"]:
+        if text := client.get("label_report_text"):
+            reporters.setdefault(text, []).append(client["account"])
+    return [("label report", f"{label.listed(accounts)}: {text}") for text, accounts in reporters.items()]
 
 
 def _local_facts(answer: "Round") -> Facts:

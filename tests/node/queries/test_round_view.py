@@ -37,6 +37,7 @@ from tests.consensus.economy.contract_harness import (
 )
 from tests.consensus.economy.test_repetition import REPEATING
 from tests.consensus.harness import Harness, at_phase, blob, learned, opened, similarity
+from tests.consensus.rounds import test_label_check as labels
 from tests.consensus.rounds import test_screening as screening
 from tests.consensus.rounds import test_selection as selection
 from tests.consensus.rounds import test_sums as sums
@@ -432,3 +433,27 @@ def test_a_task_without_clusters_is_paid_in_equal_shares_in_every_command(tmp_pa
 
     for line in ("round 1", "reward explain 1", "task show"):
         assert "in equal shares" in run(*line.split(), "--home", home.root).stdout
+
+
+@pytest.mark.parametrize(
+    ("edition", "reports", "effect"),
+    [
+        (8, [16, 16, 0, 0], "ignored, because 2 of 4 sites sent a report"),
+        (8, [16, 0, 0, 0], "the update was left out"),
+        (7, [27, 27, 11, 11], "ignored under edition 7's rules"),
+    ],
+)
+def test_the_full_round_shows_label_reports_and_their_effect(tmp_path, edition, reports, effect):
+    harness = ordered(TERMS, screening.FOUR, rounds=2, edition=edition)
+    harness.play_round()
+    labels.play_reports(harness, *reports)
+    home = named_home(tmp_path, harness)
+    reporters = ", ".join(f"node{actor}" for actor, report in enumerate(reports) if report >= 16)
+
+    clients = read("round", 2, "--home", home.root)["clients"]
+    text = " ".join(run("round", 2, "--full", "--home", home.root).stdout.split())
+
+    assert [client["label_report"] for client in clients] == reports
+    assert [effect in client["label_report_text"] for client in clients] == [report >= 16 for report in reports]
+    assert f"label report {reporters}: labels contradict the other sites' joint model; {effect}" in text
+    assert "label report" not in shown(home, "round 2")

@@ -19,6 +19,7 @@ from bflnode.node.api.learning_types import NO_CLIENT
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import from_os_error
 
+from .exclusions import ExcludedClient, excluded_clients, exclusion_section
 from .file import Experiment, ExperimentError
 from .results import (
     BESIDE_ACCURACY,
@@ -69,7 +70,7 @@ def write_report(folders: Sequence[ExperimentFolder], output: Path, with_plots: 
         if names.count(name) > 1:
             raise ExperimentError(f"two experiments are called {name}: report them into folders of their own with -o")
     sections, plots, numbers = [], [], []
-    for folder in folders:
+    for folder in map(ExperimentFolder.with_task_schema, folders):
         results = read_rounds(folder)
         if not results:
             raise ExperimentError(f"{folder.path}: no learning round has ended yet: nothing to report")
@@ -80,9 +81,15 @@ def write_report(folders: Sequence[ExperimentFolder], output: Path, with_plots: 
         except OSError as error:
             raise from_os_error(output, "writing a report", error) from error
         plots += drawn
-        sections.append(_section(folder, results, [path.relative_to(output) for path in drawn]))
+        excluded = excluded_clients(folder)
+        sections.append(_section(folder, results, excluded, [path.relative_to(output) for path in drawn]))
         numbers.append(
-            {"name": name, "directory": str(folder.path), "last_round": _numbers(folder.experiment, results)}
+            {
+                "name": name,
+                "directory": str(folder.path),
+                "last_round": _numbers(folder.experiment, results),
+                "excluded_clients": excluded,
+            }
         )
     markdown = output / "report.md"
     answer = {"markdown": str(markdown), "plots": [str(path) for path in plots], "experiments": numbers}
@@ -94,7 +101,9 @@ def write_report(folders: Sequence[ExperimentFolder], output: Path, with_plots: 
     return answer
 
 
-def _section(folder: ExperimentFolder, results: Sequence[RoundResult], plots: Iterable[Path]) -> str:
+def _section(
+    folder: ExperimentFolder, results: Sequence[RoundResult], excluded: Sequence[ExcludedClient], plots: Iterable[Path]
+) -> str:
     experiment = folder.experiment
     last = last_rounds(results, experiment.rounds)
     described = describe(folder)
@@ -105,6 +114,7 @@ def _section(folder: ExperimentFolder, results: Sequence[RoundResult], plots: It
         "",
         "Mean ± standard deviation over seeds (single values have none) of the last round. "
         "Each value of a run is a mean over its honest clients.",
+        *exclusion_section(excluded),
     ]
     for metric in _reported(experiment, results):
         lines += ["", f"## {_title(metric)}", "", *_accuracies(experiment, last, metric)]

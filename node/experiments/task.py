@@ -56,12 +56,18 @@ def with_recipe_kind(settings: TaskSettings, kind: object) -> TaskSettings:
     return settings.with_module(modules.get(str(kind))) if settings.needs_code_approval else settings
 
 
-def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, Any]:
+def expand_task(
+    document: Mapping[str, Any], default_clients: int, data_schema: Mapping[str, Any] | None = None
+) -> dict[str, Any]:
     """An experiment's document with `[task]` completed, its shared settings in place, and its method first.
+
+    `data_schema` is the schema that the tables were read with, for a `[task]` that names none.
 
     Raises:
         HomeError: a setting is invalid, has two values, or cannot be simulated.
     """
+    if data_schema is not None:
+        document = {**document, "task": {**document["task"], "schema": data_schema}}
     outer, given = flatten(document), flatten(document["task"])
     inherited = {key: outer[own] for key, own in EXPERIMENT_KEYS.items() if own in outer and key != "seed"}
     if not (inherited | given).get("encoder"):
@@ -74,7 +80,7 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
     table = merge_settings(base | nest(inherited), document["task"])
     settings = with_recipe_kind(parse_settings(table), document.get("recipe_kind"))
     refuse(EXPERIMENT.unsupported, settings)
-    if settings.columns is not None and outer.get("data.kind") != "sites":
+    if settings.columns is not None and data_schema is None and outer.get("data.kind") != "sites":
         raise OrderError(
             'a schema here describes the sites\' tables: set data.kind = "sites", or leave it out. '
             "A partitioned table uses the schema.toml beside it"

@@ -187,6 +187,7 @@ _NO_EFFECT = "{setting} has no effect without {other}: set that, or leave it out
 _USE_SITES = ": name their folder with --sites"
 _LINKS = Condition("<links>", lambda s: s.links.model_fields_set)
 _USE_TESTNET = ": leave it out, or use `bflnode testnet run`"
+_ROLES = ("outcome", "event", "columns")
 _ONLY_GRADIENTS = "experiments simulate only unmasked gradient steps"
 _WITHHELD = "an aggregator could cancel a round by withholding its probe"
 
@@ -690,9 +691,9 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
                 _TREES,
                 _SPLINES,
                 *used("evaluate", "analysis", "shared_noise", "secure_aggregation"),
-                *given("colluders", "columns", "site_effects"),
+                *given("colluders", "site_effects"),
                 *used("report_times", "analyses"),
-                *given(*PLAN_KEYS),
+                *given(*(key for key in PLAN_KEYS if key not in _ROLES)),
                 equals("solver", "newton"),
                 equals("solver", "class-means"),
                 *given("depth"),
@@ -700,6 +701,13 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             (ALWAYS,),
             _ONLY_GRADIENTS,
             "{setting} is for tasks on sums, and {reason}" + _USE_TESTNET,
+        ),
+        Conflict(
+            given(*_ROLES),
+            (ALWAYS,),
+            "experiments read no data dictionary",
+            "{setting} refers to a data dictionary, which experiments do not read: leave out both, and name the column "
+            "to predict in data.target; or give a schema with a target, which `bflnode data schema` drafts",
         ),
         Conflict(
             (_SELECT, *given("direction", "patience", "min_test_samples")),

@@ -12,6 +12,7 @@ from bflnode.fl.simulation.population import Population
 from bflnode.node.experiments import aggregation
 from bflnode.node.experiments.file import ExperimentError
 from bflnode.node.experiments.label_check import LabelChecks
+from bflnode.node.experiments.report import write_report
 from bflnode.node.workers.worker_protocol import AggregateJob
 
 from .test_task import make, play
@@ -41,6 +42,8 @@ def test_a_client_that_confirms_is_left_out_once_also_in_a_resumed_run(make):
     folder = make({}, **DIGITS | {"rounds": 4}, confirm_labels=[3])
     rounds = [play(folder, number) for number in (1, 2, 3, 4)]
     assert [len(settled.included) for settled in rounds] == [4, 3, 4, 4]
+    write_report([folder], folder.path, with_plots=False)
+    assert "| 3 | 1 of 4 | failed the label check (1) |" in (folder.path / "report.md").read_text()
     assert play(make({}, **DIGITS | {"rounds": 4}, confirm_labels=[3]), 4) == rounds[-1]
 
 

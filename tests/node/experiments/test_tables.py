@@ -9,7 +9,7 @@ from bflnode.node.experiments.data_digest import data_digest
 from bflnode.node.experiments.file import ExperimentError, read_experiment
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.run import Workers, run_experiment
-from bflnode.node.experiments.store import make_folder, open_folder
+from bflnode.node.experiments.store import ExperimentFolder, describe, make_folder, open_folder
 
 FILE = """
 name = "table"
@@ -186,3 +186,77 @@ def test_a_site_column_gives_a_warning_for_a_folder_of_sites(tmp_path, caplog):
     accuracies(folder)
 
     assert "the site column does not split them" in caplog.text
+
+
+TASK = PRESET_RATE.replace('methods = [{ name = "fedavg" }]', "").replace("rounds = 3", "rounds = 2")
+
+
+def head_of(folder):
+    accuracies(folder)
+    return describe(folder)["runs"][0]["head"]
+
+
+def in_folder(path, text):
+    path.mkdir()
+    return begun(path, text)
+
+
+@pytest.mark.parametrize("task", ["", "epsilon = 0\n"], ids=["default", "without noise"])
+def test_a_task_without_a_schema_runs_as_with_the_used_one_also_when_resumed(tmp_path, task):
+    drafted = in_folder(tmp_path / "drafted", f"{TASK}[task]\n{task}")
+    with pytest.raises(KeyboardInterrupt):
+        run_experiment(drafted, Workers(), interrupt)
+    stated = in_folder(tmp_path / "stated", f'{TASK}[task]\n{task}schema = "../drafted/results/used-schema.toml"')
+
+    assert head_of(drafted) == head_of(stated)
+
+
+def test_a_partitioned_table_gets_a_table_tasks_rounds_and_epsilon(tmp_path):
+    text = TASK.replace("rounds = 2", "").replace('"sites"', '"table"').replace('site = "site"', "")
+    folder = begun(tmp_path, text + "[task]")
+    with pytest.raises(KeyboardInterrupt):
+        run_experiment(folder, Workers(), interrupt)
+    write_report([folder], tmp_path, with_plots=False)
+
+    assert describe(folder)["runs"][0]["rounds"] == open_folder(folder.path).experiment.rounds == 15
+    assert "with epsilon 2 " in (tmp_path / "report.md").read_text()
+
+
+@pytest.mark.parametrize("edition", [7, 8])
+def test_a_task_that_began_without_the_table_defaults_keeps_its_head(tmp_path, monkeypatch, edition):
+    text = f"edition = {edition}{TASK}[task]"
+    stopped = in_folder(tmp_path / "stopped", text)
+    with monkeypatch.context() as patch:
+        patch.setattr(ExperimentFolder, "pin_task_schema", lambda *_: None)
+        earlier = head_of(in_folder(tmp_path / "earlier", text))
+        with pytest.raises(KeyboardInterrupt):
+            run_experiment(stopped, Workers(), interrupt)
+
+    assert head_of(stopped) == earlier
+    assert (head_of(in_folder(tmp_path / "new", text)) == earlier) is (edition == 7)
+
+
+def test_a_setting_that_a_table_task_refuses_is_refused_without_a_schema_too(tmp_path):
+    folder = begun(tmp_path, TASK + "[task]\nlabel_check = true")
+    with pytest.raises(ExperimentError, match=r"defaults of a task on tables, task: label_check .* epsilon"):
+        accuracies(folder)
+    assert describe(open_folder(folder.path))["state"] == "stopped"
+
+
+@pytest.mark.parametrize("setting", ['outcome = "size"', 'event = ["large"]', 'columns = ["width"]'])
+def test_a_data_dictionarys_settings_are_refused_with_the_key_to_use(tmp_path, setting):
+    with pytest.raises(ExperimentError, match=r"refers to a data dictionary.* data\.target"):
+        begun(tmp_path, f"{TASK}[task]\n{setting}")
+
+
+def test_the_report_names_a_site_that_was_left_out(tmp_path):
+    attack = 'attack = { name = "scale", share = 0.25, strength = 1000 }'
+    folder = begun(tmp_path, attack + TASK.replace("clients = 2", "clients = 4") + "[task]\nepsilon = 0")
+    rows = pd.read_csv(tmp_path / "rows.csv")
+    rows.assign(site=["abcd"[n % 4] for n in rows.index]).to_csv(tmp_path / "rows.csv", index=False)
+    accuracies(folder)
+
+    (answer,) = write_report([folder], tmp_path, with_plots=False)["experiments"]
+
+    assert [(one["site"], one["exclusions"]) for one in answer["excluded_clients"]] == [("d", {"oversized": 2})]
+    assert "| 3 (d), attacker | 2 of 2 | screening: oversized (2) |" in (tmp_path / "report.md").read_text()

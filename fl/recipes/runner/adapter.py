@@ -7,8 +7,15 @@ from typing import Any, Protocol
 
 import numpy as np
 
-from .channel import Arrays, Failure, Fault, OwnedArrays
+from .channel import MAX_ARRAY_BYTES, Arrays, Failure, Fault, OwnedArrays, warn
 from .generators import seed_fixed, seed_secretly
+
+_TRAINABLE = "{n: p for n, p in model.named_parameters() if p.requires_grad}"
+
+_TRAINABLE_AND_BUFFERS = (
+    "{n: t for n, t in model.state_dict(keep_vars=True).items() "
+    'if getattr(t, "requires_grad", 0) or n in dict(model.named_buffers()) and t.isfinite().all()}'
+)
 
 
 @dataclass(frozen=True)
@@ -91,3 +98,38 @@ def placeholders(weights: Mapping[str, Any]) -> Arrays:
         zero = like.new_zeros(()) if hasattr(like, "detach") else np.zeros((), like.dtype)
         arrays[name] = np.broadcast_to(exchanged({name: zero})[name], like.shape)
     return arrays
+
+
+def check_exchange(module: Any, weights: Mapping[str, Any]) -> None:
+    """Warn of a torch module's exchanged tensors that are frozen or get rounded; raises `Failure` above the size limit.
+
+    It copies no tensor, since a base model may not fit into memory twice.
+    """
+    arrays = placeholders(weights)
+    advice = _frozen_advice(module, arrays)
+    if (size_bytes := sum(one.nbytes for one in arrays.values())) > MAX_ARRAY_BYTES:
+        advice = advice or "define get_weights(model), which returns fewer tensors by name"
+        size = f"{size_bytes / 2**20:,.0f} MiB in float32, and the limit is {MAX_ARRAY_BYTES >> 20:,} MiB"
+        raise Failure(Fault.TOO_LARGE, f"The exchanged tensors have {size}: {advice}.")
+    if advice:
+        warn(advice)
+    if any(str(getattr(one, "dtype", "")).endswith("float64") for one in weights.values()):
+        warn(
+            "the model has float64 tensors. Your loop computes in float64, but they are rounded to float32 (about 7 "
+            "digits) after each round, and model files have float32"
+        )
+
+
+def _frozen_advice(module: Any, arrays: Arrays) -> str:
+    """The share of frozen parameters, and code that omits them; empty if none or all of the parameters are frozen."""
+    parameters = dict(module.named_parameters())
+    frozen = sum(arrays[name].size for name, one in parameters.items() if name in arrays and not one.requires_grad)
+    if not frozen or not any(one.requires_grad for one in parameters.values()):
+        return ""
+    total = sum(one.size for one in arrays.values())
+    selection = _TRAINABLE if arrays.keys() <= parameters.keys() else _TRAINABLE_AND_BUFFERS
+    return (
+        f"frozen parameters are {frozen:,} of the {total:,} values ({100 * frozen / total:.1f} %) that each site sends "
+        f"per round. If training never changes them, add `get_weights=lambda model: {selection}` to recipe.py or to "
+        "net.train(...)"
+    )

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from .adapter import Config, exchanged, placeholders, seed_all, seed_call
+from .adapter import Config, check_exchange, exchanged, placeholders, seed_all, seed_call
 from .channel import Arrays, Failure, Fault, OwnedArrays, require_like, warn
 from .generators import warn_of_reseeding
 from .library import use_library
@@ -64,7 +64,10 @@ class NativeRecipe:
         self.description = self._description(data) if self._is_module else None
         if self.description is None and not self._loads_data:
             raise Failure(Fault.INTERFACE, _NEEDS_ONE_MODULE)
-        tensors, self._model = exchanged(self._weights()), None
+        weights = self._weights()
+        if self._is_module:
+            check_exchange(self._model, weights)
+        tensors, self._model = exchanged(weights), None
         kept = [name for name in buffers if name.endswith("running_mean") and name not in tensors]
         if kept and data is None:  # with data, training shows whether they change
             warn(

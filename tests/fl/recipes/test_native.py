@@ -1,6 +1,7 @@
 """PyTorch recipes and the examples. They run in the test's process, which saves importing torch for each."""
 
 import json
+import re
 import runpy
 import shutil
 from dataclasses import replace
@@ -13,8 +14,9 @@ import torch
 from safetensors.torch import load_model
 from torch import nn
 
+from bflnode.fl.recipes.declaration import MAX_TEXT
 from bflnode.fl.recipes.runner.adapter import Config
-from bflnode.fl.recipes.runner.channel import Failure
+from bflnode.fl.recipes.runner.channel import WARNING_PREFIX, Failure
 from bflnode.fl.recipes.runner.native import NativeRecipe
 from bflnode.fl.tensors.weights import serialize
 
@@ -137,3 +139,49 @@ def test_lora_example_learns_and_peft_loads_the_model_file(tmp_path):
     (folder / "adapter_model.safetensors").write_bytes(serialize(tensors))
     loaded, texts = PeftModel.from_pretrained(base, folder), code.load_data(tmp_path / "sites" / "site0", "test")
     assert code.evaluate(loaded, texts, CONFIG)["loss"].item() == pytest.approx(after["loss"], abs=1e-5)
+
+
+def pasted_advice(text):
+    names = {}
+    exec(re.search(r"`(get_weights=.*)`", text)[1], names)  # noqa: S102 - as a user would paste it
+    return names["get_weights"]
+
+
+def partly_frozen():
+    model = awkward_model().append(nn.Linear(2, 1))
+    model[0].requires_grad_(False)
+    return model
+
+
+def test_exchanged_frozen_parameters_are_reported_with_code_that_omits_only_them(tmp_path, capsys):
+    whole = recipe_of(build_model=partly_frozen).describe(None, CONFIG)[0]
+    notice = capsys.readouterr().err.removeprefix(WARNING_PREFIX)
+    recipe = recipe_of(build_model=partly_frozen, get_weights=pasted_advice(notice))
+
+    trained, _ = recipe.train(copied(recipe.describe(None, CONFIG)[0]), tmp_path, CONFIG)
+
+    assert "frozen parameters are 4 of the 14 values (28.6 %)" in notice
+    assert len(notice) < MAX_TEXT - 20  # room for the digits of a large model
+    assert (trained.keys(), capsys.readouterr().err) == (whole.keys() - {"0.weight"}, "")
+
+
+def test_a_model_over_the_size_limit_is_refused_with_code_that_omits_its_frozen_base():
+    def build_model():
+        model = nn.Linear(2, 1)
+        model.base = nn.Parameter(torch.zeros(1).expand(2**29), requires_grad=False)
+        return model
+
+    with pytest.raises(Failure, match="have 2,048 MiB in float32, and the limit is 1,024 MiB") as refused:
+        recipe_of(build_model=build_model).describe(None, CONFIG)
+
+    recipe = recipe_of(build_model=build_model, get_weights=pasted_advice(str(refused.value)))
+    assert list(recipe.describe(None, CONFIG)[0]) == ["weight", "bias"]
+
+
+@pytest.mark.parametrize(("dtype", "notices"), [(torch.float64, 1), (torch.float32, 0)])
+def test_rounding_to_float32_is_reported_once(dtype, notices, tmp_path, capsys):
+    recipe = recipe_of(build_model=lambda: nn.Linear(2, 1, dtype=dtype))
+
+    recipe.train(copied(recipe.describe(None, CONFIG)[0]), tmp_path, CONFIG)
+
+    assert capsys.readouterr().err.count("rounded to float32") == notices

@@ -138,6 +138,6 @@ def test_batch_statistics_that_are_not_exchanged_are_reported_and_survive_a_rest
 
 def test_a_requester_without_data_is_told_of_batch_statistics_that_stay_local(capsys):
     frozen_backbone(lambda model: model.state_dict()).describe(None, CONFIG)
-    assert capsys.readouterr().err == ""
+    assert "no tensor" not in capsys.readouterr().err
     frozen_backbone(lambda model: model[1].state_dict(prefix="1.")).describe(None, CONFIG)
     assert "no tensor 0.running_mean" in capsys.readouterr().err

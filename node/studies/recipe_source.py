@@ -25,12 +25,14 @@ from .recipe_values import MAX_CONSTANT_LENGTH as MAX_CONSTANT_LENGTH
 from .recipe_values import (
     MAX_TABLE_SIZE,
     RecordsError,
+    RefusedVariable,
     UncopyableError,
     ValueWriter,
     is_a,
     is_data,
     is_device,
     is_equal,
+    refusal,
 )
 from .source_expressions import evaluates_to, find_member, find_summary, is_on_device, site_expression
 from .source_lookup import (
@@ -58,8 +60,6 @@ _CALLED_METHODS = re.compile(r"__\w+__|forward|backward|train|training_step|conf
 _READS_ANY_ATTRIBUTE = re.compile(r"\b(vars\(|__dict__|[gh]..attr\([\w.]+, (?!['\"]\w+['\"][,)]))")
 
 _OPTIMISER_TYPES = ("torch.optim.Optimizer", "torch.optim.lr_scheduler.LRScheduler")
-
-_USE_FOLDER = "write the code to FOLDER/recipe.py, and give recipe=FOLDER"
 
 _RESTORER = '''def {name}(kind, base=None, /, **attributes):
     """An object with the attributes that it had in the notebook."""
@@ -99,12 +99,33 @@ def write_recipe(
     """A recipe with these functions and constants. Variables in `include` are copied whatever their size.
 
     Raises:
-        SettingsError: the code has no source, or needs a value that cannot be copied.
+        SettingsError: the code has no source, or needs values that cannot be copied. It names all of those.
     """
+    refused: dict[str, RefusedVariable] = {}
+    while True:  # each attempt skips the variables that were refused, to find the next one
+        try:
+            recipe = _write(functions, constants, include, refused)
+            if not refused:
+                return recipe
+        except SettingsError as error:
+            if isinstance(error, UncopyableError) and error.variable is not None:
+                refused[error.variable.label] = error.variable
+                continue
+            if not refused:
+                raise
+        raise refusal(list(refused.values()), include)
+
+
+def _write(
+    functions: Mapping[str, Callable[..., Any]],
+    constants: Mapping[str, object],
+    include: Collection[str],
+    skipped: Collection[str],
+) -> WrittenRecipe:
     mentioned: set[str] = set()
     assigned = AssignedGlobals()
     while True:  # each pass adds the attributes and methods that the text so far mentions, and the assigned globals
-        writer, known = _Writer({**functions, **constants}, include, mentioned, assigned), dict(assigned.names)
+        writer, known = _Writer({**functions, **constants}, include, skipped, mentioned, assigned), dict(assigned.names)
         for role, value in sorted(functions.items(), key=lambda pair: pair[0] != "train"):  # it assigns variables
             writer.add_role(role, value)
         text = writer.text(constants)
@@ -118,9 +139,15 @@ class _Writer:
     """Collects statements, each after those that it needs."""
 
     def __init__(
-        self, roles: Mapping[str, object], include: Collection[str], mentioned: set[str], assigned: AssignedGlobals
+        self,
+        roles: Mapping[str, object],
+        include: Collection[str],
+        skipped: Collection[str],
+        mentioned: set[str],
+        assigned: AssignedGlobals,
     ) -> None:
-        self._roles, self._include, self._mentioned = roles, include, mentioned
+        self._roles, self._include, self._skipped, self._mentioned = roles, include, skipped, mentioned
+        self._targets: dict[str, str] = {}
         self.unmentioned: set[str] = set()
         self.objects: list[object] = []
         self._values: dict[str, object] = {}
@@ -264,6 +291,8 @@ class _Writer:
         self._blocks.append(f"{name} = {ast.unparse(root)}")
 
     def _expression(self, label: str, value: object) -> str:
+        if label in self._skipped:
+            return "None"
         writer = ValueWriter(self, is_unlimited=label in self._include)
         try:
             with self._attempt():
@@ -271,14 +300,10 @@ class _Writer:
         except UncopyableError as error:
             if error.has_advice:
                 raise
-            remedy = f"give include=[{label!r}] if every site may read it" if error.is_too_long else _USE_FOLDER
-            if "train" in self._roles:
-                remedy = f"assign it in `train`, after `global {label}`" + f"; or {remedy}" * error.is_too_long
-            raise type(error)(
-                f"the model's code uses the variable `{label}` ({type(value).__name__}), but {error}: create it inside "
-                f"the function, or {remedy}",
-                has_advice=True,
-            ) from None
+            variable = RefusedVariable(label, type(value).__name__, error, self._targets.get(label, ""))
+            refused = refusal([variable], self._include)
+            refused.variable = variable
+            raise refused from None
         if writer.has_data:
             self._copied.append(label)
         return text
@@ -448,6 +473,7 @@ class _Writer:
             node, variable, home, value = parent, parent.attr, dict(vars(value)), getattr(value, parent.attr)
         if added := _added_to_library(use, scope):
             node, variable, home, value = added[0], added[0].attr, {}, added[1]
+        target = self._targets[variable] = _assignment_target(self._roles.get("train"), variable, home)
         has_items = is_data(value) or (isinstance(value, list | dict | set) and len(value) > MAX_TABLE_SIZE)
         name, summary = "", find_summary(use, uses, scope, sizes_only=not is_data(value)) if has_items else None
         if summary is None:
@@ -458,6 +484,7 @@ class _Writer:
                     raise
         if summary is not None:
             node, label = summary[0], ast.unparse(summary[0])
+            self._targets[label] = target
             earlier = self._values.get(_identifier(node))
             name = self._bind(_identifier(node), earlier if is_equal(earlier, summary[1]) else summary[1], {}, label)
             self._copied.append(label)
@@ -481,6 +508,21 @@ class _Writer:
             if not isinstance(value, ModuleType) or path not in sys.modules:
                 return
             self._imports.append(f"import {path}")
+
+
+def _assignment_target(train: Any, name: str, home: Scope) -> str:
+    """How an own `train` spells a global, as NAME or MODULE.NAME; empty in a closure, or without `train`."""
+    function, module = plain_function(getattr(train, "func", train)), home.get("__name__", "")
+    if function is None or name not in home:
+        return ""
+    is_same_file = function.__globals__.get("__name__") == module
+    variables = function.__globals__ if is_same_file else getattr(sys.modules.get(module), "__dict__", {})
+    if name not in variables or variables[name] is not home[name]:
+        return ""
+    if is_same_file:
+        return name
+    aliases = (key for key, one in function.__globals__.items() if one is sys.modules[module])
+    return f"{next(aliases, module)}.{name}"
 
 
 def _has_items(value: Any) -> bool:

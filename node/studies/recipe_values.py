@@ -13,7 +13,7 @@ import re
 import sys
 import warnings
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum
 from functools import partial
@@ -56,9 +56,13 @@ _DATA_TYPES = (
 
 _SCALARS = (type(None), bool, int, float, complex, str, bytes, range, slice, type(...))
 
+USE_FOLDER = "write the code to FOLDER/recipe.py, and give recipe=FOLDER"
+
 
 class UncopyableError(SettingsError):
     """A value that cannot be written as source code. Until it `has_advice`, the message is only the reason."""
+
+    variable: "RefusedVariable | None" = None
 
     def __init__(self, message: str, *, has_advice: bool = False, is_too_long: bool = False) -> None:
         super().__init__(message)
@@ -67,6 +71,62 @@ class UncopyableError(SettingsError):
 
 class RecordsError(UncopyableError):
     """A value that may hold records."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class RefusedVariable:
+    """A variable that cannot be copied into a recipe.
+
+    Attributes:
+        label: its name in `include`, which may be an expression such as `corpus.words`.
+        kind: the name of its type.
+        reason: the error of its value.
+        target: the global that `train` can assign instead, as NAME or MODULE.NAME; empty if there is none.
+    """
+
+    label: str
+    kind: str
+    reason: UncopyableError
+    target: str
+
+
+def refusal(variables: Sequence[RefusedVariable], included: Collection[str]) -> UncopyableError:
+    """One error for all these variables. Its advice for `include` keeps the names that are `included` already."""
+    by_reason = defaultdict(list)
+    for one in variables:
+        by_reason[str(one.reason)].append(f"`{one.label}` ({one.kind})")
+    uses = [
+        f"the variables {', '.join(names)}, but {re.sub('^it ', 'each ', reason)}"
+        if len(names) > 1
+        else f"the variable {names[0]}, but {reason}"
+        for reason, names in by_reason.items()
+    ]
+    kind = RecordsError if any(isinstance(one.reason, RecordsError) for one in variables) else UncopyableError
+    return kind(f"the model's code uses {'; and '.join(uses)}: {_remedies(variables, included)}", has_advice=True)
+
+
+def _remedies(variables: Sequence[RefusedVariable], included: Collection[str]) -> str:
+    def subject(chosen: Sequence[RefusedVariable]) -> str:
+        if len(chosen) < len(variables):
+            return ", ".join(f"`{one.label}`" for one in chosen)
+        return "it" if len(chosen) == 1 else "them"
+
+    remedies = [f"create {subject(variables)} inside the function"]
+    if assignable := [one for one in variables if one.target]:
+        targets = dict.fromkeys(one.target for one in assignable)
+        ways = [f"as `{target} = ...`" for target in targets if "." in target]
+        if names := [target for target in targets if "." not in target]:
+            ways.insert(0, f"after `global {', '.join(names)}`")
+        remedies.append(
+            f"assign {subject(assignable)} in `train`, {' and '.join(ways)}, and likewise in each other function that "
+            "you give and that needs the value"
+        )
+    if too_long := [one for one in variables if one.reason.is_too_long]:
+        labels = [*included, *(one.label for one in too_long)]
+        remedies.append(f"give include={labels!r} if every site may read {subject(too_long)}")
+    if not all(one.target or one.reason.is_too_long for one in variables):
+        remedies.append(USE_FOLDER)
+    return "; or ".join(remedies)
 
 
 class Names(Protocol):

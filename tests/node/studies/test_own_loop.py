@@ -1,5 +1,7 @@
 """An own `train` from a notebook: its recipe, its data and its trial. The recipe runs in the test's process."""
 
+import ast
+import re
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -24,6 +26,7 @@ from bflnode.fl.train.loop_data import stored_split, validation_file, validation
 from bflnode.fl.train.loop_trial import try_round
 from bflnode.node.studies.own_code import own_code
 from bflnode.node.studies.own_loop import require_usable
+from bflnode.node.studies.recipe_values import RecordsError
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.recipe_task import for_edition
 from bflnode.node.tasks.task_file import parse_settings
@@ -267,3 +270,53 @@ def test_an_evaluate_that_fails_on_parts_keeps_its_metrics(config, capsys):
     assert recipe.evaluate(initial, Path(), replace(config, round=2)) == {"loss": 1 / 19}
     assert recipe.part_losses(Path(), config, 20) == {}
     assert "ZeroDivisionError" in capsys.readouterr().err
+
+
+CORPUS = """
+from types import SimpleNamespace
+words = [f"word{number}" for number in range(2000)]
+corpus = SimpleNamespace(numbers={word: number for number, word in enumerate(words)})
+vocabulary = list(words)
+
+def total():
+    numbers = [corpus.numbers[word] for word in words]
+    return sum(numbers) + vocabulary.index("word0")
+"""
+
+
+@pytest.mark.parametrize(
+    ("cell", "call", "way", "assignment"),
+    [
+        (CORPUS, "total()", "after `global words, corpus`", "global corpus, words; corpus, words = data"),
+        (
+            "import corpus_script as script",
+            "script.total()",
+            "as `script.words = ...` and as `script.corpus = ...`",
+            "script.corpus, script.words = data",
+        ),
+    ],
+    ids=["global", "import"],
+)
+def test_one_refusal_names_all_variables_and_each_remedy_works(cell, call, way, assignment, tmp_path, monkeypatch):
+    def written(first_line, include):
+        train = notebook(cell, f"def train(model, data, config):\n    {first_line}\n    return {call}")["train"]
+        return own_code(line, {"train": train, "include": include}).written().text
+
+    (tmp_path / "corpus_script.py").write_text(CORPUS)
+    monkeypatch.syspath_prepend(tmp_path)
+    sys.modules.pop("corpus_script", None)
+    with pytest.raises(RecordsError, match=r"variables `words` \(list\), `corpus.numbers` \(dict\)") as refused:
+        written("", ["vocabulary"])
+    include = ast.literal_eval(re.search(r"include=(\[.*\])", str(refused.value))[1])
+    own_data = SimpleNamespace(numbers={"a": 7}), ["a"]
+
+    assert f"in `train`, {way}" in str(refused.value)
+    assert notebook(written("", include))["train"](None, None, None) == sum(range(2000))
+    assert notebook(written(assignment, ["vocabulary"]))["train"](None, own_data, None) == 7
+
+
+def test_a_variable_that_is_not_global_gets_no_advice_to_assign_it():
+    names = notebook("def bound(rows):\n    return lambda model, data, config: print(rows)")
+
+    with pytest.raises(RecordsError, match=r"create it inside the function; or give include=\['rows'\]"):
+        own_code(line, {"train": names["bound"](list(range(2000)))}).written()

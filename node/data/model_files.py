@@ -66,8 +66,8 @@ def load_model(
         chosen = architecture_id or (description.architecture if description else "")
         if not chosen:
             raise ModelFileError(
-                "has no metadata: repeat the command that wrote it as `bflnode task result --described` or "
-                "`bflnode model get --described`, or give its architecture"
+                "has no metadata: repeat the command that wrote it as `bflnode task result --described --force` or "
+                "`bflnode model get --described --force`" + ", or give a built-in model's architecture" * (code is None)
             )
         if not defines_inputs(chosen):
             return _with_metadata(_load_own_model(weights, description, code, home), description, class_rates)
@@ -98,7 +98,7 @@ def _with_metadata(
     if assumed is None and wanted is not None:
         raise ModelFileError(
             "states no class rates to replace: leave out `class_rates`. If the file has no metadata, or is from before "
-            "version 0.6.0, repeat the command that wrote it, with `--described`"
+            "version 0.6.0, repeat the command that wrote it, with `--described --force`"
         )
     if assumed is None:
         return model

@@ -15,6 +15,7 @@ from PIL import Image
 import bflnode
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
+from bflnode.fl.tensors.weights import serialize
 from bflnode.node.api.client import fetch_model
 from bflnode.node.api.errors import InspectionError, UnreachableError
 from bflnode.node.config.home import Home
@@ -154,3 +155,8 @@ async def test_a_model_that_peers_send_is_the_one_that_was_chosen(home: Home, mo
 def test_an_address_where_no_node_is_is_named() -> None:
     with pytest.raises(UnreachableError, match=r"127\.0\.0\.1:9 cannot be reached"):
         bflnode.load_model("http://127.0.0.1:9")
+
+
+def test_a_recipes_file_without_metadata_gets_only_advice_that_works(tmp_path):
+    with pytest.raises(ValueError, match=r"has no metadata: .* --described --force`$"):
+        bflnode.load_model(serialize({"weight": np.ones(2, "f")}), recipe=tmp_path)

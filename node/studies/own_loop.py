@@ -83,6 +83,7 @@ def _try(home: Home, draft: Draft, site: RecipeSite, report: Report) -> LoopTria
         )
     if site.data is None:
         return None
+    report("Trying one round of `train` before the task is published; this can take minutes.")
     config = RecipeConfig(**settings.training.model_dump(), rounds=settings.rounds)
     initial = next(one for one in draft.files if manifest_of([one]).id == draft.body.specification.initial_model)
     with RecipeStore(home).trial(Path(settings.recipe), readable=site.readable) as installation:

@@ -189,6 +189,7 @@ def _try_training(
         return ()
     if site.data is None:
         return (_NOT_TRIED.format("it has no samples here (--recipe-data, or `data` in Python)"),)
+    _log.warning("trying the recipe's training on a few samples")
     device = "cpu" if learner.spec.module else "auto"  # a loop keeps the task's whole batches
     config = RecipeConfig(**settings.training.model_dump(), rounds=settings.rounds, seed=settings.seed, device=device)
     reason = try_steps(learner, initial, site.data, config, settings.select)

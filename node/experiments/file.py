@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, Self
 
 import tomli_w
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError, ValidationInfo, model_validator
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, model_validator
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.genesis import MAX_GENESIS_ACCOUNTS
@@ -24,15 +24,7 @@ from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.fl.recipes.in_process import defined_names
 from bflnode.fl.train.settings import OPTION_KEYS, PLAIN
 from bflnode.node.config.home import HomeError, expanded
-from bflnode.node.config.toml_file import (
-    Section,
-    TomlFileError,
-    first_fault,
-    parse_table,
-    parse_toml,
-    read_bytes,
-    shown,
-)
+from bflnode.node.config.toml_file import Section, TomlFileError, parse_table, parse_toml, read_bytes, shown
 from bflnode.node.tasks import task_file
 from bflnode.node.tasks.builder import uses_prototypes
 from bflnode.node.tasks.schema_file import with_inline_schema
@@ -240,13 +232,13 @@ class Experiment(Section):
 
     @model_validator(mode="before")
     @classmethod
-    def _expand_task(cls, values: Any, info: ValidationInfo) -> Any:
+    def _expand_task(cls, values: Any) -> Any:
         if not isinstance(values, Mapping):
             return values
         if not isinstance(values.get("task"), Mapping):
             return _with_model_defaults(values)
         try:
-            return _with_model_defaults(expand_task(values, cls.model_fields["clients"].default, info.context))
+            return _with_model_defaults(expand_task(values, cls.model_fields["clients"].default))
         except HomeError as error:
             raise ValueError(f"task: {error}") from error
 
@@ -500,19 +492,6 @@ def parse_experiment(content: bytes, path: Path, recipe_kind: str = "") -> Exper
         return parse_toml(Experiment, content, path, "experiment")
     except TomlFileError as error:
         raise ExperimentError(str(error)) from error
-
-
-def parse_table_experiment(content: bytes, path: Path, schema: Mapping[str, Any]) -> Experiment:
-    """Read an experiment whose `[task]` names no schema, as if it named the one that its tables were read with.
-
-    Raises:
-        ExperimentError: a task on tables cannot have these settings.
-    """
-    try:
-        return Experiment.model_validate(parse_table(content, path, "experiment"), context=schema)
-    except ValidationError as error:
-        fault = ": ".join(filter(None, first_fault(error)))
-        raise ExperimentError(f"{path}: with the schema and the defaults of a task on tables, {fault}") from error
 
 
 def _recipe_kind(table: Mapping[str, Any], folder: Path) -> str:

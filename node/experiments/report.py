@@ -70,7 +70,7 @@ def write_report(folders: Sequence[ExperimentFolder], output: Path, with_plots: 
         if names.count(name) > 1:
             raise ExperimentError(f"two experiments are called {name}: report them into folders of their own with -o")
     sections, plots, numbers = [], [], []
-    for folder in map(ExperimentFolder.with_task_schema, folders):
+    for folder in folders:
         results = read_rounds(folder)
         if not results:
             raise ExperimentError(f"{folder.path}: no learning round has ended yet: nothing to report")

@@ -12,9 +12,8 @@ from functools import cache, partial
 from importlib.metadata import PackageNotFoundError, version
 from itertools import groupby, product
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from bflnode.consensus.chain.edition import rules_of
 from bflnode.fl import runtime
 from bflnode.fl.aggregate.robust import RobustRuleError
 from bflnode.fl.data.manifest import ManifestError, Preprocessing
@@ -57,8 +56,8 @@ from .pool import Pool, make_pool
 from .results import combine_tables
 from .round import RoundRecord, Simulation, training_config
 from .run_task import BASELINE_EDITION
-from .store import TASK_SCHEMA, ExperimentFolder
-from .task import warn_of_other_solver
+from .store import ExperimentFolder
+from .task import warn_of_missing_schema, warn_of_other_solver
 
 if TYPE_CHECKING:
     from bflnode.fl.methods.method import Method
@@ -115,7 +114,7 @@ def run_experiment(
     """
     with _locked(folder.path), ExitStack() as resources:
         try:
-            _run_all(folder.with_task_schema(), workers, on_progress, on_reading, resources)
+            _run_all(folder, workers, on_progress, on_reading, resources)
         finally:
             combine_tables(folder)
 
@@ -128,9 +127,11 @@ def _run_all(
     resources: ExitStack,
 ) -> None:
     experiment = folder.experiment
-    if not _unfinished(folder):
+    todo = [plan for plan in folder.plans if _round_of(folder, plan) < experiment.rounds]
+    if not todo:
         return
-    checked_methods(experiment)  # before the slow reading of data
+    methods = checked_methods(experiment)
+    warn_of_other_solver(experiment.task_settings)
     if experiment.model.needs_code_approval and workers.ray_address is not None:
         raise ExperimentError("a recipe is never sent to other machines: use --jobs without --ray")
     with _refusals(experiment.name), device_setting(lambda: experiment.training.device):
@@ -138,10 +139,6 @@ def _run_all(
             make_cohort = _module_cohorts(folder, on_reading, resources)
         else:
             make_cohort = _read_cohorts(folder, on_reading, will_fork=workers.count > 1 and workers.ray_address is None)
-    folder = folder.with_task_schema()  # only the data shows that the task is one on tables
-    experiment, todo = folder.experiment, _unfinished(folder)
-    methods = checked_methods(experiment)
-    warn_of_other_solver(experiment.task_settings)
     folder.save_metadata(machine=platform.machine(), python=platform.python_version(), packages=_versions())
     clock = _Clock(sum(experiment.rounds - _round_of(folder, plan) for plan in todo))
     for (alpha, seed), group in _by_data(todo):
@@ -187,29 +184,14 @@ def _read_cohorts(
         folder.save_metadata(sites=list(named))
     if shards[0].schema:
         write_durably(folder.path / "used-schema.toml", schema_text(Schema.from_bytes(shards[0].schema)).encode())
+    if shards[0].schema and experiment.task is not None:
+        warn_of_missing_schema(experiment.task_settings, folder.path / "used-schema.toml")
     population = partial(population_of_sites, shards) if experiment.has_sites else partial(make_population, shards[0])
     if any(shard.train.targets is not None for shard in shards):
         raise DatasetError(NUMERIC_TARGET)
-    if shards[0].schema and _takes_data_schema(folder):
-        folder.pin_task_schema(Schema.from_bytes(shards[0].schema).to_document())
     if experiment.model.needs_code_approval:
         return lambda options: recipe_cohort(folder, digest, options, population(options))
     return lambda options: nullcontext(population(options))
-
-
-def _takes_data_schema(folder: ExperimentFolder) -> bool:
-    """Whether `[task]` gets the tables' schema, and so a table task's defaults. Begun runs must keep their heads."""
-    experiment = folder.experiment
-    if experiment.task is None or experiment.encoder or not experiment.model.defines_inputs:
-        return False
-    is_new = rules_of(experiment.edition).has_second_training_version and not folder.has_begun
-    return is_new and not _stated_schema(folder)
-
-
-def _stated_schema(folder: ExperimentFolder) -> dict[str, Any]:
-    """The setting `schema` of `[task]`, if the experiment's file has it."""
-    task = folder.experiment.task or {}
-    return {"schema": task["schema"]} if "schema" in task and TASK_SCHEMA not in folder.metadata() else {}
 
 
 def _pin_recipe(folder: ExperimentFolder) -> str:
@@ -341,8 +323,7 @@ def _sites_by_name(folder: ExperimentFolder, progress: ReadingProgress) -> Mappi
     from bflnode.node.founding.sites import Wish, data_of_all
 
     data, model = folder.experiment.data, folder.experiment.architecture
-    task = folder.experiment.task or {}
-    settings = _stated_schema(folder) | ({"classes": task["classes"]} if "classes" in task else {})
+    settings = {key: value for key, value in (folder.experiment.task or {}).items() if key in ("schema", "classes")}
     if folder.experiment.encoder:
         settings["encoder"] = resolve_encoder(folder.experiment.encoder, folder.source).name
         settings |= {"text": data.text, "target": data.target} if data.text else {}
@@ -455,10 +436,6 @@ def _refusals(name: str, method: "Method | None" = None) -> Iterator[None]:
         if method is None or type(method) in BUILT_IN or isinstance(error, (ExperimentError, StorageError)):
             raise
         raise ExperimentError(f"{name}: {failure(method.name, type(method), error)}") from error
-
-
-def _unfinished(folder: ExperimentFolder) -> list[RunPlan]:
-    return [plan for plan in folder.plans if _round_of(folder, plan) < folder.experiment.rounds]
 
 
 def _round_of(folder: ExperimentFolder, plan: RunPlan) -> int:

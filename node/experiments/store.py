@@ -33,13 +33,10 @@ from bflnode.node.keys.private_files import make_private_folder
 from bflnode.storage.durable import sync_files, write_durably, write_for_now
 from bflnode.storage.home_lock import running_pid
 
-from .file import Experiment, ExperimentError, RunPlan, parse_experiment, parse_table_experiment, plans
+from .file import Experiment, ExperimentError, RunPlan, parse_experiment, plans
 from .task import TASK_EDITION
 
 FORMAT = 1
-
-TASK_SCHEMA = "task_schema"
-"""The key in `experiment.json` of the schema that completes a `[task]` without one."""
 
 TABLES: Mapping[str, tuple[str, ...]] = {
     "clients.csv": (
@@ -319,30 +316,10 @@ class ExperimentFolder:
         """What `experiment.json` says."""
         return _metadata(self.path)
 
-    @property
-    def has_begun(self) -> bool:
-        """Whether a run has a checkpoint."""
-        return any(self.run(plan).state() for plan in self.plans)
-
-    def pin_task_schema(self, schema: Mapping[str, Any]) -> None:
-        """Record the tables' schema for a `[task]` that names none; raises `ExperimentError` if they conflict."""
-        self._with_schema(schema)
-        self.save_metadata(**{TASK_SCHEMA: schema})
-
-    def with_task_schema(self) -> "ExperimentFolder":
-        """The folder with the defaults that follow from `pin_task_schema`, which may have run since it was opened."""
-        schema = self.metadata().get(TASK_SCHEMA)
-        return self if schema is None else self._with_schema(schema)
-
-    def _with_schema(self, schema: Mapping[str, Any]) -> "ExperimentFolder":
-        file = self.path / "experiment.toml"
-        experiment = parse_table_experiment(file.read_bytes(), file, schema)
-        return replace(self, experiment=experiment.model_copy(update={"edition": self.experiment.edition}))
-
     def pin(self, part: str, digest: str) -> None:
         """Record the hash of the `data`, `encoder` or `recipe`; raises `ExperimentError` if rounds used another."""
         key = f"{part}_sha256"
-        if self.metadata().get(key, digest) != digest and self.has_begun:
+        if self.metadata().get(key, digest) != digest and any(self.run(plan).state() for plan in self.plans):
             raise ExperimentError(
                 f"the {part} has changed since {self.path} was begun: restore it, or use `experiment run FILE -o NEW`"
             )
@@ -421,7 +398,7 @@ def open_folder(path: Path) -> ExperimentFolder:
         raise ExperimentError(f"{path} has an edition that this version does not know: update bflnode")
     kind = str(metadata.get("recipe_kind", "loop"))
     experiment = parse_experiment(content, file, kind).model_copy(update={"edition": edition})
-    return ExperimentFolder(path, experiment, Path(str(metadata.get("source", ".")))).with_task_schema()
+    return ExperimentFolder(path, experiment, Path(str(metadata.get("source", "."))))
 
 
 def _refuse_links(path: Path) -> None:
@@ -436,7 +413,6 @@ def _refuse_links(path: Path) -> None:
 
 def describe(folder: ExperimentFolder) -> dict[str, Any]:
     """How far an experiment is: runs with their rounds and heads."""
-    folder = folder.with_task_schema()
     runs: list[dict[str, Any]] = []
     for plan in folder.plans:
         state = folder.run(plan).state()

@@ -1,8 +1,10 @@
 """The `[task]` table of an experiment: task-file settings, simulated as one more method."""
 
+import json
 import logging
 from collections.abc import Mapping
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 from bflnode.consensus.chain.specification import PERMILLE
@@ -56,18 +58,12 @@ def with_recipe_kind(settings: TaskSettings, kind: object) -> TaskSettings:
     return settings.with_module(modules.get(str(kind))) if settings.needs_code_approval else settings
 
 
-def expand_task(
-    document: Mapping[str, Any], default_clients: int, data_schema: Mapping[str, Any] | None = None
-) -> dict[str, Any]:
+def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, Any]:
     """An experiment's document with `[task]` completed, its shared settings in place, and its method first.
-
-    `data_schema` is the schema that the tables were read with, for a `[task]` that names none.
 
     Raises:
         HomeError: a setting is invalid, has two values, or cannot be simulated.
     """
-    if data_schema is not None:
-        document = {**document, "task": {**document["task"], "schema": data_schema}}
     outer, given = flatten(document), flatten(document["task"])
     inherited = {key: outer[own] for key, own in EXPERIMENT_KEYS.items() if own in outer and key != "seed"}
     if not (inherited | given).get("encoder"):
@@ -80,7 +76,7 @@ def expand_task(
     table = merge_settings(base | nest(inherited), document["task"])
     settings = with_recipe_kind(parse_settings(table), document.get("recipe_kind"))
     refuse(EXPERIMENT.unsupported, settings)
-    if settings.columns is not None and data_schema is None and outer.get("data.kind") != "sites":
+    if settings.columns is not None and outer.get("data.kind") != "sites":
         raise OrderError(
             'a schema here describes the sites\' tables: set data.kind = "sites", or leave it out. '
             "A partitioned table uses the schema.toml beside it"
@@ -101,6 +97,16 @@ def expand_task(
     if isinstance(methods, list | tuple):
         methods = [_method_entry(settings), *methods]
     return merge_settings(nest(shared), document) | {"task": table, "methods": methods}
+
+
+def warn_of_missing_schema(settings: TaskSettings, used_schema: Path) -> None:
+    """Warn that a `[task]` on tables has a table task's defaults only if it names a schema."""
+    if settings.columns is None and not settings.encoder and not settings.needs_code_approval:
+        _log.warning(
+            "[task] names no schema, so it may cluster the sites and adds no noise, unlike a network's task on tables. "
+            'To simulate that task, use data.kind = "sites" with task.schema = %s',
+            json.dumps(str(used_schema.absolute()), ensure_ascii=False),
+        )
 
 
 def warn_of_other_solver(settings: TaskSettings) -> None:

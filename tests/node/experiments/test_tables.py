@@ -1,5 +1,7 @@
 """Experiments on CSV files, and their refusal to resume on changed data."""
 
+import re
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -9,7 +11,7 @@ from bflnode.node.experiments.data_digest import data_digest
 from bflnode.node.experiments.file import ExperimentError, read_experiment
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.run import Workers, run_experiment
-from bflnode.node.experiments.store import ExperimentFolder, describe, make_folder, open_folder
+from bflnode.node.experiments.store import make_folder, open_folder
 
 FILE = """
 name = "table"
@@ -191,56 +193,15 @@ def test_a_site_column_gives_a_warning_for_a_folder_of_sites(tmp_path, caplog):
 TASK = PRESET_RATE.replace('methods = [{ name = "fedavg" }]', "").replace("rounds = 3", "rounds = 2")
 
 
-def head_of(folder):
-    accuracies(folder)
-    return describe(folder)["runs"][0]["head"]
+def test_a_task_without_a_schema_is_warned_and_the_advice_gives_a_table_tasks_defaults(tmp_path, caplog):
+    accuracies(begun(tmp_path, TASK + "[task]\nlabel_check = true"))
+    advice = re.search(r"names no schema.* task\.(schema = .*)", caplog.text)[1]
+    caplog.clear()
+    (tmp_path / "again").mkdir()
 
+    accuracies(folder := begun(tmp_path / "again", f"{TASK}[task]\n{advice}"))
 
-def in_folder(path, text):
-    path.mkdir()
-    return begun(path, text)
-
-
-@pytest.mark.parametrize("task", ["", "epsilon = 0\n"], ids=["default", "without noise"])
-def test_a_task_without_a_schema_runs_as_with_the_used_one_also_when_resumed(tmp_path, task):
-    drafted = in_folder(tmp_path / "drafted", f"{TASK}[task]\n{task}")
-    with pytest.raises(KeyboardInterrupt):
-        run_experiment(drafted, Workers(), interrupt)
-    stated = in_folder(tmp_path / "stated", f'{TASK}[task]\n{task}schema = "../drafted/results/used-schema.toml"')
-
-    assert head_of(drafted) == head_of(stated)
-
-
-def test_a_partitioned_table_gets_a_table_tasks_rounds_and_epsilon(tmp_path):
-    text = TASK.replace("rounds = 2", "").replace('"sites"', '"table"').replace('site = "site"', "")
-    folder = begun(tmp_path, text + "[task]")
-    with pytest.raises(KeyboardInterrupt):
-        run_experiment(folder, Workers(), interrupt)
-    write_report([folder], tmp_path, with_plots=False)
-
-    assert describe(folder)["runs"][0]["rounds"] == open_folder(folder.path).experiment.rounds == 15
-    assert "with epsilon 2 " in (tmp_path / "report.md").read_text()
-
-
-@pytest.mark.parametrize("edition", [7, 8])
-def test_a_task_that_began_without_the_table_defaults_keeps_its_head(tmp_path, monkeypatch, edition):
-    text = f"edition = {edition}{TASK}[task]"
-    stopped = in_folder(tmp_path / "stopped", text)
-    with monkeypatch.context() as patch:
-        patch.setattr(ExperimentFolder, "pin_task_schema", lambda *_: None)
-        earlier = head_of(in_folder(tmp_path / "earlier", text))
-        with pytest.raises(KeyboardInterrupt):
-            run_experiment(stopped, Workers(), interrupt)
-
-    assert head_of(stopped) == earlier
-    assert (head_of(in_folder(tmp_path / "new", text)) == earlier) is (edition == 7)
-
-
-def test_a_setting_that_a_table_task_refuses_is_refused_without_a_schema_too(tmp_path):
-    folder = begun(tmp_path, TASK + "[task]\nlabel_check = true")
-    with pytest.raises(ExperimentError, match=r"defaults of a task on tables, task: label_check .* epsilon"):
-        accuracies(folder)
-    assert describe(open_folder(folder.path))["state"] == "stopped"
+    assert (folder.experiment.task_settings.epsilon, "names no schema" in caplog.text) == (2, False)
 
 
 @pytest.mark.parametrize("setting", ['outcome = "size"', 'event = ["large"]', 'columns = ["width"]'])

@@ -37,7 +37,11 @@ def harness():
     return ordered()
 
 
-@pytest.mark.parametrize("kind", KINDS)
+RELEASED_KINDS = [kind for kind, (_, terms, _) in KINDS.items() if terms is None or not terms.has_loop_module]
+"""The kinds of task that a node without the new keys can have."""
+
+
+@pytest.mark.parametrize("kind", RELEASED_KINDS)
 def test_derived_consequences_equal_those_that_a_node_sends(kind, harness, tmp_path):
     specification, terms, _ = KINDS[kind]
     task = replace(harness.task, specification=specification, terms=terms)

@@ -83,7 +83,10 @@ def test_the_reward_is_split_and_a_label_flipper_earns_nothing_by_contribution(m
     assert "| task-alpha0-seed1 | 7.500 | 17.500 |" in (folder.path / "report.md").read_text()
 
 
-def test_a_screened_label_flipper_is_neither_paid_nor_valued(make: Make) -> None:
+def test_a_screened_label_flipper_is_neither_paid_nor_valued(make: Make, tmp_path: Path) -> None:
+    inputs = np.random.default_rng(1).random((200, 1, 3, 3), np.float32) - np.float32(0.5)  # for over 512 weights
+    data = LabelledData(inputs, (inputs[:, 0, 0, 0] > 0).astype(np.int64), ("no", "yes"))
+    save_shard(tmp_path / "data.npz", Shard(data, data))
     settled = play(folder := make(SHAPLEY, attack={"name": "label-flip", "share": 0.25}))
     flipper = column(folder, "clients", "hostile").index(1)
     assert (settled.clients[flipper].exclusion, settled.clients[flipper].gross) == (Exclusion.DISAGREES, 0)

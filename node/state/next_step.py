@@ -149,7 +149,7 @@ def _next_step(result: AgainstAlone, finished: FinishedTask, site: SiteModels) -
     obstacle = _trees_obstacle(finished) if prefers_trees else ""
     if prefers_trees and not obstacle:
         if site.get("is_uninformative"):  # no evidence for trees, which would cost privacy
-            return _check_labels("One site's reversed outcome can spoil the result for all, so ask every operator.")
+            return _check_labels("One site's reversed outcome can spoil the result: ask all sites, then train again.")
         return _trees(finished)
     if step := _convnet(finished) or _more_rounds(result, finished):
         return step

@@ -247,7 +247,6 @@ def test_an_aggregator_compares_models_on_its_own_samples(make: Make, monkeypatc
         ("shared_noise", True),
         ("colluders", 2),
         ("analysis", "describe"),
-        ("columns", ["age"]),
         ("site_effects", False),
         ("evaluate", "model.safetensors"),
         ("wait_for_all", True),

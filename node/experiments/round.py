@@ -320,7 +320,7 @@ class Simulation(ABC):
     def _aggregate_by_method(
         self, number: int, sent: "dict[int, Sent]"
     ) -> "tuple[_Given, Hash, list[Sequence[object]]]":
-        """What clients receive next, and the head after it. There are no payouts without a ledger."""
+        """The clients' next base models, and the run's head hash. There are no payouts without a ledger."""
         given = self._combine(number, tuple(sent.values()))
         *received, newcomers = self._put_all([*given.received, given.newcomers])
         ids = {client: received[index] for index, client in enumerate(sent)}
@@ -344,7 +344,7 @@ class Simulation(ABC):
     def _aggregate_on_chain(
         self, chain: VirtualChain, number: int, revealed: Mapping[int, BlobId], results: "Mapping[int, ClientResult]"
     ) -> "tuple[_Given, Hash, list[Sequence[object]]]":
-        """What clients receive next, the head after it, and the payouts."""
+        """The clients' next base models, the chain's head hash, and the payouts."""
         models = {client: (blob, self._sent_bytes(results[client].sent)) for client, blob in revealed.items()}
         later = self._clients(number + 1) if number < self._experiment.rounds else ()
         assert self._labels is not None, "the run has a ledger"

@@ -5,7 +5,7 @@ site_dir: build/site
 use_directory_urls: false
 exclude_docs: /tools/
 hooks: [docs/tools/site_hooks.py]
-watch: [README.md, CHANGELOG.md, OLDER-RELEASES.md, CONTRIBUTING.md]
+watch: [README.md, CHANGELOG.md, CONTRIBUTING.md]
 
 theme:
   name: readthedocs

@@ -75,12 +75,7 @@ def blocks(html: str) -> Counter[str]:
 
 def test_pages_have_the_structure_that_commonmark_gives_them(site: Path) -> None:
     """MkDocs needs a blank line before a list, and four spaces before a list or block inside one."""
-    top_level = {
-        "README.md": "index.html",
-        "CHANGELOG.md": "changelog.html",
-        "OLDER-RELEASES.md": "older-releases.html",
-        "CONTRIBUTING.md": "contributing.html",
-    }
+    top_level = {"README.md": "index.html", "CHANGELOG.md": "changelog.html", "CONTRIBUTING.md": "contributing.html"}
     pages = {ROOT / name: site / address for name, address in top_level.items()}
     pages |= {page: site / page.relative_to(ROOT / "docs").with_suffix(".html") for page in ROOT.glob("docs/**/*.md")}
     commonmark = MarkdownIt().enable("table")

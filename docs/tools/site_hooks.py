@@ -19,7 +19,6 @@ ROOT = Path(__file__).parents[2]
 TOP_LEVEL_PAGES = {
     "README.md": "index.md",
     "CHANGELOG.md": "changelog.md",
-    "OLDER-RELEASES.md": "older-releases.md",
     "CONTRIBUTING.md": "contributing.md",
 }
 

@@ -1,4 +1,4 @@
-"""Compressed updates: a client's model as 8-bit differences from its base model, with error feedback.
+"""Compressed updates: a client's model as 8-bit differences from its base model.
 
     magic (8 bytes) | int64 tensors | statistics, float32 | scales, float32 | codes, int8
 
@@ -9,10 +9,12 @@ rounded difference could make a variance negative. Every other tensor is flatten
     float32(base + float32(scale * code))
 
 Both operations round to nearest even and are not fused, so all machines decode the same bits. Only decoding is part of
-the protocol. The encoder adds the rounding error of one round to the update of the next (Seide et al. 2014, "1-bit
-stochastic gradient descent"; Karimireddy et al. 2019, "Error feedback fixes SignSGD"). No torch.
+the protocol. `encode` rounds to the nearest code. Tasks from before edition 8 use `compress`, which also adds the
+rounding error of one round to the update of the next (error feedback; Seide et al. 2014, "1-bit stochastic gradient
+descent"). No torch.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -38,6 +40,8 @@ MIN_SCALE = 2.0**-126
 """A subnormal scale would be imprecise, and would decode differently where a library flushes it to zero."""
 
 _FLOAT = DType.F32.numpy
+
+_MAX_DIFFERENCE = np.float32(LARGEST_CODE * MAX_SCALE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,10 +142,44 @@ def update_format(table: TensorTable, statistics: frozenset[str]) -> UpdateForma
     return UpdateFormat(table, integers | measured, quantised, (starts[1], starts[2], starts[3]), end)
 
 
+def encode(layout: UpdateFormat, trained: Tensors, base: Tensors) -> Iterator[tuple[int, memoryview]]:
+    """Encode a trained model in one pass, as pieces with their offsets: the codes in order, then all before them.
+
+    Args:
+        layout: the format of the task's updates.
+        trained: the model after any privacy noise has been added.
+        base: the model that the client received.
+
+    Raises:
+        InvalidWeights: `trained` has a NaN or an infinity.
+    """
+    head = np.empty(layout.sections[2], np.uint8).data
+    head[: len(MAGIC)] = MAGIC
+    for spec in layout.table.tensors:
+        name = spec.name
+        if name in layout.exact:
+            exact = _finite(name, trained[name].reshape(-1))
+            np.frombuffer(head, spec.dtype.numpy, spec.elements, layout.exact[name])[:] = exact
+            continue
+        scales_at, codes_at = layout.quantised[name]
+        scales = np.frombuffer(head, _FLOAT, _blocks(spec.elements), scales_at)
+        for span in spans(spec.elements):
+            wanted = _difference(_finite(name, elements(trained, name, span)), elements(base, name, span))
+            scales[span.start // BLOCK_ELEMENTS : _blocks(span.stop)], codes = _quantised(wanted)
+            yield codes_at + span.start, codes.data
+    yield 0, head
+
+
+def encoded(layout: UpdateFormat, trained: Tensors, base: Tensors) -> bytes:
+    """The whole update of `encode`."""
+    *codes, head = (piece for _, piece in encode(layout, trained, base))
+    return b"".join([head, *codes])
+
+
 def compress(
     layout: UpdateFormat, trained: Tensors, base: Tensors, residual: Tensors | None = None
 ) -> tuple[memoryview, dict[str, Tensor]]:
-    """Encode a trained model.
+    """Encode a trained model with error feedback.
 
     Args:
         layout: of the task's updates.
@@ -164,12 +202,12 @@ def compress(
         scales = np.frombuffer(data, _FLOAT, _blocks(spec.elements), scales_at)
         codes, error = np.frombuffer(data, np.int8, spec.elements, codes_at), np.empty(spec.elements, np.float32)
         for span in spans(spec.elements):
-            with np.errstate(over="ignore"):  # from an absurd base model; `_quantised` clips
-                wanted = np.subtract(elements(trained, name, span), elements(base, name, span), dtype=np.float32)
-                if residual is not None:
+            wanted = _difference(elements(trained, name, span), elements(base, name, span))
+            if residual is not None:
+                with np.errstate(over="ignore"):
                     wanted += elements(residual, name, span)
-            blocks = slice(span.start // BLOCK_ELEMENTS, _blocks(span.stop))
-            scales[blocks], codes[span], error[span] = _quantised(wanted)
+            scales[span.start // BLOCK_ELEMENTS : _blocks(span.stop)], codes[span] = _quantised(wanted)
+            error[span] = wanted.clip(-_MAX_DIFFERENCE, _MAX_DIFFERENCE) - layout.differences(data, name, span)
         errors[name] = error.reshape(spec.shape)
     return data.toreadonly(), errors
 
@@ -179,18 +217,29 @@ def residual_table(layout: UpdateFormat) -> TensorTable:
     return TensorTable(tuple(spec for spec in layout.table.tensors if spec.name in layout.quantised))
 
 
-def _quantised(values: NDArray[np.float32]) -> tuple[NDArray[np.float32], NDArray[np.float32], NDArray[np.float32]]:
-    """The scales, codes and rounding errors of values that begin at the start of a block."""
-    size, limit = len(values), np.float32(LARGEST_CODE * MAX_SCALE)
-    padded = np.zeros(_blocks(size) * BLOCK_ELEMENTS, np.float32)
-    np.clip(values, -limit, limit, out=padded[:size])
-    blocks = padded.reshape(-1, BLOCK_ELEMENTS)
-    scales = np.abs(blocks).max(axis=1, keepdims=True) / np.float32(LARGEST_CODE)
+def _finite(name: str, values: Tensor) -> Tensor:
+    if not np.isfinite(values).all():
+        raise InvalidWeights(WeightsFault.NOT_FINITE, f"tensor {name} has a NaN or an infinity")
+    return values
+
+
+def _difference(trained: Tensor, base: Tensor) -> NDArray[np.float32]:
+    with np.errstate(over="ignore"):  # from an absurd base model; `_quantised` clips
+        return np.subtract(trained, base, dtype=np.float32)
+
+
+def _quantised(values: NDArray[np.float32]) -> tuple[NDArray[np.float32], NDArray[np.int8]]:
+    """The scales and codes of values that begin at the start of a block."""
+    size, missing = len(values), -len(values) % BLOCK_ELEMENTS
+    blocks = (np.pad(values, (0, missing)) if missing else values).reshape(-1, BLOCK_ELEMENTS)
+    work = np.abs(blocks)
+    largest = work.view(np.int32).max(axis=1).view(np.float32)  # magnitudes are ordered as their bits, which is faster
+    if largest.max() > _MAX_DIFFERENCE:
+        return _quantised(values.clip(-_MAX_DIFFERENCE, _MAX_DIFFERENCE))
+    scales = largest / np.float32(LARGEST_CODE)
     is_used = scales >= MIN_SCALE
-    codes = np.rint(blocks / np.where(is_used, scales, np.float32(np.inf)))
-    scales *= is_used
-    blocks -= codes * scales
-    return scales.reshape(-1), codes.reshape(-1)[:size], padded[:size]
+    np.divide(blocks, np.where(is_used, scales, np.float32(np.inf))[:, None], out=work)
+    return scales * is_used, np.rint(work, out=work).reshape(-1)[:size].astype(np.int8)
 
 
 def _are_scales(values: NDArray[np.float32]) -> bool:

@@ -9,7 +9,16 @@ from hypothesis import strategies as st
 
 from bflnode.fl.models.task_model import compressed_format, task_model
 from bflnode.fl.tensors.arithmetic import CHUNK_ELEMENTS
-from bflnode.fl.tensors.compression import BLOCK_ELEMENTS, MAGIC, MAX_SCALE, DecodedModel, compress, update_format
+from bflnode.fl.tensors.compression import (
+    BLOCK_ELEMENTS,
+    MAGIC,
+    MAX_SCALE,
+    DecodedModel,
+    compress,
+    encode,
+    encoded,
+    update_format,
+)
 from bflnode.fl.tensors.weights import InvalidWeights, WeightsFault, serialize, table_of
 
 LARGEST = np.finfo(np.float32).max
@@ -34,7 +43,7 @@ def update(variance=0.25, scale=0.5, codes=(127, -2, 0)):
 def test_a_hand_worked_update_is_encoded_and_decoded():
     trained = {"count": np.array(9), "variance": floats(0.25), "weight": floats(64.5, 1.125, 3.0)}
     data, error = compress(LAYOUT, trained, BASE)
-    assert bytes(data) == update()
+    assert bytes(data) == encoded(LAYOUT, trained, BASE) == update()
     assert serialize(error) == serialize({"weight": floats(0, 0.125, 0)})
     assert serialize(DecodedModel(LAYOUT, data, BASE)) == serialize(trained | {"weight": floats(64.5, 1.0, 3.0)})
 
@@ -59,6 +68,22 @@ def test_any_range_decodes_as_the_specification_says():
     assert np.abs(expected - trained["w"]).max() <= scales.max() / 2 * 1.001
 
 
+def test_an_update_is_encoded_in_small_pieces_that_fill_its_file():
+    generator, sizes = np.random.default_rng(1), {"a": 3 * CHUNK_ELEMENTS + 5, "b": 0, "mean": 7, "z": 300}
+    base, trained = ({name: generator.standard_normal(size, np.float32) for name, size in sizes.items()} for _ in "12")
+    layout, data = format_of(base, ["mean"]), bytearray(format_of(base, ["mean"]).size_bytes)
+    for offset, piece in encode(layout, trained, base):
+        assert len(piece) <= CHUNK_ELEMENTS
+        data[offset : offset + len(piece)] = piece
+    assert data == compress(layout, trained, base)[0]
+
+
+@pytest.mark.parametrize("wrong", [{"variance": floats(np.inf)}, {"weight": floats(0, np.nan, 0)}])
+def test_a_model_that_is_not_finite_is_not_encoded(wrong):
+    with pytest.raises(InvalidWeights, match=f"tensor {next(iter(wrong))} has a NaN"):
+        encoded(LAYOUT, BASE | wrong, BASE)
+
+
 def test_error_feedback_delivers_what_is_always_below_half_a_step():
     base = {"w": floats(0, 0)}
     layout, trained = format_of(base), {"w": floats(127, 0.3)}
@@ -74,6 +99,7 @@ def test_error_feedback_delivers_what_is_always_below_half_a_step():
 def test_any_finite_models_give_a_valid_update_and_finite_results(pairs):
     base, trained = ({"w": floats(*values)} for values in zip(*pairs, strict=True))
     data, error = compress(format_of(base), trained, base)
+    assert encoded(format_of(base), trained, base) == data
     data, error = compress(format_of(base), trained, base, error)
     assert np.isfinite([DecodedModel(format_of(base), data, base)["w"], error["w"]]).all()
 

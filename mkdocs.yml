@@ -99,6 +99,7 @@ nav:
       - internals/architecture.md
       - internals/protocol.md
       - internals/wire.md
+      - internals/algorithms.md
       - internals/threat-model.md
       - internals/papers.md
       - internals/testing.md

@@ -14,7 +14,7 @@ from typing import Literal, NotRequired, TypeAlias, TypedDict
 from .learning_types import Disclosure, JournalEntry, Json
 from .query_types import Query
 from .round_view import BlockRound, ElectionMethod
-from .wait_types import FileDownload, Wait
+from .wait_types import FileDownload, TaskProgress, Wait
 
 # The node
 
@@ -46,6 +46,7 @@ class Trainer(TypedDict):
         device: of the last training: "cpu", "cuda", "recipe" if a recipe chose it, "none" if "cuda" failed, and empty
             before the first.
         device_reason: the GPU's name, or why no GPU trains.
+        task: the id of the task whose duty the job is; otherwise empty.
     """
 
     job: str | None
@@ -56,6 +57,7 @@ class Trainer(TypedDict):
     device_setting: NotRequired[str]
     device: NotRequired[str]
     device_reason: NotRequired[str]
+    task: NotRequired[str]
 
 
 class PrivacyTold(TypedDict):
@@ -249,6 +251,7 @@ class Status(ChainStatus, PrivacyStatus):
     network: Traffic | None
     waits: NotRequired[list[Wait]]
     downloads: NotRequired[list[FileDownload]]
+    progress: NotRequired[list[TaskProgress]]
 
 
 class FailingDuty(TypedDict):

@@ -10,7 +10,7 @@ from .attendance_types import Attendance, SiteCounts
 from .round_view import RoundView
 from .selection_types import Selection
 from .site_model_types import AppliedModel, SiteModels
-from .wait_types import FileDownload
+from .wait_types import FileDownload, TaskProgress
 
 Json: TypeAlias = dict[str, Any]
 """A record of the chain: its fields by name, those that have their default left out."""
@@ -271,6 +271,8 @@ class TaskDetails(TaskLine):
     """The accounts of sites without which the task does not go on, and whose next step is outstanding."""
     selection: NotRequired[Selection]
     """The pooled metrics and the best model of a task with `select`."""
+    progress: NotRequired[TaskProgress]
+    """From a running node, while the task is at work."""
 
 
 class Task(TaskDetails):

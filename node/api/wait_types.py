@@ -1,5 +1,6 @@
-"""The members and files that a running round awaits, in `status`, and their wording."""
+"""A task's progress, the members and files that its running round awaits, and their wording."""
 
+import re
 from collections.abc import Callable
 from typing import TypedDict
 
@@ -16,6 +17,34 @@ STEPS = {
     "attest": "verify the aggregation",
 }
 """The awaited members' work in each phase."""
+
+FINAL_SCORING = "final scoring"
+"""The phase in which a site tests an ended task's models."""
+
+_JOBS = {
+    "TrainJob": "training",
+    "LabelJob": "checking labels",
+    "ScoreJob": "scoring the model",
+    "CompressJob": "compressing its update",
+    "StatisticJob": "computing statistics",
+    "ScreenJob": "screening updates",
+    "MatrixJob": "comparing updates",
+    "UpdateMatrixJob": "comparing updates",
+    "UnsettledJob": "comparing updates",
+    "OwnProbeJob": "preparing the probe",
+    "AggregateJob": "aggregating",
+    "SumJob": "aggregating",
+    "CoalitionsJob": "evaluating contributions",
+    "InitialModelJob": "checking the initial model",
+    "EvaluateJob": "scoring the model",
+    "CompareJob": "scoring the model",
+    "SiteScoreJob": FINAL_SCORING,
+    "PredictJob": "predicting",
+    "WarmUpJob": "loading libraries",
+}
+
+_COUNT = re.compile(r"(\w+) \d+ of \d+")
+"""In a job's note, as in "step 12 of 80"."""
 
 
 class DownloadProgress(TypedDict):
@@ -50,6 +79,63 @@ class Wait(TypedDict):
     awaited: list[str]
     downloads: list[Download]
     uploaded_bytes: int
+
+
+class JobProgress(TypedDict):
+    """A running job, as in the status of the trainer."""
+
+    job: str
+    fraction: float
+    note: str
+
+
+class TaskProgress(TypedDict):
+    """A task's phase in words, and this node's part in it.
+
+    Attributes:
+        sites: those that train in this phase, of which `finished_sites` have committed their update; otherwise 0.
+        size_bytes: the size of the phase's files while this node fetches any, of which it has `received_bytes`.
+        sent_bytes: the bytes of the phase's files that this node has served.
+        jobs: this node's running jobs for the task; empty for others than its owner.
+    """
+
+    task: str
+    task_name: str
+    round: int
+    phase: str
+    sites: int
+    finished_sites: int
+    size_bytes: int
+    received_bytes: int
+    sent_bytes: int
+    jobs: list[JobProgress]
+
+
+def phase_text(progress: TaskProgress, node: str = "this node") -> str:
+    """Such as "training, 1 of 4 sites finished; this node: training (step 12 of 80)"."""
+    text = progress["phase"]
+    if progress["sites"]:
+        text += f", {progress['finished_sites']} of {progress['sites']} sites finished"
+    work = work_text(progress)
+    return f"{text}; {node}: {work}" if work else text
+
+
+def work_text(progress: TaskProgress) -> str:
+    """The node's own steps and bytes; empty if it is only waiting."""
+    parts = [job_text(one["job"], one["fraction"], one["note"]) for one in progress["jobs"]]
+    if progress["size_bytes"]:
+        parts.append(f"received {size_text(progress['received_bytes'])} of {size_text(progress['size_bytes'])}")
+    if progress["sent_bytes"]:
+        parts.append(f"sent {size_text(progress['sent_bytes'])}")
+    return ", ".join(parts)
+
+
+def job_text(job: str, fraction: float, note: str) -> str:
+    """A job in words, with its steps or epochs. Other counts, such as the parts of a model, become a percentage."""
+    counts = list(_COUNT.finditer(note))
+    steps = [one[0] for one in counts if one[1] in ("epoch", "step")]
+    done = ", ".join(steps) or (f"{int(100 * fraction)} %" if counts else "")
+    return _JOBS.get(job, job) + (f" ({done})" if done else "")
 
 
 def wait_texts(wait: Wait, label: Callable[[str], str]) -> list[str]:

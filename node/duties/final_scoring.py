@@ -70,11 +70,15 @@ class FinalScorer:
         tools: the node's stores and its trainer.
         background: the low-priority trainer. Without it no baseline is fitted.
         controls: trains baselines, whose last round is awaited.
+
+    Attributes:
+        scoring: the task whose models are being scored now, if any.
     """
 
     def __init__(self, chain: Chain, tools: Tools, background: Trainer | None, controls: Controls | None) -> None:
         self._chain, self._tools = chain, tools
         self._background, self._controls = background, controls
+        self.scoring: Task | None = None
         self._store = tools.open_gate().store
         self._tasks = TaskHistory[Task]()
         self._done: set[Hash] = set()
@@ -174,6 +178,7 @@ class FinalScorer:
             files = await trio.to_thread.run_sync(self._keep_average, part, model)
         fitted = self._tools.scratch_file("baseline", Slot(task.id, part.round, 0))
         remove_results([fitted])
+        self.scoring = task
         try:
             outcome, scores = await self._outcome(files, best, fitted)
             self._tried[task.id] = files.basis
@@ -181,6 +186,7 @@ class FinalScorer:
                 await trio.to_thread.run_sync(self._warn_of_labels, files, scores.label_finding)
             return await trio.to_thread.run_sync(keep_scores, self._store, files, outcome, scores, fitted)
         finally:
+            self.scoring = None
             remove_results([fitted])
 
     def _warn_of_labels(self, files: SiteFiles, finding: str) -> None:

@@ -70,7 +70,7 @@ from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.sync.scheduling import DOWNLOAD_TASK
 from bflnode.node.task_profile import task_profile
 from bflnode.node.tasks.policy import TaskPolicy
-from bflnode.node.workers.trainer import JobError, TrainerError
+from bflnode.node.workers.trainer import JOB_TASK, JobError, TrainerError
 from bflnode.node.workers.worker_protocol import WarmUpJob
 from bflnode.storage.errors import StorageError
 
@@ -373,6 +373,7 @@ class DutyRunner:
     async def _fulfil(self, duty: Duty, progress: _Progress) -> None:
         """Work on a duty until the state no longer asks for it."""
         DOWNLOAD_TASK.set(task_of(duty))
+        JOB_TASK.set(task_of(duty) or b"")
         pause_s = RETRY_S
         with progress.scope:
             while self._running.get(duty) is progress:

@@ -21,7 +21,7 @@ from .quote import Plan
 from .review import is_resumed
 from .sending import require_running, send
 from .site_files import review_files
-from .waiting import POLL_S, WAIT_S, Notify, ignore
+from .waiting import POLL_S, WAIT_S, Notify, PhaseLines, ignore
 
 ACCEPTANCE_WAIT_S = 60.0
 """How long publishing waits for validators: they fetch the task's files, which takes seconds where these are small."""
@@ -65,7 +65,7 @@ def _keep_files(home: Home, order: Draft) -> None:
 
 def wait_for_acceptance(reader: Reader, identifier: str, notify: Notify = ignore) -> Task:
     """Follow a published task until validators have accepted it, for a while."""
-    said, deadline = "", time.monotonic() + ACCEPTANCE_WAIT_S
+    said, deadline, phases = "", time.monotonic() + ACCEPTANCE_WAIT_S, PhaseLines(notify)
     while True:
         found = reader.task(reference=identifier)
         acceptance = found["acceptance"]
@@ -76,6 +76,7 @@ def wait_for_acceptance(reader: Reader, identifier: str, notify: Notify = ignore
         if text != said:
             said = text
             notify(text)
+        phases.follow(found.get("progress"), "waiting for validators")
         time.sleep(POLL_S)
 
 

@@ -4,6 +4,7 @@ import time
 
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.learning_types import Result
+from bflnode.node.api.wait_types import progress_text
 from bflnode.node.formatting import printable
 from bflnode.node.queries.reader import Reader
 
@@ -25,7 +26,13 @@ def fetch_result(reader: Reader, reference: str, number: str = "", notify: Notif
             raise OperationError(f"the {found['origin']} is not on this disk: start the node, which will fetch it")
         if time.monotonic() > deadline:
             raise NotReadyError(f"no peer has the {found['origin']} ({found['id']}): try again later")
-        notify(f"looking for the {found['origin']}")
+        download = download_progress(reader, found["id"])
+        notify(f"fetching the {found['origin']}: {download}" if download else f"looking for the {found['origin']}")
+
+
+def download_progress(reader: Reader, identifier: str) -> str:
+    """The bytes and the rate of a large file's download; empty if it is not running."""
+    return next((progress_text(one) for one in reader.status().get("downloads", ()) if one["id"] == identifier), "")
 
 
 def fetch_analysis(reader: Reader, task: str = "", notify: Notify = ignore) -> AnalysisInfo:

@@ -36,7 +36,7 @@ from bflnode.node.api.named_metrics import (
     stage_values,
 )
 from bflnode.node.api.selection_types import selection_facts
-from bflnode.node.api.wait_types import download_text, wait_texts
+from bflnode.node.api.wait_types import download_text, phase_text, wait_texts
 from bflnode.node.config.account_names import account_label, with_names
 from bflnode.node.reports import analysis_files
 from bflnode.node.reports.sections import report_sections
@@ -131,7 +131,7 @@ class Pages:
         self._templates.globals.update(
             site_model_text=site_model_text, member_text=member_types, name_of=self._name, wait_texts=wait_texts
         )
-        self._templates.globals.update(download_text=download_text)
+        self._templates.globals.update(download_text=download_text, phase_text=phase_text)
         self._templates.globals.update(report_sections=report_sections, table_files=analysis_files.table_files)
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {
             "/": self._home,

@@ -439,6 +439,7 @@ class HomeReader(Reader):
             "activity": [],
             "waits": [],
             "downloads": [],
+            "progress": [],
             "trainer": None,
             "mempool": 0,
             "network": None,

@@ -16,6 +16,8 @@ import trio
 from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Transaction
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import BlobId, Hash, TransactionId
+from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.store.tables import TASKS
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.api import analysis_types, chain_types, learning_types
 from bflnode.node.api.errors import InspectionError, ParameterError
@@ -50,6 +52,7 @@ from bflnode.node.sync.snapshots import base_state, delete_snapshot, describe
 from .analysis_answer import fetched_analysis
 from .metrics import metrics_text
 from .model_answer import ModelAnswer, open_model
+from .progress import task_progress, without_local_work
 from .verification import verify_node
 from .vital_signs import vital_signs
 
@@ -166,8 +169,11 @@ class RpcMethods:
             local = self._tasks_with_local_reasons()
             for line in answer if method == "tasks" else [answer]:
                 line["obstacle"] = LOCAL_REASON if line["obstacle"] and line["id"] in local else line["obstacle"]
-        if method == "status":  # the note has the training loss so far
-            answer = {**answer, "trainer": {**answer["trainer"], "note": ""}}
+        if method == "task" and "progress" in answer and (public := without_local_work(answer.pop("progress"))):
+            answer["progress"] = public
+        if method == "status":  # the note has the training loss so far, and the fraction shows the number of steps
+            answer = {**answer, "trainer": {**answer["trainer"], "note": "", "fraction": 0.0}}
+            answer["progress"] = list(filter(None, map(without_local_work, answer["progress"])))
             local = self._tasks_with_local_reasons() if answer.get("pending_tasks") else set()
             for pending in answer.get("pending_tasks", ()):
                 pending["obstacle"] = LOCAL_REASON if pending["task"] in local else pending["obstacle"]
@@ -250,6 +256,7 @@ class RpcMethods:
             "syncing": node.synchroniser.is_syncing,
             "waits": self._waits(),
             "downloads": file_downloads(node.exchange),
+            "progress": task_progress(node, open_tasks(node.chain.tree)),
             "activity": list(node.participant.activity),
             "trainer": cast(chain_types.Trainer, asdict(node.trainer.status())),
             "mempool": len(node.mempool),
@@ -404,9 +411,13 @@ class RpcMethods:
         return {**answer, "next_nonce": nonce}
 
     async def task(self, reference: str = "") -> learning_types.Task:
-        """A task, with what keeps this node from accepting it or from taking part."""
+        """A task, with what keeps this node from accepting it or from taking part, and its progress."""
         answer = await self._in_turn(lambda: self._inspector.task(reference))
         answer["obstacle"] = self._obstacle(answer)
+        record = TASKS.get(self._node.chain.tree, Hash(bytes.fromhex(answer["id"])))
+        for progress in task_progress(self._node, [record] if record else []):
+            if progress["task"] == answer["id"]:
+                answer.setdefault("progress", progress)
         return answer
 
     async def tasks(self) -> list[learning_types.TaskLine]:

@@ -9,10 +9,12 @@ from typing import TypeVar
 from bflnode.node.api.attendance_types import absence_groups
 from bflnode.node.api.errors import ElsewhereError, UnreachableError
 from bflnode.node.api.learning_types import ENDED, Task, TaskLine
+from bflnode.node.api.wait_types import phase_text
 from bflnode.node.config.account_names import known_names, named_account
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import printable
 from bflnode.node.operations.publishing import cancel_task
+from bflnode.node.operations.waiting import PhaseLines
 from bflnode.node.privacy.disclosure.objections import own_objections
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.storage.home_lock import running_pid
@@ -60,14 +62,23 @@ class PublishedTask(ABC):
             return reader.task(reference=self.id)["status"]
 
     def progress(self) -> str:
-        """A line about the current step, with the sites that the task waits for."""
+        """A line about the current step, with the sites that the task waits for, and a running round's phase."""
         with translated(), open_reader(self._home) as reader:
-            return self._progress(reader, reader.task(reference=self.id), names_sites=True)
+            task = reader.task(reference=self.id)
+            line = self._progress(reader, task, names_sites=True)
+        if task["status"] == "running" and "progress" in task:
+            return f"{line}; {phase_text(task['progress'], self._node_label)}"
+        return line
 
     def cancel(self) -> None:
         """Cancel a task that this home published. Unspent escrow is refunded; raises `PublicationError`."""
         with translated(PublicationError), open_reader(self._home) as reader:
             cancel_task(reader, self._home, self.id)
+
+    @property
+    def _node_label(self) -> str:
+        """Names the node whose steps are shown. In a testnet, that is one of several."""
+        return self._home.root.name if self.is_approved else "this node"
 
     @property
     def _resuming(self) -> str:
@@ -117,7 +128,7 @@ class PublishedTask(ABC):
         self, reader: Reader, outcome: Callable[[Reader, Task], Outcome | str], began: float, timeout_s: float
     ) -> Outcome:
         changed = time.monotonic()
-        said, number = "", -1
+        said, number, phases = "", -1, PhaseLines(self._report)
         while True:
             task, now = reader.task(reference=self.id), time.monotonic()
             if task["round"] != number:
@@ -143,6 +154,8 @@ class PublishedTask(ABC):
             if line != said:
                 said = line
                 self._report(f"{self.name}: {line}")
+            heading = f"{self.name}: round {number}" if task["status"] == "running" else self.name
+            phases.follow(task.get("progress"), heading, self._node_label)
             time.sleep(min(POLL_S, timeout_s - (now - began)))
 
     def _progress(self, reader: Reader, task: Task, *, names_sites: bool) -> str:

@@ -195,6 +195,10 @@ class TrainerPool(JobRunner):
         shown = min(busy, key=lambda member: member.since_s, default=idle)
         return replace(shown.trainer.status(), waiting=self._jobs - len(busy))
 
+    def running_jobs(self) -> list[TrainerStatus]:
+        """The status of each trainer that has a job."""
+        return [status for member in self._members if (status := member.trainer.status()).job]
+
     async def stop(self) -> None:
         """End all processes; the next job starts another."""
         for member in self._members:

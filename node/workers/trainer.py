@@ -14,6 +14,7 @@ import tempfile
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol, TypeVar, overload
@@ -89,6 +90,9 @@ MAX_LOG_BYTES = 1024 * 1024
 LOG_TAIL_LINES = 12
 """Enough for the end of a traceback."""
 
+JOB_TASK: ContextVar[bytes] = ContextVar("job_task", default=b"")
+"""The id of the task in whose progress the current trio task's jobs are shown; empty for none."""
+
 _log = logging.getLogger(__name__)
 
 
@@ -151,6 +155,7 @@ class TrainerStatus:
         device_setting: `training.device`.
         device: see `Gpus.device`.
         device_reason: see `Gpus.reason`.
+        task: the job's `JOB_TASK` in hexadecimal.
     """
 
     job: str | None
@@ -161,6 +166,7 @@ class TrainerStatus:
     device_setting: str = ""
     device: str = ""
     device_reason: str = ""
+    task: str = ""
 
 
 @dataclass(slots=True)
@@ -276,6 +282,7 @@ class Trainer(JobRunner):
         self._job: Job | None = None
         self._fraction = 0.0
         self._note = ""
+        self._task = b""
 
     def status(self) -> TrainerStatus:
         """What is going on right now."""
@@ -288,11 +295,13 @@ class Trainer(JobRunner):
             device_setting=self._gpus.setting,
             device=self._gpus.device,
             device_reason=self._gpus.reason,
+            task=self._task.hex() if self._job else "",
         )
 
     async def _execute(self, job: Job, on_progress: OnProgress | None) -> Result:
         async with self._turn:
             self._job, self._fraction, self._note = job, 0.0, "starting"
+            self._task = JOB_TASK.get()
             self._is_kept_warm |= isinstance(job, WarmUpJob)
             try:
                 await self._gpus.discover()

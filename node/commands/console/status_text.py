@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from bflnode.node.api.comparison_text import baseline, last_accuracies
 from bflnode.node.api.named_metrics import has_custom_metrics, metric_names
-from bflnode.node.api.wait_types import download_text, wait_texts
+from bflnode.node.api.wait_types import download_text, job_text, phase_text, wait_texts
 from bflnode.node.formatting import duration, moment, natural_order, percent, plain_tokens, short, size_text
 from bflnode.node.privacy.budget_text import APPROVALS, budget_text
 
@@ -115,6 +115,7 @@ class StatusText:
         answer, limit = self.answer, None if self.is_full else MAX_WAIT_LINES
         return [
             *(("learning round", self.label.in_text(text)) for text in self._round_texts()),
+            *(("progress", f"{one['task_name']}: {phase_text(one)}") for one in answer.get("progress", ())),
             *(("waiting", text) for wait in answer.get("waits", ()) for text in wait_texts(wait, self.label)[:limit]),
             *(("downloading", download_text(one)) for one in answer.get("downloads", ())),
             *(("note", text) for text in answer.get("task_notes", ())),
@@ -147,7 +148,7 @@ class StatusText:
             return []
         trainer = self.answer["trainer"]
         activity = ", ".join(self.answer["activity"])
-        job = f"{trainer['job']} {percent(trainer['fraction'])}" if trainer and trainer["job"] else ""
+        job = job_text(trainer["job"], trainer["fraction"], trainer["note"]) if trainer and trainer["job"] else ""
         if not self.is_full:
             activity = "; ".join(filter(None, (activity, job)))
         lines: Facts = [("activity", activity or _idle_text(self.answer)), *self._details(("trainer", job or "idle"))]

@@ -13,10 +13,12 @@ from rich.console import Console, Group
 from rich.live import Live
 from rich.text import Text
 
+from bflnode.node.api.wait_types import work_text
 from bflnode.node.commands.console.measures import metric_cell
 from bflnode.node.commands.console.output import grid_lines, printable
 from bflnode.node.commands.console.terminal import unfiltered
 from bflnode.node.formatting import percent, plain_tokens
+from bflnode.node.operations.waiting import PhaseLines
 from bflnode.node.testnets.folder import Testnet
 from bflnode.node.testnets.processes import NodeStatus
 from bflnode.node.testnets.run import View
@@ -44,6 +46,7 @@ class PlainView:
     def __init__(self) -> None:
         self._started = time.monotonic()
         self._last = ""
+        self._phases = PhaseLines(self._say)
 
     def step(self, text: str) -> None:
         """A step begins."""
@@ -53,11 +56,15 @@ class PlainView:
         """Nothing: logs are no place for bars."""
 
     def update(self, testnet: Testnet, statuses: Sequence[NodeStatus]) -> None:
-        """Say where the learning is, if that is news."""
+        """Say where the learning is, if that is news, and in a long phase how far one busy node is."""
         text = summary(testnet, statuses)
         if text != self._last:
             self._last = text
             self._say(text)
+        tasks = [(found.name, one) for found in statuses if found.status for one in found.status.get("progress", ())]
+        if tasks:
+            node, progress = max(tasks, key=lambda pair: (pair[1]["round"], bool(work_text(pair[1]))))
+            self._phases.follow(progress, f"round {progress['round']}", node)
 
     def _say(self, text: str) -> None:
         click.echo(f"{time.monotonic() - self._started:6.1f} s  {text}", err=True)
@@ -118,7 +125,8 @@ def _node_cells(found: NodeStatus) -> list[str]:
     cells: tuple[object, ...] = (found.name, "", "", found.error or "down", "", "", "")
     if status is not None:
         phase = status["phase"] if found.pid is not None else "down"
-        activity, metric = ", ".join(status["activity"]), metric_cell(status["accuracy"], "post")
+        work = filter(None, map(work_text, status.get("progress", ())))
+        activity, metric = ", ".join(work) or ", ".join(status["activity"]), metric_cell(status["accuracy"], "post")
         cells = (
             found.name,
             status["height"],

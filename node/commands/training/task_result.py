@@ -269,7 +269,9 @@ def _latest_own(reader: "Reader") -> str:
 
 def _wait_for_end(reader: "Reader", reference: str) -> None:
     """Follow a task through its learning rounds."""
-    said, has_warned = "", False
+    from bflnode.node.operations.waiting import PhaseLines
+
+    said, has_warned, phases = "", False, PhaseLines(notify)
     while (found := reader.task(reference=reference))["status"] not in ENDED:
         if not reader.is_running:
             raise CommandError(f"task {found['name']} is not over, and this node is stopped: start it")
@@ -284,6 +286,7 @@ def _wait_for_end(reader: "Reader", reference: str) -> None:
         if text != said:
             said = text
             click.echo(text, err=True)
+        phases.follow(found.get("progress"), text)
         time.sleep(POLL_S)
 
 

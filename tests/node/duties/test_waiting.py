@@ -17,6 +17,7 @@ from bflnode.node.formatting import size_text
 from bflnode.node.operations import local_models
 from bflnode.node.operations.errors import OperationError
 from bflnode.node.p2p.messages import RangeRequest
+from bflnode.node.rpc import methods as rpc_methods
 from bflnode.node.rpc import server as rpc
 from tests.consensus.harness import at_phase
 from tests.consensus.rounds.test_availability import framed
@@ -70,6 +71,7 @@ async def test_an_update_that_is_completed_in_the_extension_is_included_and_its_
         async with going(nodes):
             await eventually(lambda: (current := learning_round(here)) is not None and current.is_extended)
             [wait], [own] = (round_waits(node.chain.tree, node.exchange) for node in (here, slow))
+            [fetching], [serving] = (rpc_methods.RpcMethods(node, "").summary()["progress"] for node in (here, slow))
             released.set()
             await until_done(nodes)
         [settled], [update] = settled_rounds(here), wait.updates
@@ -78,6 +80,9 @@ async def test_an_update_that_is_completed_in_the_extension_is_included_and_its_
     assert update.account == slow.key.account
     assert 0 < update.received_bytes < update.size_bytes == specification.model_bytes
     assert own.uploaded_bytes >= update.received_bytes
+    assert (fetching["phase"], fetching["size_bytes"]) == ("exchanging updates", 2 * update.size_bytes)
+    assert fetching["received_bytes"] == update.size_bytes + update.received_bytes
+    assert serving["sent_bytes"] == own.uploaded_bytes
     assert (settled.slot.attempt, [client.exclusion for client in settled.clients]) == (0, [Exclusion.NONE] * 3)
 
 

@@ -1,0 +1,91 @@
+"""The phase of each task at a running node, and the node's own part in it. Clients poll it, so it stays cheap."""
+
+from collections.abc import Sequence
+
+from bflnode.consensus.chain.task import LearningRound, Phase, Task, TaskStatus
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.store.tables import round_of
+from bflnode.node.api.wait_types import FINAL_SCORING, TaskProgress
+from bflnode.node.runtime.node import Node
+from bflnode.node.task_profile import profile_of
+
+_PHASES = {
+    Phase.COMMIT: "training",
+    Phase.REVEAL: "exchanging updates",
+    Phase.AVAILABLE: "exchanging updates",
+    Phase.AGGREGATE: "aggregating",
+    Phase.ATTEST: "verifying",
+}
+
+
+def task_progress(node: Node, tasks: Sequence[Task]) -> list[TaskProgress]:
+    """An entry for each of these open tasks that is at work, and for the task that the node is scoring."""
+    found = [progress for task in tasks if (progress := _open_progress(node, task))]
+    if (scored := node.final_scorer.scoring) is not None:
+        found.append(_progress(node, scored, FINAL_SCORING))
+    return found
+
+
+def without_local_work(progress: TaskProgress) -> TaskProgress | None:
+    """The part that others than the owner may see. Steps and the duration of scoring show a site's sample count."""
+    return None if progress["phase"] == FINAL_SCORING else {**progress, "jobs": []}
+
+
+def _open_progress(node: Node, task: Task) -> TaskProgress | None:
+    if task.status is TaskStatus.PROPOSED:
+        initial = {task.specification.initial_model: task.specification.model_bytes}
+        return _with_transfers(_progress(node, task, "distributing the task's files"), node, initial)
+    if task.status is TaskStatus.VALUING:
+        return _progress(node, task, "evaluating contributions")
+    current = round_of(node.chain.tree, task.id)
+    return None if current is None else _round_progress(node, task, current)
+
+
+def _round_progress(node: Node, task: Task, current: LearningRound) -> TaskProgress:
+    progress = _progress(node, task, _PHASES[current.phase])
+    clients = [client for client in current.clients if client.is_candidate]
+    if current.phase is Phase.COMMIT:
+        progress["sites"] = len(clients)
+        progress["finished_sites"] = sum(client.committed is not None for client in clients)
+        if not profile_of(task).has_model:
+            progress["phase"] = "computing statistics"
+        bases = (node.exchange.progress(one.base) for one in clients if one.account == node.key.account)
+        for download in filter(None, bases):
+            progress["received_bytes"], progress["size_bytes"] = download.received_bytes, download.size_bytes
+    elif current.phase in (Phase.REVEAL, Phase.AVAILABLE):
+        others = [one.revealed for one in clients if one.revealed and one.account != node.key.account]
+        _with_transfers(progress, node, {update.model: update.size for update in others})
+        own = [one.revealed for one in clients if one.revealed and one.account == node.key.account]
+        progress["sent_bytes"] += sum(node.exchange.uploaded_bytes(update.model) for update in own)
+    return progress
+
+
+def _with_transfers(progress: TaskProgress, node: Node, sizes: dict[BlobId, int]) -> TaskProgress:
+    """Add the bytes of these files that the node has sent, and while it fetches any, those that it has received."""
+    exchange = node.exchange
+    progress["sent_bytes"] = sum(map(exchange.uploaded_bytes, sizes))
+    if any(map(exchange.is_fetching, sizes)):
+        progress["size_bytes"] = sum(sizes.values())
+        for blob, size in sizes.items():
+            download = exchange.progress(blob)
+            progress["received_bytes"] += download.received_bytes if download else size * node.blobs.has(blob)
+    return progress
+
+
+def _progress(node: Node, task: Task, phase: str) -> TaskProgress:
+    return {
+        "task": task.id.hex(),
+        "task_name": task.specification.name,
+        "round": task.round,
+        "phase": phase,
+        "sites": 0,
+        "finished_sites": 0,
+        "size_bytes": 0,
+        "received_bytes": 0,
+        "sent_bytes": 0,
+        "jobs": [
+            {"job": one.job, "fraction": one.fraction, "note": one.note}
+            for one in node.trainer.running_jobs()
+            if one.job and one.task == task.id.hex()
+        ],
+    }

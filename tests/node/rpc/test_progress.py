@@ -1,0 +1,136 @@
+"""A long phase shows in every view of a node, and only its owner sees the steps."""
+
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from bflnode.node.api.wait_types import job_text
+from bflnode.node.commands.operations.progress import PlainView
+from bflnode.node.commands.training import task_result
+from bflnode.node.operations import waiting
+from bflnode.node.operations.waiting import PhaseLines
+from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.workers import trainer
+from bflnode.node.workers.worker_protocol import SiteScoreJob, TrainJob
+from bflnode.studies import connect
+from tests.node.networks import eventually
+from tests.node.nodes import by_command, going, learning_round, opened, small_network
+from tests.reliability.alerts import get
+from tests.waiting import DEADLINE_S
+
+wait_for_end = task_result._wait_for_end
+
+
+def lines_of(phases):
+    """The times of the lines for phases of (name, seconds), whose text changes at every poll."""
+    now, said = 0.0, []
+    lines = PhaseLines(said.append, lambda: now)
+    for name, seconds in phases:
+        for _ in range(2 * seconds):
+            lines.update(name, lambda: f"{now:g}")  # noqa: B023 - called at once
+            now += 0.5
+    return [float(line) for line in said]
+
+
+def test_short_phases_and_the_time_between_rounds_print_nothing():
+    assert lines_of([(number, 4) for number in range(100)] + [(None, 600)]) == []
+
+
+def test_a_long_phase_prints_after_a_few_seconds_and_then_ever_more_rarely():
+    assert lines_of([("training", 40), ("aggregating", 10)]) == [5, 20, 35, 45]
+    assert len(lines_of([("training", 3600)])) < 30
+
+
+def test_a_phase_that_stands_still_prints_one_line():
+    said, clock = [], iter(range(3600))
+    lines = PhaseLines(said.append, clock.__next__)
+    for _ in range(3600):
+        lines.update("training", lambda: "0 of 4")
+    assert said == ["0 of 4"]
+
+
+@pytest.mark.parametrize(
+    ("job", "note", "text"),
+    [
+        ("TrainJob", "step 12 of 80", "training (step 12 of 80)"),
+        ("TrainJob", "epoch 1 of 2, loss 0.3100", "training (epoch 1 of 2)"),
+        ("TrainJob", "starting", "training"),
+        ("AggregateJob", "part 4 of 20", "aggregating (15 %)"),
+    ],
+)
+def test_a_job_is_described_in_words(job, note, text):
+    assert job_text(job, 0.15, note) == text
+
+
+def hold_jobs(monkeypatch, held, kind, node):
+    """Keep one node's jobs of a kind at step 12 of 80 until `held` is set."""
+    converse = trainer.Trainer._converse
+
+    async def slow(self, worker, job, on_progress):
+        if isinstance(job, kind) and self._log_path.is_relative_to(node.home.root):
+            self._fraction, self._note = 0.15, "step 12 of 80"
+            await held.wait()
+        return await converse(self, worker, job, on_progress)
+
+    monkeypatch.setattr(trainer.Trainer, "_converse", slow)
+
+
+class SeenError(Exception):
+    """Ends a wait."""
+
+
+def stop_at_steps(line):
+    if "step 12" in line:
+        raise SeenError(line)
+
+
+def first_step_lines(reader, task, home):
+    """Of `task result --wait`, and of a notebook."""
+    with pytest.raises(SeenError) as command:
+        wait_for_end(reader, task)
+    with pytest.raises(SeenError) as notebook:
+        connect(home.root, report=stop_at_steps).training(task).wait(timeout=DEADLINE_S)
+    return [str(command.value), str(notebook.value)]
+
+
+@pytest.mark.slow
+async def test_every_view_shows_the_phase_and_only_the_owner_sees_the_steps(tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(waiting, "FIRST_LINE_S", 0)
+    phase, steps = "training, 1 of 2 sites finished", "training (step 12 of 80)"
+    net = small_network(tmp_path, validators=2)
+    assert net.homes[0].load_genesis().tasks[0].specification.clients_min == 2, "the round waits for the held site"
+    async with opened(net.homes) as nodes:
+        here, trained, scored = nodes[0], trio.Event(), trio.Event()
+        methods = RpcMethods(here, "")
+        hold_jobs(monkeypatch, trained, TrainJob, here)
+        hold_jobs(monkeypatch, scored, SiteScoreJob, here)
+        async with going(nodes):
+            await eventually(lambda: (now := learning_round(here)) and any(one.committed for one in now.clients))
+            await eventually(lambda: here.trainer.status().note == "step 12 of 80")
+
+            assert f"{phase}; this node: {steps}" in " ".join((await by_command(here, "status")).output.split())
+            assert f"{phase}; this node: {steps}." in await get(here, "/")
+            assert f"{phase}." in await get(here, "/", via="proxy")
+            status, task = [await methods.call_for_others(name, {}) for name in ("status", "task")]
+            assert status["progress"] == [task["progress"]]
+            assert (task["progress"]["jobs"], status["trainer"]["fraction"], status["trainer"]["note"]) == ([], 0, "")
+
+            seen = []
+            monkeypatch.setattr(task_result, "notify", stop_at_steps)
+            monkeypatch.setattr(task_result, "_wait_for_end", lambda *at: seen.extend(first_step_lines(*at, here.home)))
+            await by_command(here, "task", "result", "0", "--wait")
+            headings = ("learning round 1 of 1", "digits: round 1")
+            assert seen == [f"{heading}: {phase}; this node: {steps}" for heading in headings]
+
+            PlainView().update(net, [SimpleNamespace(name="north", pid=1, status=await methods.status())])
+            assert f"round 1: {phase}; north: {steps}" in capsys.readouterr().err
+
+            trained.set()
+            await eventually(lambda: here.final_scorer.scoring)
+            assert (await methods.task())["progress"]["phase"] == "final scoring"
+            assert "progress" not in await methods.call_for_others("task", {})
+            assert (await methods.call_for_others("status", {}))["progress"] == []
+            scored.set()
+            await eventually(lambda: here.final_scorer.scoring is None)
+            assert (await methods.status())["progress"] == []

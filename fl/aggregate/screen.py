@@ -5,15 +5,15 @@ of an update is rounded to integers with one shared exponent. Sums of their prod
 add them in any order. One pass reads the models, and holds one chunk of each in memory. No torch.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from hashlib import shake_256
 from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.tensors.arithmetic import moved, statistics_among
-from bflnode.fl.tensors.parts import elements, sizes
+from bflnode.fl.tensors.arithmetic import gram_matrix, moved, statistics_among
+from bflnode.fl.tensors.parts import elements, sizes, wide_elements
 from bflnode.fl.tensors.weights import Tensors
 
 from .batch_statistics import variance_exponents
@@ -32,6 +32,12 @@ SITES_PER_PEER = 5
 
 SKETCH_BUCKETS, SKETCH_LEVELS = 128, 7
 """A count sketch (Charikar et al. 2002) of 128 integers from -7 to 7 keeps cosines with a standard error below 0.1."""
+
+OnBlock = Callable[[str, slice, NDArray[np.float64]], None]
+"""Is shown each block of the sent models, one row per client, with its tensor and range. It must not change them."""
+
+_SIGNS = 1.0 - 2.0 * np.unpackbits(np.arange(256, dtype=np.uint8)).reshape(256, 8)
+"""For each byte, +1 for its bits 0 and -1 for its bits 1, from the most significant."""
 
 
 class Measurements(NamedTuple):
@@ -70,10 +76,11 @@ def measure_fully(
     statistics: Collection[str] | None = None,
     *,
     min_sketched_weights: int = 0,
+    on_block: OnBlock | None = None,
 ) -> FullMeasurements:
     """Like `measure_updates`, for a task that also screens for mistakes. Too small a model gets no sketches."""
     ignored = statistics_among(sent[0], statistics)
-    products, buckets = _projections(sent, starts, ignored)
+    products, buckets = _projections(sent, starts, ignored, on_block)
     is_sketched = sum(_learned_sizes(sent[0], ignored).values()) >= min_sketched_weights
     sketches = tuple(map(_sketch, buckets)) if is_sketched else ()
     exponents = variance_exponents(sent, starts, statistics)
@@ -107,26 +114,27 @@ def _learned_sizes(model: Tensors, ignored: Collection[str]) -> dict[str, int]:
 
 
 def _projections(
-    sent: Sequence[Tensors], starts: Sequence[Tensors], ignored: Collection[str]
+    sent: Sequence[Tensors], starts: Sequence[Tensors], ignored: Collection[str], on_block: OnBlock | None = None
 ) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
     """The Gram matrix and sketch buckets of the rounded updates. Blocks are added in the order of tensor names."""
     clients = len(sent)
     learned = _learned_sizes(sent[0], ignored)
-    distinct_starts = {id(start): start for start in starts}
     buffer = np.empty(clients * min(BLOCK_ELEMENTS, max(learned.values(), default=0)))
     products, buckets = np.zeros((clients, clients)), np.zeros((clients, SKETCH_BUCKETS))
     offset = 0
     for name, size in sorted(learned.items()):
         for first in range(0, size, BLOCK_ELEMENTS):
             span = slice(first, min(size, first + BLOCK_ELEMENTS))
-            origins = {key: elements(start, name, span) for key, start in distinct_starts.items()}
             blocks = buffer[: clients * (span.stop - first)].reshape(clients, -1)
-            units = []
-            for block, model, start in zip(blocks, sent, starts, strict=True):
+            for block, model in zip(blocks, sent, strict=True):
                 block[:] = elements(model, name, span)
-                np.subtract(block, origins[id(start)], out=block)
+            if on_block is not None:
+                on_block(name, span, blocks)
+            units = []
+            for block, start in zip(blocks, wide_elements(starts, name, span), strict=True):
+                np.subtract(block, start, out=block)
                 units.append(_round_block(block))
-            products += (blocks @ blocks.T) * np.outer(units, units)
+            products += gram_matrix(blocks) * np.outer(units, units)
             buckets += _bucket_sums(blocks, offset) * np.array(units)[:, None]
             offset += blocks.shape[1]
     return products, buckets
@@ -136,9 +144,9 @@ def _bucket_sums(blocks: NDArray[np.float64], offset: int) -> NDArray[np.float64
     """The exact signed sums, by bucket, of rounded blocks that start at this element. Overwrites the blocks."""
     clients, size = blocks.shape
     stream = shake_256(offset.to_bytes(8, "big")).digest((size + 7) // 8)
-    blocks *= 1.0 - 2.0 * np.unpackbits(np.frombuffer(stream, np.uint8), count=size)
+    blocks *= _SIGNS.take(np.frombuffer(stream, np.uint8), axis=0).reshape(-1)[:size]
     whole = size - size % SKETCH_BUCKETS
-    sums = blocks[:, :whole].reshape(clients, -1, SKETCH_BUCKETS).sum(axis=1)
+    sums = np.ones(whole // SKETCH_BUCKETS) @ blocks[:, :whole].reshape(clients, -1, SKETCH_BUCKETS)
     sums[:, : size - whole] += blocks[:, whole:]
     return np.asarray(np.roll(sums, offset, axis=1))
 

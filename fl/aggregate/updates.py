@@ -7,16 +7,17 @@ classes a client has counts less. How much the clusters found differ says how mu
 each. No torch.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from fractions import Fraction
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.models.roles import TensorRoles, roles_by_name
-from bflnode.fl.tensors.arithmetic import CHUNK_ELEMENTS
-from bflnode.fl.tensors.parts import elements, sizes, spans
+from bflnode.fl.tensors.arithmetic import CHUNK_ELEMENTS, gram_matrix
+from bflnode.fl.tensors.parts import elements, sizes, spans, wide_elements
 from bflnode.fl.tensors.weights import Tensors
 
 from .prototypes import CORRELATION_SCALE, CorrelationMatrix, matrix_of_covariances
@@ -48,29 +49,51 @@ def update_correlations(
     Returns:
         (clients, clients) int16 in [-10000, 10000].
     """
-    clients = len(sent)
-    sums: NDArray[np.float64] = np.zeros(clients)
-    products: NDArray[np.float64] = np.zeros((clients, clients))
-    count = 0
-    roles = roles_by_name(sent[0]) if roles is None else roles
-    floats = {name: size for name, size in sizes(sent[0], floats_only=True).items() if name not in roles.statistics}
-    compared = {name: size for name, size in floats.items() if name not in roles.class_rows} or floats
-    buffer = np.empty(clients * min(CHUNK_ELEMENTS, max(compared.values(), default=0)))
-    for name, size in compared.items():
+    sums = UpdateSums(received, roles)
+    for name, size in sums.compared.items():
         for span in spans(size):
-            steps = buffer[: clients * (span.stop - span.start)].reshape(clients, -1)
-            for step, own, base in zip(steps, sent, received, strict=True):
-                step[:] = elements(own, name, span)
-                np.subtract(step, elements(base, name, span), out=step)
-            sums += steps.sum(axis=1)
-            products += steps @ steps.T
-            count += steps.shape[1]
-    covariances = products - np.outer(sums, sums) / count
-    variances, constant = np.diagonal(covariances), CONSTANT_SPREAD**2 * np.diagonal(products)
-    shares = np.clip((variances - constant) / np.where(constant > 0, constant, 1.0), 0.0, 1.0)
-    faded = covariances * np.outer(shares, shares)
-    np.fill_diagonal(faded, np.where(shares > 0, variances, 0.0))
-    return matrix_of_covariances(faded)
+            sums.add(name, span, [elements(model, name, span) for model in sent])
+    return sums.correlations()
+
+
+class UpdateSums:
+    """The sums behind `update_correlations`, to which a caller adds each range of the models once.
+
+    Attributes:
+        compared: the size of each tensor that counts.
+    """
+
+    def __init__(self, received: Sequence[Tensors], roles: TensorRoles | None = None) -> None:
+        clients, roles = len(received), roles_by_name(received[0]) if roles is None else roles
+        floats = {
+            name: size for name, size in sizes(received[0], floats_only=True).items() if name not in roles.statistics
+        }
+        self.compared = {name: size for name, size in floats.items() if name not in roles.class_rows} or floats
+        self._received = received
+        self._sums, self._products, self._count = np.zeros(clients), np.zeros((clients, clients)), 0
+        self._ones = np.ones(min(CHUNK_ELEMENTS, max(self.compared.values(), default=0)))
+        self._buffer = np.empty(clients * len(self._ones))
+
+    def add(self, name: str, span: slice, sent: Iterable[NDArray[Any]]) -> None:
+        """Add at most `CHUNK_ELEMENTS` elements of each client's tensor, unless that tensor is not compared."""
+        if name not in self.compared:
+            return
+        size = span.stop - span.start
+        steps = self._buffer[: len(self._received) * size].reshape(-1, size)
+        for step, values, base in zip(steps, sent, wide_elements(self._received, name, span), strict=True):
+            np.subtract(values, base, out=step)
+        self._sums += steps @ self._ones[:size]
+        self._products += gram_matrix(steps)
+        self._count += size
+
+    def correlations(self) -> CorrelationMatrix:
+        """The result of `update_correlations`, once everything has been added."""
+        covariances = self._products - np.outer(self._sums, self._sums) / self._count
+        variances, constant = np.diagonal(covariances), CONSTANT_SPREAD**2 * np.diagonal(self._products)
+        shares = np.clip((variances - constant) / np.where(constant > 0, constant, 1.0), 0.0, 1.0)
+        faded = covariances * np.outer(shares, shares)
+        np.fill_diagonal(faded, np.where(shares > 0, variances, 0.0))
+        return matrix_of_covariances(faded)
 
 
 def sharing_by_evidence(rule: AggregationRule, matrix: CorrelationMatrix, labels: Sequence[int]) -> AggregationRule:

@@ -17,6 +17,9 @@ CHUNK_ELEMENTS = 64 * 1024
 MAX_TOTAL_WEIGHT = 2**53
 """Up to here a sum of weights is exact in float64; 256 clients on chain have 2**40 samples each at most."""
 
+_FEW_ROWS = 12
+"""Up to here, matrix-vector products are up to twice as fast as a matrix product, which first copies its operands."""
+
 _LARGEST = np.finfo(np.float32).max
 
 STATISTICS = (".running_mean", ".running_var")
@@ -119,6 +122,16 @@ def by_chunks(models: Sequence[Tensors], combine: Callable[[Sequence[Tensor]], T
     return result
 
 
+def gram_matrix(rows: NDArray[np.float64]) -> NDArray[np.float64]:
+    """The inner products of all pairs of rows, summed in BLAS's order."""
+    if len(rows) > _FEW_ROWS:
+        return rows @ rows.T
+    products = np.empty((len(rows), len(rows)))
+    for index, row in enumerate(rows):
+        products[index, : index + 1] = products[: index + 1, index] = rows[: index + 1] @ row
+    return products
+
+
 def rounded(values: NDArray[np.float64]) -> NDArray[np.float32]:
     """Values as float32; what it can't hold becomes the largest number that it can: models must stay finite."""
     with np.errstate(over="ignore"):
@@ -134,7 +147,10 @@ def _float_mean(tensors: Sequence[Tensor], weights: Sequence[int]) -> NDArray[np
         chunk = slice(start, start + CHUNK_ELEMENTS)
         accumulated = np.zeros(len(mean[chunk]), dtype=np.float64)
         for tensor, weight in zip(tensors, weights, strict=True):
-            accumulated += tensor[chunk] if weight == 1 else tensor[chunk].astype(np.float64) * np.float64(weight)
+            term = tensor[chunk].astype(np.float64)
+            if weight != 1:
+                term *= weight
+            accumulated += term
         accumulated /= total
         mean[chunk] = accumulated
     return mean

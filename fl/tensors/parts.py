@@ -4,11 +4,12 @@ A part also fits into the processor's cache, which makes a chain of elementwise 
 """
 
 from abc import abstractmethod
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TypeAlias
 
 import numpy as np
+from numpy.typing import NDArray
 
 from .arithmetic import CHUNK_ELEMENTS
 from .weights import DType, InvalidWeights, Tensor, Tensors, TensorTable, WeightsFault
@@ -56,6 +57,13 @@ class ComputedModel(LazyTensors):
 def elements(model: Tensors, name: str, span: slice) -> Tensor:
     """A range of a flattened tensor."""
     return model.elements(name, span) if isinstance(model, LazyTensors) else model[name].reshape(-1)[span]
+
+
+def wide_elements(models: Sequence[Tensors], name: str, span: slice) -> list[NDArray[np.float64]]:
+    """A range of each model's flattened tensor as float64. A model that is listed several times is read once."""
+    distinct = {id(model): model for model in models}
+    ranges = {key: elements(model, name, span).astype(np.float64) for key, model in distinct.items()}
+    return [ranges[id(model)] for model in models]
 
 
 def sizes(model: Tensors, *, floats_only: bool = False) -> dict[str, int]:

@@ -238,7 +238,7 @@ class AggregationAudit(_Audit):
         if wrong := wrong_measurement(screened, self.aggregation):
             raise self._found(Check.OUTPUT, "screen", f"{self._name()}, {wrong.subject}", wrong.computed, wrong.claimed)
         # The ledger derived its verdicts from these measurements, and from earlier sketches that it does not keep.
-        return inputs.with_verdicts(self.aggregation.screened or screened.verdicts)
+        return replace(inputs, triangle=measured.triangle).with_verdicts(self.aggregation.screened or screened.verdicts)
 
     def _check_outputs(self, inputs: RoundInputs, paths: Paths) -> None:
         scheme, claim = self.scheme, self.aggregation
@@ -256,7 +256,8 @@ class AggregationAudit(_Audit):
         if (job := scheme.similarity_job(inputs, paths)) is None:
             return
         job = self._with_code(job) if isinstance(job, MatrixJob) else job
-        result, exempt = self._run(job, place), b""
+        result = self._run(job, place) if inputs.triangle is None else MatrixResult(inputs.triangle)
+        exempt = b""
         assert isinstance(result, MatrixResult), result
         if exemption := scheme.exemption_job(job, result.triangle, claim):
             unsettled = self._run(exemption, place)

@@ -84,10 +84,12 @@ class Aggregator:
             measured = self._run(screen_job)
             assert isinstance(measured, ScreenResult)
             inputs = inputs.screened(measured)
-        compared = self._run(scheme.similarity_job(inputs, paths))
-        assert isinstance(compared, MatrixResult)
-        labels = round_labels(duty, inputs, compared.triangle)
-        plan = scheme.plan_outputs(inputs, paths, compared.triangle, labels, folder.output_path)
+        if (triangle := inputs.triangle) is None:
+            compared = self._run(scheme.similarity_job(inputs, paths))
+            assert isinstance(compared, MatrixResult)
+            triangle = compared.triangle
+        labels = round_labels(duty, inputs, triangle)
+        plan = scheme.plan_outputs(inputs, paths, triangle, labels, folder.output_path)
         assert isinstance(plan.job, AggregateJob)
         body, outputs = scheme.collect(inputs, plan, self._run(plan.job))
 

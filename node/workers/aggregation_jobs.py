@@ -5,6 +5,7 @@ How the job is done is `fl.aggregate.strategies`' business. Light to import: the
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import combinations
 from typing import Protocol
 
 from bflnode.consensus.chain.specification import PERMILLE, Similarity, TaskSpecification, Weighting
@@ -70,6 +71,12 @@ def without_unsettled(theirs: bytes, ours: bytes, unsettled: bytes) -> bytes:
     assert len(theirs) == len(ours) == 2 * len(unsettled), "triangles of the same clients"
     entries = (slice(2 * index, 2 * index + 2) for index in range(len(unsettled)))
     return b"".join((ours if is_noise else theirs)[entry] for entry, is_noise in zip(entries, unsettled, strict=True))
+
+
+def triangle_among(triangle: bytes, kept: Sequence[bool]) -> bytes:
+    """The similarities of some clients, given those of all."""
+    pairs = enumerate(combinations(kept, 2))
+    return b"".join(triangle[2 * index : 2 * index + 2] for index, pair in pairs if all(pair))
 
 
 def needs_bases(specification: TaskSpecification, terms: Terms | None = None) -> bool:

@@ -8,7 +8,7 @@ neither fetches files nor runs jobs: `duties.validator` adds peers and deadlines
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import astuple, dataclass, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import compress
 from pathlib import Path
@@ -43,7 +43,15 @@ from bflnode.fl.tensors.weights import InvalidWeights, TensorTable, WeightsFault
 from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.storage.blob_files import FileBytes, StagedBlob, stage
 
-from .aggregation_jobs import AggregationFiles, Included, aggregate_job, needs_bases, needs_probe, without_unsettled
+from .aggregation_jobs import (
+    AggregationFiles,
+    Included,
+    aggregate_job,
+    needs_bases,
+    needs_probe,
+    triangle_among,
+    without_unsettled,
+)
 from .optimiser_jobs import server_optimiser
 from .sum_jobs import max_state_bytes, sum_files, sum_task
 from .worker_protocol import (
@@ -100,6 +108,7 @@ class RoundInputs:
         has_global_model: whether a model of all clients follows the clusters' outputs.
         screen: the context for screening the updates; None if they are not screened.
         verdicts: on all measured updates, once `screened` has reduced the other sequences to the accepted ones.
+        triangle: the result of the `similarity_job`, if screening has computed it on the way.
     """
 
     slot: Slot
@@ -112,16 +121,21 @@ class RoundInputs:
     has_global_model: bool
     screen: ScreenContext | None = None
     verdicts: tuple[ScreenedUpdate, ...] = ()
+    triangle: bytes | None = None
 
     def screened(self, measured: ScreenResult) -> "RoundInputs":
         """The inputs of clustering and aggregation, given the result of the `screen_job`."""
         assert self.screen is not None, "only screened rounds are measured"
-        return self.with_verdicts(judge(self.screen, *astuple(measured)))
+        verdicts = judge(
+            self.screen, measured.norms, measured.agreements, measured.variance_exponents, measured.sketches
+        )
+        return replace(self, triangle=measured.triangle).with_verdicts(verdicts)
 
     def with_verdicts(self, verdicts: tuple[ScreenedUpdate, ...]) -> "RoundInputs":
         """The inputs of clustering and aggregation, given a verdict on each update."""
         assert self.screen is not None, "only screened rounds have verdicts"
         kept = [update.is_accepted for update in verdicts]
+        is_clipped = any(update.is_accepted and update.is_clipped for update in verdicts)
         return replace(
             self,
             clients=tuple(compress(self.clients, kept)),
@@ -129,6 +143,7 @@ class RoundInputs:
             bases=tuple(compress(self.bases, kept)),
             screen=replace(self.screen, sites=tuple(compress(self.screen.sites, kept))),
             verdicts=verdicts,
+            triangle=None if self.triangle is None or is_clipped else triangle_among(self.triangle, kept),
         )
 
     @property
@@ -302,8 +317,8 @@ class ModelScheme(RoundScheme):
         if inputs.screen is None:
             return None
         models, starts = _files(paths, inputs.updates), self._starts(inputs, paths)
-        architecture = self._specification.architecture
-        return ScreenJob(architecture, models, starts, self._manifest(), inputs.screen.min_sketched_weights)
+        architecture, compares = self._specification.architecture, not needs_probe(self._specification)
+        return ScreenJob(architecture, models, starts, self._manifest(), inputs.screen.min_sketched_weights, compares)
 
     def similarity_job(self, inputs: RoundInputs, paths: Paths) -> SimilarityJob:
         """Compare the models by their prototypes on the probe, or else by their updates."""

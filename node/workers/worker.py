@@ -21,6 +21,7 @@ from bflnode.fl.recipes.calls import stop_processes
 from bflnode.fl.runtime import is_out_of_memory, set_threads
 from bflnode.fl.support.dependencies import unmet_dependency
 from bflnode.fl.support.devices import VISIBLE_VARIABLE
+from bflnode.storage.allocator import reuse_large_buffers
 from bflnode.storage.errors import StorageError
 
 from .device_jobs import device_used, free_cached_gpu_memory, gpu_failure
@@ -146,6 +147,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s", force=True)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the node, which then closes the socket
     set_threads(options.threads)
+    reuse_large_buffers()
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         connection.connect(os.fspath(options.socket))

@@ -82,6 +82,9 @@ from .worker_protocol import (
 )
 
 if TYPE_CHECKING:
+    import numpy as np
+    from numpy.typing import NDArray
+
     from bflnode.fl.aggregate.prototypes import Prototypes
     from bflnode.fl.scoring.decision_rule import Prediction
 
@@ -107,7 +110,7 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
         case StatisticJob():
             return run_statistic(job)
         case ScreenJob():
-            return _screen(job)
+            return _screen(job, report)
         case AggregateJob():
             return _aggregate(job, report)
         case SumJob():
@@ -165,13 +168,27 @@ def rule_of(settings: RuleSettings) -> AggregationRule:
     )
 
 
-def _screen(job: ScreenJob) -> ScreenResult:
+def _screen(job: ScreenJob, report: Report) -> ScreenResult:
+    from bflnode.fl.aggregate.prototypes import upper_triangle
+    from bflnode.fl.aggregate.updates import UpdateSums
+
     if not 2 <= len(job.model_paths) == len(job.starts):
         raise ValueError(f"{len(job.model_paths)} models with {len(job.starts)} starts: give one each, for two or more")
     chosen = task_model(job.architecture_id, job.manifest)
-    sent, _ = read_models(job.model_paths, chosen, [start.base_path for start in job.starts])
+    sent, received = read_models(job.model_paths, chosen, [start.base_path for start in job.starts])
     starts, statistics = read_starts(job.starts, chosen), chosen.roles.statistics
-    return ScreenResult(*measure_fully(sent, starts, statistics, min_sketched_weights=job.min_sketched_weights))
+    sums = UpdateSums(received, chosen.roles) if job.compares else None
+    done, total = 0, chosen.table.elements
+
+    def on_block(name: str, span: slice, blocks: "NDArray[np.float64]") -> None:
+        nonlocal done
+        report(done / total, "screening the updates")
+        done += span.stop - span.start
+        if sums is not None:
+            sums.add(name, span, blocks)
+
+    measured = measure_fully(sent, starts, statistics, min_sketched_weights=job.min_sketched_weights, on_block=on_block)
+    return ScreenResult(*measured, triangle=None if sums is None else upper_triangle(sums.correlations()))
 
 
 def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:

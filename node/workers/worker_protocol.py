@@ -251,23 +251,25 @@ class Start:
 
 @dataclass(frozen=True, slots=True)
 class ScreenJob:
-    """Measure updates for screening; see `bflnode.fl.aggregate.screen`."""
+    """Measure updates for screening; see `bflnode.fl.aggregate.screen`. With `compares`, also their similarities."""
 
     architecture_id: str
     model_paths: tuple[str, ...]
     starts: tuple[Start, ...]
     manifest: bytes = field(default=b"", repr=False)
     min_sketched_weights: int = 0
+    compares: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class ScreenResult:
-    """The `FullMeasurements` of the updates, in the chain's units."""
+    """The `FullMeasurements` of the updates in the chain's units, and if asked for, their `MatrixResult.triangle`."""
 
     norms: tuple[int, ...]
     agreements: tuple[int, ...]
     variance_exponents: tuple[int, ...] = ()
     sketches: tuple[bytes, ...] = ()
+    triangle: bytes | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from bflnode.fl.tensors.compression import DecodedModel, compress
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.workers import valuation_jobs
 from bflnode.node.workers.job_files import LARGE_BYTES, read_models, write_result
+from bflnode.node.workers.aggregation_jobs import triangle_among
 from bflnode.node.workers.worker_jobs import rule_of, run_job
 from bflnode.node.workers.worker_protocol import (
     AggregateJob,
@@ -86,6 +87,22 @@ def test_parts_give_the_bytes_of_whole_models(tmp_path, monkeypatch, name, share
     monkeypatch.setattr(parts, "CHUNK_ELEMENTS", 300)
     run(job := aggregation(tmp_path, SMALL, settings))
     assert [Path(path).read_bytes() for path in job.output_paths] == [serialize(output) for _, output in whole]
+
+
+@pytest.mark.parametrize("is_compressed", [False, True])
+@pytest.mark.parametrize("kept", [(0, 1, 2, 3, 4), (0, 2, 3), (4,)])
+def test_screening_finds_the_similarities_of_a_separate_pass(tmp_path, kept, is_compressed):
+    clients(tmp_path, SMALL, is_compressed)
+    job = aggregation(tmp_path, SMALL, RuleSettings())
+    starts = tuple(Start(path, LookAhead(job.base_paths[0], 0.5)) for path in job.base_paths)
+    alone = run(screening := ScreenJob(SMALL.id, job.input_paths, starts))
+
+    both = run(replace(screening, compares=True))
+
+    models, bases = (tuple(paths[index] for index in kept) for paths in (job.input_paths, job.base_paths))
+    found = triangle_among(both.triangle, [index in kept for index in range(len(starts))])
+    assert found == run(UpdateMatrixJob(SMALL.id, models, bases)).triangle
+    assert replace(both, triangle=None) == alone
 
 
 def peak_bytes(*jobs):

@@ -6,17 +6,20 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
+from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO, TypeVar, cast
 
 from bflnode.fl.support.devices import DeviceUse, cpu_fallback, gpu_error, visible_gpus
+from bflnode.fl.tensors.parts import LazyTensors, spans
+from bflnode.fl.tensors.weights import Tensor
 
 from .installation import Installation, RecipeConfig, RecipeError
 from .process import RecipeProcess
-from .runner.channel import ALERT_PREFIX, Arrays, Failure, Fault
+from .runner.channel import ALERT_PREFIX, AnyArrays, Arrays, Failure, Fault, OnSteps, PiecewiseArray
 from .settings import resolve_settings
 from .state import is_current, renew_state
 
@@ -89,16 +92,32 @@ class Request:
 
     An evaluation `is_pooled` if it scores the model that `config.round` has produced, before the next round trains.
     With a `function` and its `arguments`, `action` only names the call in the log; see `own_model.run_on_module`.
+    Lazy `tensors` are computed while they are sent. With `is_piecewise`, the response's arrays are `PiecewiseArray`s,
+    which the caller's `parse` must read to their end. `on_steps` follows bflnode's own training loop.
     """
 
     action: str
     data: Path | None
     config: RecipeConfig
-    tensors: Arrays = field(default_factory=dict)
+    tensors: AnyArrays = field(default_factory=dict)
     is_optional: bool = False
     is_pooled: bool = False
     function: str = ""
     arguments: Mapping[str, object] = field(default_factory=dict)
+    is_piecewise: bool = False
+    on_steps: OnSteps | None = None
+
+
+def piecewise(tensors: AnyArrays) -> AnyArrays:
+    """The tensors in a form that can be checked for types and shapes, and sent, without computing a whole one."""
+    if not isinstance(tensors, LazyTensors):
+        return tensors
+    specs = tensors.specs.values()
+    return {one.name: PiecewiseArray(one.dtype.numpy, one.shape, partial(_pieces, tensors, one.name)) for one in specs}
+
+
+def _pieces(model: LazyTensors, name: str) -> Iterator[Tensor]:
+    return (model.elements(name, span) for span in spans(model.specs[name].elements))
 
 
 def call(installation: Installation, request: Request, parse: Callable[[dict[str, Any], Arrays], Result]) -> Result:
@@ -211,6 +230,7 @@ def _exchange(
         "action": request.action,
         "is_optional": request.is_optional,
         "is_pooled": request.is_pooled,
+        "reports_steps": request.on_steps is not None,
         "function": request.function,
         "arguments": dict(request.arguments),
         "data": None if request.data is None else str(request.data.absolute()),
@@ -228,11 +248,17 @@ def _exchange(
     key = (*owner, inode, mounted, *code, installation.data_version, config.device, config.threads)
     process = _take(key) or RecipeProcess(installation, config, log, request.data)
     try:
-        response, arrays = process.request(header, request.tensors, config.timeout_s)
+        response, arrays = process.request(
+            header,
+            piecewise(request.tensors),
+            config.timeout_s,
+            on_steps=request.on_steps,
+            is_piecewise=request.is_piecewise,
+        )
         _last_gpu_test = str(response.pop("gpu", ""))
         if "fault" in response:
             raise Failure(Fault.__members__.get(str(response["fault"]), Fault.PROTOCOL))
-        result = parse(response, arrays)
+        result = parse(response, cast(Arrays, arrays))
     except BaseException as error:
         status = process.stop()
         if isinstance(error, TimeoutError):

@@ -17,7 +17,7 @@ from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.support.characters import is_printable
 from bflnode.fl.tensors.weights import Tensors, serialize, table_of
 
-from .calls import Request, call, stop_processes
+from .calls import Request, call, piecewise, stop_processes
 from .folder import recipe_digest, recipe_name
 from .installation import Installation, RecipeConfig, RecipeError
 from .runner.channel import MAX_METRIC_NAME, MAX_METRICS, Arrays, Failure, Fault, require_like
@@ -57,7 +57,7 @@ class RecipeLearner:
         """Train on the training split. Returns finite tensors of the same shapes, and the metrics of training."""
 
         def parse(response: dict[str, Any], trained: Arrays) -> tuple[Tensors, Metrics]:
-            require_like(trained, tensors, Fault.TENSORS)
+            require_like(trained, piecewise(tensors), Fault.TENSORS)
             return finite_tensors(trained), _metrics(response, needs_loss=False)
 
         return call(self.installation, Request("train", data, config, tensors), parse)

@@ -1,7 +1,7 @@
 """Calls of a recipe whose model bflnode trains. The recipe's code shares that process, so every result is checked."""
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
@@ -13,13 +13,18 @@ from bflnode.fl.data.samples import as_float
 from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tensors.bundles import bundled, unbundled
-from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.tensors.parts import Part
+from bflnode.fl.tensors.weights import InvalidWeights, Tensors
 from bflnode.fl.train.settings import SiteTraining
 
-from .calls import Request, call
+from .calls import Request, call, piecewise
 from .installation import Installation, RecipeConfig
 from .learner import MAX_SAMPLES, OWN_SITE, RecipeLearner, defined_metrics, finite_tensors
-from .runner.channel import Arrays, Failure, Fault, require_like
+from .runner.channel import Arrays, Failure, Fault, OnSteps, PiecewiseArray, require_like
+
+StoreModels = Callable[[Iterator[tuple[str, Part, Tensors]]], None]
+"""Stores all parts of a round's models, each given with its model's name, or else none of them. The names, types and
+shapes have been checked; it raises `InvalidWeights` for a value that is not finite."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,18 +82,47 @@ def request_round(
     *,
     share: float = 1.0,
     age: int = 1,
+    store: StoreModels | None = None,
+    on_steps: OnSteps | None = None,
 ) -> TrainedRound:
-    """Call `own_site.run_round` on `start`, with the optional `before` and `average`; raises `RecipeError`."""
+    """Call `own_site.run_round` on `start`, with the optional `before` and `average`; raises `RecipeError`.
+
+    With `store`, the new models go there as they arrive, and the result has none.
+    """
     outputs = ("trained", "personal", "average") if training.personalises else ("trained",)
+    sent = {name: piecewise(model) for name, model in models.items() if model is not None}
 
-    def parse(response: dict[str, Any], arrays: Arrays) -> TrainedRound:
-        require_like(arrays, bundled(dict.fromkeys(outputs, models["start"])), Fault.TENSORS)
-        stages = (_measured(response.get(stage)) for stage in ("received", "training", "post"))
-        return TrainedRound(unbundled(finite_tensors(arrays)), *stages)
+    def parse(response: dict[str, Any], arrays: Any) -> TrainedRound:
+        require_like(arrays, bundled(dict.fromkeys(outputs, sent["start"])), Fault.TENSORS)
+        stages = [_measured(response.get(stage)) for stage in ("received", "training", "post")]
+        if store is None:
+            return TrainedRound(unbundled(finite_tensors(arrays)), *stages)
+        try:
+            store(_received_parts(arrays))
+        except InvalidWeights as error:
+            raise Failure(Fault.NOT_FINITE, f"The {error.detail}: try a lower learning rate.") from error
+        return TrainedRound({}, *stages)
 
-    arguments = {"settings": asdict(training), "share": share, "age": age}
-    request = Request("train", data, config, bundled(models), function=f"{OWN_SITE}:run_round", arguments=arguments)
+    request = Request(
+        "train",
+        data,
+        config,
+        bundled(sent),
+        function=f"{OWN_SITE}:run_round",
+        arguments={"settings": asdict(training), "share": share, "age": age},
+        is_piecewise=store is not None,
+        on_steps=on_steps,
+    )
     return call(learner.installation, request, parse)
+
+
+def _received_parts(arrays: Mapping[str, PiecewiseArray]) -> Iterator[tuple[str, Part, Tensors]]:
+    for key, array in arrays.items():
+        model, _, name = key.partition("/")
+        first = 0
+        for piece in array.pieces():
+            yield model, {name: slice(first, first + len(piece))}, {name: piece}
+            first += len(piece)
 
 
 def evaluate_model(

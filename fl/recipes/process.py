@@ -14,7 +14,7 @@ from typing import Any, BinaryIO
 
 from .folder import recipe_digest
 from .installation import Installation, RecipeConfig, RecipeError
-from .runner.channel import MAX_MODELS, Arrays, Channel
+from .runner.channel import MAX_MODELS, AnyArrays, Channel, OnSteps
 from .runner.library import LIBRARY_FILE, packed_library
 from .sandbox import sandboxed_python
 
@@ -93,27 +93,38 @@ class RecipeProcess:
         """Whether it can take a request."""
         return self._supervisor.poll() is None and time.monotonic() - self._used_at < IDLE_S
 
-    def request(self, header: dict[str, Any], arrays: Arrays, timeout_s: float) -> tuple[dict[str, Any], Arrays]:
+    def request(
+        self,
+        header: dict[str, Any],
+        arrays: AnyArrays,
+        timeout_s: float,
+        *,
+        on_steps: OnSteps | None = None,
+        is_piecewise: bool = False,
+    ) -> tuple[dict[str, Any], AnyArrays]:
         """Send a request and wait for the response; raises as `Channel` does.
 
-        A recipe that skipped its last optional evaluation gets the model for the next one only if it asks for it.
+        With `is_piecewise`, the response is that of `Channel.receive_piecewise`. A recipe that skipped its last
+        optional evaluation gets the model for the next one only if it asks for it.
         """
+        receive = self._channel.receive_piecewise if is_piecewise else self._channel.receive
+
+        def exchange(sent: dict[str, Any], tensors: AnyArrays) -> tuple[dict[str, Any], AnyArrays]:
+            self._channel.send(sent, tensors)
+            response = receive(MAX_MODELS if sent.get("function") else 1, on_steps)
+            self._used_at = time.monotonic()
+            return response
+
         self._channel.deadline = time.monotonic() + timeout_s
         if not header.get("is_optional"):
-            return self._exchange(header, arrays)
+            return exchange(header, arrays)
         if self._skips_evaluation:
-            response, returned = self._exchange({**header, "is_without_tensors": True}, {})
+            response, returned = exchange({**header, "is_without_tensors": True}, {})
             if not response.get("needs_tensors"):
                 return response, returned
-        response, returned = self._exchange(header, arrays)
+        response, returned = exchange(header, arrays)
         self._skips_evaluation = bool(response.get("is_skipped"))
         return response, returned
-
-    def _exchange(self, header: dict[str, Any], arrays: Arrays) -> tuple[dict[str, Any], Arrays]:
-        self._channel.send(header, arrays)
-        response = self._channel.receive(MAX_MODELS if header.get("function") else 1)
-        self._used_at = time.monotonic()
-        return response
 
     def stop(self) -> int | None:
         """End the recipe and its children. Returns the exit status, which is 0 if it was still running."""

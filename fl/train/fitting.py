@@ -8,6 +8,7 @@ Importing this imports torch.
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
+from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from itertools import compress
@@ -38,6 +39,11 @@ Losses: TypeAlias = tuple[float, ...]
 
 ProgressCallback = Callable[[int, int, float], None]
 """Called after each epoch with its number from 1, the number of epochs, and its mean loss in nats."""
+
+StepCallback = Callable[[int, int], None]
+"""Called with the optimiser steps that a training has done, and its steps in all."""
+
+_on_steps: ContextVar[StepCallback | None] = ContextVar("on_steps", default=None)
 
 Objective = Callable[[nn.Module, torch.Tensor, torch.Tensor], torch.Tensor]
 """What a step minimises: a scalar in nats from a module, inputs (batch, channels, height, width), labels (batch,)."""
@@ -209,6 +215,16 @@ Work: TypeAlias = Generator[Fit, Losses, Result]
 """What trains in between: it yields each training that it needs, and is sent the losses."""
 
 
+@contextmanager
+def counting_steps(on_steps: StepCallback | None) -> Iterator[None]:
+    """Report the steps of each enclosed training: after every one, or in a stack after every few."""
+    token = _on_steps.set(on_steps)
+    try:
+        yield
+    finally:
+        _on_steps.reset(token)
+
+
 def together(works: Iterable[Work[Result]]) -> list[Result]:
     """Do several works, each training of all of them at once; a result depends on the others in last bits alone.
 
@@ -324,6 +340,7 @@ class _Course:
         self._generator = torch.Generator().manual_seed(one.config.seed)
         self._ahead = np.empty((0, width), dtype=np.int64)
         self._found = np.empty(0)
+        self._added = 0
         self.sizes = np.minimum(width, self._samples - np.arange(0, self._samples, width))
         self.left = one.config.epochs * len(self.sizes)
         self.losses: list[float] = []
@@ -344,6 +361,13 @@ class _Course:
         while self.left:
             yield from (places[:size] for places, size in zip(self.take(len(self.sizes)), self.sizes, strict=True))
 
+    def report_steps(self, unadded: int = 0) -> None:
+        """Report the batches that were added, and some more. Later epochs count as long as the present one."""
+        if (on_steps := _on_steps.get()) is not None:
+            epochs_left = self._one.config.epochs - len(self.losses)
+            ended = self._added - len(self._found)
+            on_steps(self._added + unadded, ended + epochs_left * len(self.sizes))
+
     def add(self, losses: NDArray[np.float64]) -> None:
         """The mean losses of the batches that were taken.
 
@@ -352,6 +376,7 @@ class _Course:
         """
         config, batches = self._one.config, len(self.sizes)
         found = np.concatenate((self._found, losses))
+        self._added += len(losses)
         ended = len(found) // batches * batches
         self._found = found[ended:]
         for mean_loss in (found[:ended].reshape(-1, batches) @ self.sizes / self._samples).tolist():
@@ -437,6 +462,7 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
                 if len(losses) == len(course.sizes):
                     course.add(torch.stack(losses).double().cpu().numpy())
                     losses.clear()
+                course.report_steps(len(losses))
         if own is None or own.has_test_loss:  # recalibration runs the objective in evaluation mode
             drawn = course.drawn[-1] if isinstance(course, _LoaderCourse) else None
             recalibrate = partial(own_modes.recalibrate, drawn=drawn) if own_modes else partial(recalibrate_on, module)
@@ -519,6 +545,7 @@ def _fit_stack(fits: Sequence[Fit]) -> list[tuple[Losses, bool]]:
             optimiser.step()
         for course, own in zip(running, torch.stack(found).double().cpu().numpy().T, strict=True):
             course.add(own)
+        running[0].report_steps()
         running = [course for course in running if course.left]
     is_changed = whole.copy_to([one.module for one in ordered])
     ended = dict(zip(order, zip(courses, is_changed, strict=True), strict=True))

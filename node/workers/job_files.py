@@ -209,16 +209,25 @@ def _write_behind(file: BinaryIO, data: bytes | memoryview) -> None:
 
 def write_models(paths: Sequence[Path], table: TensorTable, pieces: Iterable[tuple[Part, Iterable[Tensors]]]) -> None:
     """Write several models as `write_result` does, given each part with its tensors in each model."""
+    numbered = (
+        (index, part, tensors)
+        for part, models in pieces
+        for index, tensors in zip(range(len(paths)), models, strict=False)
+    )
+    write_parts(paths, table, numbered)
+
+
+def write_parts(paths: Sequence[Path], table: TensorTable, pieces: Iterable[tuple[int, Part, Tensors]]) -> None:
+    """`write_models` for parts in any order, each with the index of its file. The first file appears last."""
     with ExitStack() as stack:
         stack.enter_context(disk_errors(paths[0], "writing the result of a job"))
         files = [stack.enter_context(atomic_file(path, suffix=PARTIAL_SUFFIX)) for path in paths]
         for file in files:
             file.write(table.layout.prefix)
-        for part, models in pieces:
-            for file, tensors in zip(files, models, strict=False):
-                for offset, piece in placed(table, part, tensors):
-                    file.seek(offset)
-                    _write_behind(file, piece)
+        for index, part, tensors in pieces:
+            for offset, piece in placed(table, part, tensors):
+                files[index].seek(offset)
+                _write_behind(files[index], piece)
 
 
 def repeat_result(source: Path, path: Path) -> None:

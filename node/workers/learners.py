@@ -32,19 +32,18 @@ from bflnode.fl.scoring.site_metric import bounded_metric, exact_metric
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.sums.private.predictions import held_out_predictions
 from bflnode.fl.support.devices import FIXED_BATCHING, Batching, batching, cpu_fallback
-from bflnode.fl.tensors.parts import ComputedModel, part_of, parts
+from bflnode.fl.tensors.parts import ComputedModel, Part, part_of, parts
 from bflnode.fl.tensors.weights import Tensors, parse
-from bflnode.fl.train.momentum import looked_ahead
 
 from .job_files import (
     combined_model,
-    in_memory,
     lazily_combined,
     mapped_models,
     read_prior,
     read_samples,
     read_tensors,
     write_models,
+    write_parts,
     write_result,
 )
 from .worker_protocol import (
@@ -55,7 +54,6 @@ from .worker_protocol import (
     Job,
     LabelJob,
     LookAhead,
-    Memory,
     PersonalFiles,
     RecipeRun,
     ScoreJob,
@@ -192,7 +190,7 @@ class BuiltInLearner:
     def train(self, job: TrainJob, report: Report, threads: int) -> TrainResult:
         """Train with Adam, or with DP-SGD if the job has noise."""
         from bflnode.fl.dp.dp_sgd import Privacy, train_privately
-        from bflnode.fl.train.fitting import TrainingConfig
+        from bflnode.fl.train.fitting import TrainingConfig, counting_steps
         from bflnode.fl.train.local import measured_round
         from bflnode.fl.train.site_round import SiteRound
 
@@ -207,8 +205,15 @@ class BuiltInLearner:
             threads=threads,
         )
 
+        losses: list[float] = []
+
         def report_epoch(epoch: int, epochs: int, loss: float) -> None:
-            report(epoch / epochs, f"epoch {epoch} of {epochs}, loss {loss:.4f}")
+            losses.append(loss)
+            if job.noise is not None:  # DP-SGD takes one step per epoch
+                report_steps(epoch, epochs)
+
+        def report_steps(done: int, steps: int) -> None:
+            report(done / steps, f"step {done} of {steps}" + (f", loss {losses[-1]:.4f}" if losses else ""))
 
         chosen, shard = self.model, load_shard(Path(job.shard_path), exact=False)
         if shard.train.targets is not None:
@@ -218,6 +223,7 @@ class BuiltInLearner:
             combined_model(job.base_path, job.ahead, chosen) as start,
             combined_model(job.base_path, job.memory, chosen) as before,
             batching(self._batching(job)),
+            counting_steps(report_steps),
         ):
             if job.noise is not None:
                 privacy = Privacy(job.noise.size, job.noise.secret, job.noise.count)
@@ -311,15 +317,15 @@ class ExternalLearner:
         evaluate = learner.evaluate if self.run.needs_loss else learner.measure
         received = evaluate(base, data, config)
         report(0.1, f"training with {self.model.label}")
-        start = base if job.ahead is None else in_memory(self.starting_point(job.base_path, job.ahead), self.model)
+        start = base if job.ahead is None else self.starting_point(job.base_path, job.ahead)
         tensors, training = self._train_secretly(start, data, config)
         if not received:
             received, training = split_received(training)
         report(0.9, "evaluating")
         post = evaluate(tensors, data, config)
-        if job.personal is not None:
-            self._write(job.personal.model_path, tensors)
-        self._write(job.output_path, tensors)
+        paths = [Path(job.output_path), *([] if job.personal is None else [Path(job.personal.model_path)])]
+        table = self.model.table
+        write_models(paths, table, ((part, [part_of(tensors, part)] * len(paths)) for part in parts(table)))
         return TrainResult(
             received_accuracy=received.get("accuracy", math.nan),
             post_accuracy=post.get("accuracy", math.nan),
@@ -351,10 +357,6 @@ class ExternalLearner:
             precision=job.precision,
         )
 
-    def _write(self, path: str, tensors: Tensors) -> None:
-        table = self.model.table
-        write_models([Path(path)], table, ((part, [part_of(tensors, part)]) for part in parts(table)))
-
     def _train_secretly(self, start: Tensors, data: Path, config: RecipeConfig) -> tuple[Tensors, Metrics]:
         """Train with a secret `config.seed`, which is short only if the recipe fails with a long one."""
         try:
@@ -378,15 +380,7 @@ class ExternalLearner:
 
     def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
         """The base model with momentum."""
-        with mapped_models([base_path] if ahead is None else [base_path, ahead.path], self.model) as mapped:
-            base, *before = (parse(weights, self.model.table) for weights in mapped)
-        if ahead is None:
-            return base
-        statistics = self.model.roles.statistics
-        return ComputedModel(
-            self.model.table,
-            lambda part: looked_ahead(part_of(base, part), part_of(before[0], part), ahead.share, statistics),
-        )
+        return lazily_combined(base_path, ahead, self.model)
 
     @contextmanager
     def validation(self, path: Path) -> Iterator[CoalitionLoss]:
@@ -428,17 +422,33 @@ class ModuleLearner(ExternalLearner):
         started_s, files = monotonic(), job.personal
         predicts_with_start = job.ahead is None and job.memory is None
         models = {
-            "start": self._combined(job.base_path, job.ahead),
-            "before": None if predicts_with_start else self._combined(job.base_path, job.memory),
-            "average": _previous_average(files, self.model),
+            "start": lazily_combined(job.base_path, job.ahead, self.model),
+            "before": None if predicts_with_start else lazily_combined(job.base_path, job.memory, self.model),
+            "average": _previous_average(files, self.model) if self.model.roles.class_rows else None,
         }
-        data, age = Path(job.shard_path), 1 if files is None else files.age
-        report(0.1, f"training {self.model.label}")
-        found = request_round(self._learner, models, data, config, job.site_training, share=job.share, age=age)
+        paths = {"trained": Path(job.output_path)}
         if files is not None:
-            self._write(files.model_path, found.models["personal"])
-            self._write(files.average_path, found.models["average"])
-        self._write(job.output_path, found.models["trained"])
+            if not job.site_training.personalises:
+                raise ValueError("the job names the files of a personalised model, but its training makes none")
+            paths |= {"average": Path(files.average_path), "personal": Path(files.model_path)}
+
+        def store(received: Iterator[tuple[str, Part, Tensors]]) -> None:
+            names = list(paths)
+            wanted = ((names.index(name), part, tensors) for name, part, tensors in received if name in paths)
+            write_parts(list(paths.values()), self.model.table, wanted)
+
+        report(0.0, f"loading {self.model.label}")
+        found = request_round(
+            self._learner,
+            models,
+            Path(job.shard_path),
+            config,
+            job.site_training,
+            share=job.share,
+            age=1 if files is None else files.age,
+            store=store,
+            on_steps=lambda done, steps: report(done / steps, f"step {done} of {steps}"),
+        )
         return TrainResult(
             received_accuracy=found.received.metrics.get("accuracy", math.nan),
             post_accuracy=found.post.metrics.get("accuracy", math.nan),
@@ -457,15 +467,11 @@ class ModuleLearner(ExternalLearner):
         """Evaluate on the data that the job names, which also gives the label prior."""
         if job.prior_path not in ("", job.data_path):
             raise ValueError("a recipe reads one dataset at a time: evaluate on the task's dataset, or without a prior")
-        tensors, data = self._combined(job.model_path, job.memory), Path(job.data_path)
+        tensors, data = lazily_combined(job.model_path, job.memory, self.model), Path(job.data_path)
         config = self.run.site_config("cpu", threads=1)
         found = evaluate_model(self._learner, tensors, data, config, has_prior=bool(job.prior_path))
         accuracy, loss = (found.metrics.get(name, math.nan) for name in ("accuracy", "loss"))
         return EvaluateResult(accuracy, loss, found.samples, found.evaluation, tuple(found.metrics.items()))
-
-    def _combined(self, path: str, other: LookAhead | Memory | None) -> Tensors:
-        with combined_model(path, other, self.model) as weights:
-            return parse(weights, self.model.table)
 
 
 def _previous_average(files: PersonalFiles | None, model: TaskModel) -> Tensors | None:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from .adapter import Adapter, Config, exchanged, seed_all
 from .apps import is_nvflare
-from .channel import MAX_MODELS, Arrays, Channel, Failure, Fault, NoEvaluation, OwnedArrays
+from .channel import MAX_MODELS, Arrays, Channel, Failure, Fault, NoEvaluation, OnSteps, OwnedArrays
 from .library import use_library
 from .native import NativeRecipe, NativeSite
 from .splits import reseed_generators
@@ -50,7 +50,7 @@ def main(idle_s: float) -> None:
             return
         faulthandler.register(signal.SIGUSR1, chain=True)  # the supervisor's signal: show where the recipe hangs
         try:
-            response = _answer(request, tensors)
+            response = _answer(request, tensors, channel.send_steps if request.get("reports_steps") else None)
         except Failure as failure:
             print(failure, file=sys.stderr)
             response = {"fault": failure.fault.name}, {}
@@ -68,15 +68,19 @@ def main(idle_s: float) -> None:
             return
 
 
-def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, Any], Arrays]:
+def _answer(
+    request: dict[str, Any], tensors: OwnedArrays, on_steps: OnSteps | None = None
+) -> tuple[dict[str, Any], Arrays]:
     if (module := _module_recipe()) is not None:
         from bflnode.fl.support.devices import Batching, batching
+        from bflnode.fl.train.fitting import counting_steps
 
         settings = {name: request["config"][name] for name in ("batch_size", "loader_workers", "precision")}
         config = _config(request)
         if _gpu_test == "failed":  # as in `devices.cpu_fallback`
             settings["precision"] = "float32"
-        with batching(Batching(**settings, start_worker=lambda _: reseed_generators(sys.modules["recipe"]))):
+        loading = Batching(**settings, start_worker=lambda _: reseed_generators(sys.modules["recipe"]))
+        with batching(loading), counting_steps(on_steps):
             return module.answer(request, tensors, config)
     if isinstance(adapter := _adapter(), NativeRecipe):
         return _native_answer(adapter, request, tensors)

@@ -1,6 +1,8 @@
 """Messages between bflnode and a recipe's process, on a socket that no print can reach.
 
 u32 little endian: header size | header: JSON, with name, type and shape of each array | the arrays' bytes
+
+Before its response, the recipe's process may send any number of headers with `progress`, and without arrays.
 """
 
 import json
@@ -8,8 +10,10 @@ import math
 import socket
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from enum import Enum
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -19,6 +23,18 @@ Arrays = Mapping[str, NDArray[Any]]
 
 OwnedArrays = dict[str, NDArray[Any]]
 """Writable arrays that nobody else uses. Their consumer removes each one, so that its memory is free for training."""
+
+OnSteps = Callable[[int, int], None]
+"""Called with the training steps that are done, and the steps in all."""
+
+MAX_STEPS = 2**40
+"""More than any round takes; it bounds the digits that a report of progress can show."""
+
+STEPS_INTERVAL_S = 1.0
+"""Between two reports of progress."""
+
+PIECE_ELEMENTS = 2**18
+"""In a piece of a received array, which stays in the processor's cache while it is checked and written."""
 
 MAX_HEADER_BYTES = 2**20
 """Room for the 2,048 tensors of a model file."""
@@ -44,7 +60,7 @@ WARNING_PREFIX = "bflnode warning: "
 ALERT_PREFIX = f"! {WARNING_PREFIX}"
 """Marks the warnings that nodes, testnets and experiments show too."""
 
-_ITEM_BYTES = {"<f4": 4, "<i8": 8}
+_DTYPES: Mapping[str, np.dtype[Any]] = {kind: np.dtype(kind) for kind in ("<f4", "<i8")}
 
 
 class Fault(Enum):
@@ -83,6 +99,18 @@ class NoEvaluation(Failure):
     """The recipe turns out not to evaluate, which is no failure if the evaluation was optional."""
 
 
+@dataclass(frozen=True, slots=True)
+class PiecewiseArray:
+    """An array that is never in memory as a whole. `pieces` gives consecutive ranges of its flattened elements."""
+
+    dtype: np.dtype[Any]
+    shape: tuple[int, ...]
+    pieces: Callable[[], Iterable[NDArray[Any]]]
+
+
+AnyArrays = Mapping[str, NDArray[Any] | PiecewiseArray]
+
+
 def warn(text: str) -> None:
     """Write a warning for the data owner to the recipe's log."""
     print(f"{WARNING_PREFIX}{text}", file=sys.stderr)
@@ -103,31 +131,79 @@ class Channel:
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
         self.deadline: float | None = None
+        self._steps_sent_at = -math.inf
 
-    def send(self, header: Mapping[str, Any], arrays: Arrays) -> None:
+    def send(self, header: Mapping[str, Any], arrays: AnyArrays) -> None:
         """Send a header with float32 and int64 arrays."""
         listed = [(name, array.dtype.str, array.shape) for name, array in arrays.items()]
         text = json.dumps({**header, "arrays": listed}).encode()
         self._timed().sendall(len(text).to_bytes(4, "little") + text)
         for array in arrays.values():
-            self._timed().sendall(np.ascontiguousarray(array).reshape(-1).view(np.uint8).data)
+            for piece in array.pieces() if isinstance(array, PiecewiseArray) else [array]:
+                self._timed().sendall(np.ascontiguousarray(piece).reshape(-1).view(np.uint8).data)
 
-    def receive(self, models: int = 1) -> tuple[dict[str, Any], OwnedArrays]:
-        """The next header, and its writable arrays in the sender's order. The size limits are per model."""
+    def send_steps(self, done: int, steps: int) -> None:
+        """Report the progress of training. A report that follows too soon is dropped, unless it is the last."""
+        if done == steps or time.monotonic() - self._steps_sent_at >= STEPS_INTERVAL_S:
+            self._steps_sent_at = time.monotonic()
+            self.send({"progress": [done, steps]}, {})
+
+    def receive(self, models: int = 1, on_steps: OnSteps | None = None) -> tuple[dict[str, Any], OwnedArrays]:
+        """The next header, and its writable arrays in the sender's order. The size limits are per model.
+
+        Reports of progress before it go to `on_steps`. They do not move the deadline.
+        """
+        header, listed = self.receive_piecewise(models, on_steps)
+        try:
+            return header, {name: self._read_array(one.dtype, one.shape) for name, one in listed.items()}
+        except ValueError as error:  # a shape that NumPy cannot hold
+            raise Failure(Fault.PROTOCOL, repr(error)) from error
+
+    def receive_piecewise(
+        self, models: int = 1, on_steps: OnSteps | None = None
+    ) -> tuple[dict[str, Any], dict[str, PiecewiseArray]]:
+        """`receive` that leaves the arrays in the socket. The caller must read all their pieces, once and in order."""
+        while True:
+            header, arrays = self._read_header(models)
+            if "progress" not in header:
+                return header, arrays
+            match header["progress"]:
+                case [int(done), int(steps)] if not arrays and 0 <= done <= steps and 0 < steps <= MAX_STEPS:
+                    if on_steps is not None:
+                        on_steps(int(done), int(steps))
+                case _:
+                    raise Failure(Fault.PROTOCOL, "A report of progress is not two counts of steps.")
+
+    def _read_header(self, models: int) -> tuple[dict[str, Any], dict[str, PiecewiseArray]]:
         size_bytes = int.from_bytes(self._read(4), "little")
         if size_bytes > models * MAX_HEADER_BYTES:
             raise Failure(Fault.PROTOCOL, f"The header has {size_bytes} bytes.")
         try:
             header, arrays, total_bytes = json.loads(bytes(self._read(size_bytes))), {}, 0
-            for name, dtype, shape in header["arrays"]:
-                size_bytes = math.prod(map(int, shape)) * _ITEM_BYTES[dtype]
-                total_bytes += size_bytes
+            for name, kind, sides in header["arrays"]:
+                shape, dtype = tuple(map(int, sides)), _DTYPES[kind]
+                if str(name) in arrays or min(shape, default=0) < 0:
+                    raise Failure(Fault.PROTOCOL, "An array is listed twice, or has a negative size.")
+                total_bytes += math.prod(shape) * dtype.itemsize
                 if total_bytes > models * MAX_ARRAY_BYTES:
                     raise Failure(Fault.TOO_LARGE, "Exchange only the trained tensors: define get_weights(model).")
-                arrays[str(name)] = np.frombuffer(self._read(size_bytes), dtype).reshape(shape)
+                arrays[str(name)] = PiecewiseArray(dtype, shape, partial(self._read_pieces, dtype, math.prod(shape)))
         except (ValueError, TypeError, KeyError, OverflowError, RecursionError) as error:
             raise Failure(Fault.PROTOCOL, repr(error)) from error
         return header, arrays
+
+    def _read_pieces(self, dtype: np.dtype[Any], elements: int) -> Iterator[NDArray[Any]]:
+        """Raises no `OSError`, which a caller that writes the pieces would take for a failure of its disk."""
+        try:
+            for first in range(0, elements, PIECE_ELEMENTS):
+                yield self._read_array(dtype, (min(PIECE_ELEMENTS, elements - first),))
+        except TimeoutError:
+            raise Failure(Fault.TIMEOUT, "Stopped while it returned its tensors.") from None
+        except ConnectionError:
+            raise EOFError from None
+
+    def _read_array(self, dtype: np.dtype[Any], shape: tuple[int, ...]) -> NDArray[Any]:
+        return np.frombuffer(self._read(math.prod(shape) * dtype.itemsize), dtype).reshape(shape)
 
     def _read(self, size_bytes: int) -> memoryview:
         content = rest = np.empty(size_bytes, np.uint8).data  # unlike a bytearray, it is not filled with zeros first
@@ -147,7 +223,7 @@ class Channel:
         return self._connection
 
 
-def require_like(found: Arrays, expected: Arrays, fault: Fault) -> None:
+def require_like(found: AnyArrays, expected: AnyArrays, fault: Fault) -> None:
     """Raise `Failure` unless both have the same names, types and shapes."""
     for name in (*expected, *found):
         kinds = [(side[name].dtype, side[name].shape) if name in side else () for side in (found, expected)]

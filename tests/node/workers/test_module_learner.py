@@ -1,5 +1,7 @@
 """A training job gives the same files for a built-in network and for its copy in a recipe."""
 
+import tracemalloc
+from contextlib import contextmanager
 from dataclasses import replace
 
 import numpy as np
@@ -8,9 +10,9 @@ import pytest
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.loaders.datasets import load_digits, save_shard
 from bflnode.fl.models.architectures import architecture
-from bflnode.fl.recipes.installation import RecipeConfig
+from bflnode.fl.recipes.installation import RecipeConfig, RecipeError
 from bflnode.fl.recipes.learner import describe, trial
-from bflnode.fl.tensors.weights import parse
+from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.workers.learners import learner_for
 from bflnode.node.workers.worker_protocol import LookAhead, PersonalFiles, RecipeRun, TrainJob
 
@@ -49,3 +51,74 @@ def test_momentum_and_a_stored_moving_average_reach_the_recipes_process(tmp_path
         own = replace(job, architecture_id=spec.architecture_id, manifest=manifest, recipe=recipe)
         np.testing.assert_allclose(outputs(own), outputs(job), atol=1e-3)
         assert not np.array_equal(*(outputs(replace(own, batch_size=500)) for _ in range(2))), "the order is secret"
+
+
+WIDE = """
+from torch import nn
+
+def build_model():
+    return nn.Sequential(nn.Flatten(), nn.Linear(64, 2048), nn.Linear(2048, 2048), nn.Linear(2048, 10))
+"""
+
+SPOILS_ITS_LAST_VALUE = """
+from bflnode.fl.train import own_site
+
+def spoiled(*arguments, run_round=own_site.run_round, **options):
+    response, arrays = run_round(*arguments, **options)
+    name, last = arrays.popitem()
+    arrays[name] = last.copy()
+    arrays[name].reshape(-1)[-1] = float("nan")
+    return response, arrays
+
+own_site.run_round = spoiled
+"""
+
+
+@contextmanager
+def later_round(folder, code):
+    """A job of three steps with momentum, which replaces its moving average as a baseline does."""
+    shard = load_digits()
+    save_shard(folder / "data.npz", replace(shard, train=shard.train.take(np.arange(24))))
+    (folder / "own").mkdir()
+    (folder / "own" / "recipe.py").write_text(code)
+    with trial(folder / "own") as installation:
+        spec, tensors = describe(installation, RecipeConfig(device="cpu"))
+        for name in ("base", "average"):
+            (folder / name).write_bytes(serialize(tensors))
+        yield TrainJob(
+            spec.architecture_id,
+            "base",
+            "data.npz",
+            "trained",
+            epochs=1,
+            batch_size=8,
+            has_prior=True,
+            ahead=LookAhead("base", 0.5),
+            personal=PersonalFiles("personal", "average", "average"),
+            manifest=TaskManifest(recipe=spec).to_bytes(),
+            recipe=RecipeRun(installation),
+        )
+
+
+@pytest.mark.slow
+def test_the_worker_reports_steps_and_never_holds_a_whole_model(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    seen = []
+    with later_round(tmp_path, WIDE) as job:
+        tracemalloc.start()
+        try:
+            learner_for(job).train(job, lambda *progress: seen.append(progress), 1)
+            peak_bytes = tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+    assert peak_bytes < (tmp_path / "trained").stat().st_size / 3
+    assert (seen[1], seen[-1]) == ((1 / 3, "step 1 of 3"), (1.0, "step 3 of 3"))
+
+
+@pytest.mark.slow
+def test_a_nan_at_the_end_of_a_response_leaves_every_file_as_it_was(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with later_round(tmp_path, COPY + SPOILS_ITS_LAST_VALUE) as job, pytest.raises(RecipeError, match="returned a NaN"):
+        learner_for(job).train(job, lambda *_: None, 1)
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["average", "base", "data.npz", "own"]
+    assert (tmp_path / "average").read_bytes() == (tmp_path / "base").read_bytes()

@@ -148,7 +148,7 @@ async def test_training_reports_its_progress(trainer: Trainer, files: Path, tmp_
     assert fractions
     assert fractions == sorted(fractions)
     assert all(0.0 < fraction <= 1.0 for fraction in fractions)
-    assert seen[0][1].startswith("epoch ")
+    assert seen[0][1].startswith("step ")
 
 
 async def test_a_hostile_model_of_the_round_before_is_tamed_first(

@@ -35,6 +35,7 @@ from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.owner.enrolment import registered_dataset, usable_datasets
 from bflnode.node.task_profile import profile_of, task_profile
+from bflnode.node.workers.aggregation_jobs import shares_by_steps
 from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.round_schemes import (
     INVALID_UPDATE,
@@ -58,6 +59,7 @@ from bflnode.node.workers.worker_protocol import (
 from bflnode.storage.errors import MissingError, QuotaError
 
 from .context import Tools, Work, look_at_data
+from .errors import DatasetUnusableError
 from .models import approved_recipe, fetch_method, fetch_task_model, fetch_update_check
 from .precomputation import Computed, Precomputations
 from .waiting import Patience, fetch_in_time, last_vote_ms, sharing_of
@@ -67,8 +69,11 @@ _log = logging.getLogger(__name__)
 CUT_OFF = 0.6
 """Share of the time left to the deadline after which a member waits only for downloads that can finish in time."""
 
+HOLD_BACK_SHARE = 0.5
+"""The largest share of the time left for which a replacement aggregator holds its result back."""
+
 SHARE_FOR_BUNDLES = 0.5
-"""Share of that time after which models are fetched one by one: silent peers may have taken it."""
+"""Share of the time until `CUT_OFF` after which models are fetched one by one: silent peers may have taken it."""
 
 PATIENCE_FLOOR_S = 2.0
 """Something is tried for at least this long, however near the deadline is."""
@@ -217,9 +222,10 @@ class ValidatorWork(Work):
     async def aggregate(self, duty: Aggregate) -> AggregateBody:
         """Compare the included models, cluster them, and make of them what the task's rule says."""
         start_s = trio.current_time()
+        longest_delay_s = HOLD_BACK_SHARE * (duty.deadline_ms - self._tools.time_ms()) / 1000
         if found := await self.precomputations.result(duty):
             computed, delay_s = found
-            await trio.sleep_until(start_s + delay_s)
+            await trio.sleep_until(start_s + min(delay_s, longest_delay_s))
             await self.precomputations.store(computed, computed.body.outputs)
             return computed.body
         computed = await self._compute(duty, lambda: None, "output")
@@ -250,7 +256,7 @@ class ValidatorWork(Work):
             labels = round_labels(duty, inputs, triangle)
         computed = await self._outputs(scheme, inputs, triangle, labels, purpose)
         if not scheme.is_exact:
-            return computed
+            return replace(computed, verdicts=inputs.verdicts, labels=labels)
         try:  # the chain can name no other outputs
             await self.precomputations.store(computed, computed.body.outputs)
         finally:
@@ -268,8 +274,10 @@ class ValidatorWork(Work):
 
     async def _judge(self, duty: AttestTo) -> tuple[Fault, set[int]]:
         """What is wrong with an aggregation, and the positions of clients whose similarities are."""
-        aggregation, found = duty.aggregation, await self.precomputations.result(duty)
-        known = None if found is None else found[0]
+        aggregation, known = duty.aggregation, None
+        with suppress(DatasetUnusableError):  # outputs can be verified without the approval that prototypes need
+            if found := await self.precomputations.result(duty):
+                known = found[0]
         scheme = round_scheme(duty.specification, duty.terms, self._tools.blobs)
         if scheme.is_exact:
             ours = known or await self._compute(duty, lambda: None, "output")
@@ -285,16 +293,12 @@ class ValidatorWork(Work):
             return Fault.NONE, set()
         inputs = round_inputs(duty, aggregation.opening)
         await self._fetch_inputs(duty, scheme, inputs)
-        inputs = await self._screen(scheme, inputs)
-        if wrong_measurement(inputs, aggregation):
+        if known is None:
+            inputs = await self._screen(scheme, inputs)
+        elif known.verdicts:
+            inputs = inputs.with_verdicts(known.verdicts)
+        if wrong_measurement(inputs, aggregation) or not await self._verify_outputs(duty, scheme, inputs, known):
             return Fault.OUTPUT_MISMATCH, set()
-        computed = await self._outputs(scheme, inputs, aggregation.triangle, aggregation.labels, "output")
-        try:
-            if scheme.wrong_output(computed.body, aggregation):
-                return Fault.OUTPUT_MISMATCH, set()
-            await self.precomputations.store(computed, aggregation.outputs)
-        finally:
-            computed.discard()
         try:
             if aggregation.opening is not None:
                 await self._fetch_samples(duty)
@@ -307,6 +311,24 @@ class ValidatorWork(Work):
             _log.warning("the aggregator's probe cannot be used: %s", error.explanation)
             return Fault.PROBE_UNAVAILABLE, set()
         return Fault.MATRIX_MISMATCH if misjudged else Fault.NONE, misjudged
+
+    async def _verify_outputs(
+        self, duty: AttestTo, scheme: RoundScheme, inputs: RoundInputs, known: Computed | None
+    ) -> bool:
+        """Whether the claimed outputs follow from the claimed similarities; if so, they are stored."""
+        claim = duty.aggregation
+        if known is not None and known.labels == claim.labels and not shares_by_steps(duty.specification):
+            computed = known  # the similarities enter the outputs only through the clusters
+        else:
+            computed = await self._outputs(scheme, inputs, claim.triangle, claim.labels, "output")
+        try:
+            if scheme.wrong_output(computed.body, claim):
+                return False
+            await self.precomputations.store(computed, claim.outputs)
+            return True
+        finally:
+            if computed is not known:
+                computed.discard()
 
     async def _misjudged(
         self, duty: AttestTo, scheme: RoundScheme, inputs: RoundInputs, ours: bytes | None

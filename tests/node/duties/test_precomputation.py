@@ -2,16 +2,33 @@
 
 import os
 from collections import Counter
+from contextlib import asynccontextmanager
+from dataclasses import replace
 
 import pytest
 import trio
 
+from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.consensus.chain.transaction import Available
 from bflnode.consensus.codec.bitmaps import bitmap
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.node.duties import validator
 from bflnode.node.duties.precomputation import Computed
-from bflnode.node.workers.worker_protocol import AggregateJob, UpdateMatrixJob
+from bflnode.node.testnets import homes
+from bflnode.node.workers.trainer import TrainerError
+from bflnode.node.workers.worker_protocol import AggregateJob, MatrixJob, ScreenJob, SumJob, TrainJob, UpdateMatrixJob
 from tests.node.networks import eventually
-from tests.node.nodes import going, opened, settled_rounds, small_network, until, until_done
+from tests.node.nodes import (
+    going,
+    learning_round,
+    let_pass,
+    opened,
+    settled_rounds,
+    small_network,
+    task_status,
+    until,
+    until_done,
+)
 
 
 async def never(*_, **__):
@@ -23,7 +40,7 @@ def count_jobs(node, monkeypatch, before_aggregating=trio.lowlevel.checkpoint):
 
     async def counted(job, on_progress):
         counts[type(job)] += 1
-        if isinstance(job, AggregateJob):
+        if isinstance(job, AggregateJob | SumJob):
             await before_aggregating()
         return await execute(job, on_progress)
 
@@ -130,3 +147,120 @@ async def test_files_of_cancelled_jobs_are_deleted(tmp_path):
         async with going([node]):
             await until_done([node])
             await eventually(lambda: list(node.home.scratch.iterdir()) == [foreign])
+
+
+def is_aggregating(node, attempt):
+    current = learning_round(node)
+    return current is not None and (current.phase, current.slot.attempt) == (Phase.AGGREGATE, attempt)
+
+
+async def miss_the_deadline(nodes, monkeypatch, attempt):
+    await until(nodes[0], lambda: is_aggregating(nodes[0], attempt))
+    await let_pass(nodes, monkeypatch, lambda: not is_aggregating(nodes[0], attempt))
+
+
+@asynccontextmanager
+async def slow_validators(directory, monkeypatch, **options):
+    """Running nodes that have begun to compute outputs, their job counts, and the event that lets them finish."""
+    deadlines = replace(homes._local_deadlines(3), aggregate_ms=120_000)
+    monkeypatch.setattr(homes, "_local_deadlines", lambda _: deadlines)
+    async with opened(small_network(directory, **{"validators": 3} | options).homes) as nodes:
+        may_finish = trio.Event()
+        counts = [count_jobs(node, monkeypatch, may_finish.wait) for node in nodes]
+        async with going(nodes):
+            await eventually(lambda: all(count[AggregateJob] + count[SumJob] for count in counts))
+            yield nodes, counts, may_finish
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"agreed": {"secure_aggregation": True}}, {"edition": 3, "validators": 1, "clusters": 1}],
+    ids=["screened", "masked", "without terms"],
+)
+async def test_an_aggregation_that_outlasts_two_attempts_is_computed_once(tmp_path, monkeypatch, options):
+    async with slow_validators(tmp_path, monkeypatch, **options) as (nodes, counts, may_finish):
+        for attempt in range(2):
+            await miss_the_deadline(nodes, monkeypatch, attempt)
+        await until(nodes[0], lambda: is_aggregating(nodes[0], 2))
+        may_finish.set()
+        await until_done(nodes)
+        assert settled_rounds(nodes[0])[0].slot.attempt == 2
+        assert (all_tasks(nodes[0].chain.tree)[0].terms is None) == ("edition" in options)
+        await eventually(lambda: not any(list(node.home.scratch.glob("expected*")) for node in nodes))
+    kinds = (TrainJob, ScreenJob, UpdateMatrixJob, AggregateJob, SumJob)
+    assert [max(count[kind] for kind in kinds) for count in counts] == [1] * len(nodes)
+
+
+@pytest.mark.slow
+async def test_another_probe_in_the_next_attempt_is_compared_again(tmp_path, monkeypatch):
+    options = {"edition": 3, "validators": 1, "clusters": 1, "similarity": "prototypes"}
+    async with slow_validators(tmp_path, monkeypatch, **options) as ([node], [count], may_finish):
+        await miss_the_deadline([node], monkeypatch, 0)
+        await eventually(lambda: count[MatrixJob] == 2)
+        may_finish.set()
+        await until_done([node])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("void_attempts", [0, 1])
+async def test_a_replacement_does_not_hold_its_result_back_until_it_is_late(tmp_path, monkeypatch, void_attempts):
+    monkeypatch.setattr(validator, "HOLD_BACK_SHARE", 1 if void_attempts else 0.001)
+    async with slow_validators(tmp_path, monkeypatch) as (nodes, _, may_finish):
+        for node in nodes:
+            (run,) = node.participant._work.precomputations._runs.values()
+            run.computing_since_s -= 3600
+
+            async def unless_elected(duty, node=node, aggregate=node.participant._work.aggregate):
+                return await (never if learning_round(node).aggregator == node.key.account else aggregate)(duty)
+
+            monkeypatch.setattr(node.participant._work, "aggregate", unless_elected)
+        await until(nodes[0], lambda: is_aggregating(nodes[0], 0))
+        if void_attempts:
+            await miss_the_deadline(nodes, monkeypatch, 0)
+        may_finish.set()
+        await until_done(nodes)
+        assert settled_rounds(nodes[0])[0].slot.attempt == void_attempts
+
+
+@pytest.mark.slow
+async def test_the_retry_after_a_crash_also_outlasts_its_attempt(tmp_path, monkeypatch):
+    async with opened(small_network(tmp_path, validators=1, clusters=1).homes) as [node]:
+
+        async def crash_then_be_late():
+            if count[AggregateJob] == 1:
+                raise TrainerError("the trainer process ended")
+            await until(node, lambda: is_aggregating(node, 1))
+
+        count = count_jobs(node, monkeypatch, crash_then_be_late)
+        async with going([node]):
+            await eventually(lambda: count[AggregateJob] == 2)
+            await miss_the_deadline([node], monkeypatch, 0)
+            await until_done([node])
+    assert count[AggregateJob] == 2
+
+
+@pytest.mark.slow
+async def test_a_task_that_nobody_aggregates_ends_and_stops_its_computation(tmp_path, monkeypatch):
+    async with slow_validators(tmp_path, monkeypatch, validators=1, clusters=1) as ([node], [count], may_finish):
+        for attempt in range(4):
+            await miss_the_deadline([node], monkeypatch, attempt)
+        assert (task_status(node), count[AggregateJob]) == (TaskStatus.CANCELLED, 1)
+        await eventually(lambda: not may_finish.statistics().tasks_waiting)
+
+
+@pytest.mark.slow
+async def test_similarities_that_differ_within_the_tolerance_need_no_second_aggregation(tmp_path, monkeypatch):
+    async with opened(small_network(tmp_path, validators=3, similarity="prototypes", clusters=1).homes) as nodes:
+        counts = [count_jobs(node, monkeypatch) for node in nodes]
+        for node in nodes:
+
+            async def on_another_processor(duty, aggregate=node.participant._work.aggregate):
+                body = await aggregate(duty)
+                first = int.from_bytes(body.triangle[:2], signed=True) - 1
+                return replace(body, triangle=first.to_bytes(2, signed=True) + body.triangle[2:])
+
+            monkeypatch.setattr(node.participant._work, "aggregate", on_another_processor)
+        async with going(nodes):
+            await until_done(nodes)
+    assert [(count[ScreenJob], count[MatrixJob], count[AggregateJob]) for count in counts] == [(1, 1, 1)] * 3

@@ -1,5 +1,6 @@
 """Users' models, losses, batches and optimisers as they write them, beside plain PyTorch, Lightning and PEFT."""
 
+import dis
 import json
 from functools import partial
 from types import ModuleType, SimpleNamespace
@@ -16,7 +17,7 @@ from torch.utils.data import DataLoader, TensorDataset
 from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.data.samples import save_shard
 from bflnode.fl.loaders.memory import load_memory
-from bflnode.fl.models import inference
+from bflnode.fl.models import inference, own_hooks
 from bflnode.fl.models.own_network import own_network
 from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.channel import Failure
@@ -322,6 +323,30 @@ def test_helpers_with_the_names_of_hooks_stay_helpers(tmp_path, capsys):
     exec(RELEASED, vars(code))  # noqa: S102
     assert Task(tmp_path, code=code).train()["accuracy"] > 0.9
     assert "HOOKS = ['step']" in capsys.readouterr().err
+
+
+SELF_REFERRING = """
+import torch
+def step(values, edge): return (values > edge).float()
+def collate(samples): return samples
+class Net(torch.nn.Module):
+    def __init__(self): super(Net, self).__init__()
+    def forward(self, rows): return step(rows, 0)
+def build_model(): return Net()
+"""
+
+
+def test_the_search_for_helpers_reads_a_class_that_names_itself_once(monkeypatch):
+    code, read = ModuleType("recipe"), []
+    exec(SELF_REFERRING, vars(code))  # noqa: S102
+
+    def instructions(function):
+        assert function not in read, "the search would never end"
+        read.append(function)
+        return dis.get_instructions(function)
+
+    monkeypatch.setattr(own_hooks, "dis", SimpleNamespace(get_instructions=instructions))
+    assert own_hooks.find_hooks(code, code.build_model()) == ("collate",)
 
 
 def test_a_task_that_was_published_without_hooks_uses_none(tmp_path):

@@ -60,6 +60,23 @@ async def test_a_member_learns_from_another_that_a_third_has_moved(tmp_path: Pat
                 await eventually(lambda: knows(site, mover))
 
 
+async def test_a_configured_member_that_has_moved_is_still_redialled_at_both_addresses(tmp_path: Path) -> None:
+    site_home, mover_home = small_network(tmp_path).homes[:2]
+    async with opened([site_home], p2p=ALONE, training=NO_TRAINING) as [site]:
+        async with opened([mover_home], p2p=ALONE, training=NO_TRAINING) as [mover]:
+            [configured], peer = mover.network.addresses, mover.network.peer_id
+            site.peers.discovery.keep(configured)
+            await eventually(lambda: knows(site, mover))
+        await eventually(lambda: not knows(site, mover))
+        async with opened([mover_home], p2p={**ALONE, "host": "127.0.0.2"}, training=NO_TRAINING) as [mover]:
+            [moved] = mover.network.addresses
+            await mover.network.dial(site.network.addresses[0])
+            await eventually(lambda: site.peers.discovery.book.members[peer].address == moved)
+
+            assert site.network.remembered() == (peer,)
+            assert list(site.network._redialler._addresses[peer]) == [moved, configured]
+
+
 async def test_a_bootstrap_address_is_dialled_while_there_are_no_peers(tmp_path: Path) -> None:
     homes = small_network(tmp_path).homes[:2]
     async with opened(homes[:1], p2p=ALONE, training=NO_TRAINING) as [first]:

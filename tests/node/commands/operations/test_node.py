@@ -98,6 +98,13 @@ def test_a_repeated_join_keeps_the_stored_address(home: Home) -> None:
     assert load_configuration(home).p2p.external_host == "127.0.0.2"
 
 
+def test_a_listen_address_without_an_address_is_refused_and_not_ignored(home: Home) -> None:
+    home.log_file.mkdir(parents=True)  # a command that goes on ends before it starts a process
+    result = run("start", "--background", "--host", "127.0.0.2", "--home", home.root)
+    assert result.exit_code == 2
+    assert "--host is stored with an address: give --address or --join too" in result.stderr
+
+
 def test_cancelling_a_task_accepts_yes(home: Home) -> None:
     cancel = ("task", "cancel", "0", "--home", home.root)
     assert run(*cancel, "--yes").output == run(*cancel).output

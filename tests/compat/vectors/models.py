@@ -16,6 +16,7 @@ from typing import Any
 
 import numpy as np
 
+from bflnode.consensus.chain.screen_records import ScreenContext
 from bflnode.consensus.chain.selection_terms import Report, SelectionTerms
 from bflnode.consensus.chain.specification import Combination, Weighting
 from bflnode.consensus.rounds.clustering import centroids, cluster, matrix_from_triangle
@@ -41,7 +42,15 @@ from tests.fl.recipes.modules import module_recipe
 
 from .inputs import dense, integers, scaled, uneven, whole
 from .rounds import queue_and_pay
-from .screening import cluster_choice, label_rule, opposition, opposition_history
+from .screening import (
+    agreement_without_sketches,
+    cluster_choice,
+    label_bits,
+    label_rule,
+    opposition,
+    opposition_history,
+    stored_sketches,
+)
 
 MLP = "mlp/1x2x2/3"
 
@@ -206,6 +215,19 @@ def sketches(folder: Path) -> Iterator[bytes]:
         starts = tuple(jobs.Start(base, None) for base in bases)
         measured = _run(jobs.ScreenJob(files.architecture, trained, starts, files.manifest))
         yield b"".join(measured.sketches) + np.array(measured.variance_exponents, ">i2").tobytes()
+
+
+def smallest_sketched_model(folder: Path) -> Iterator[bytes]:
+    """Edition 8's measurements around the size at which sketches begin. Statistics and counters are not weights."""
+    smallest = ScreenContext((), screens_mistakes=True, is_second_version=True).min_sketched_weights
+    for weights in (511, 512):
+        tensors = (TensorSpec("weight", DType.F32, (weights,)), *RECIPE.tensors[1:])
+        files = Files.of_recipe(folder, replace(RECIPE, tensors=tensors))
+        trained, bases = files.clients()
+        starts = tuple(jobs.Start(base, None) for base in bases)
+        measured = _run(jobs.ScreenJob(files.architecture, trained, starts, files.manifest, smallest))
+        assert len(measured.sketches) == (len(trained) if weights == 512 else 0)
+        yield b"".join(measured.sketches) + np.array([measured.norms, measured.agreements], ">i8").tobytes()
 
 
 def median_of_statistics(folder: Path) -> Iterator[bytes]:
@@ -382,6 +404,10 @@ EXACT: dict[str, Callable[[Path], Iterator[bytes]]] = {
     "queue and pay": queue_and_pay,
     "rotating queue and pay": partial(queue_and_pay, edition=8),
     "large tensors": large_tensors,
+    "smallest sketched model": smallest_sketched_model,
+    "stored sketches": stored_sketches,
+    "agreement without sketches": agreement_without_sketches,
+    "one-bit label reports": label_bits,
 }
 
 WITH_RECIPE = {"similarities of an own model": own_similarities, "coalitions of an own model": own_coalitions}

@@ -1,4 +1,4 @@
-"""Test vectors of the chain's rules that edition 7 added to screening and clustering. `models` lists the cases."""
+"""Test vectors of the screening and clustering rules of editions 7 and 8. `models` lists the cases."""
 
 from collections.abc import Iterator
 from itertools import combinations_with_replacement, product
@@ -58,17 +58,26 @@ def opposition(_folder: Path) -> Iterator[bytes]:
         yield b"".join(_random_round(f"{count} {shared} {number}", count, shared) for number in range(120))
 
 
+def _start(harness, rounds: int) -> None:
+    harness.registers = False
+    publish(harness, TERMS, rounds=rounds)
+    accept(harness)
+    harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(4)))
+
+
+def _updates(number: int, factor: int) -> np.ndarray:
+    """Four updates with a common direction, of which the first is scaled."""
+    updates = integers("common", 200, 9) + integers(f"round {number}", 800, 5).reshape(4, -1)
+    updates[0] *= factor
+    return updates
+
+
 def opposition_history(_folder: Path) -> Iterator[bytes]:
     """The verdicts and stored history of a site that flips its updates twice, the second time until confirmation."""
     factors, harness = (-1, -1, 1, 1, -3, -3, -1, 1), network(edition=7)
-    harness.registers = False
-    publish(harness, TERMS, rounds=len(factors))
-    accept(harness)
-    harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(4)))
+    _start(harness, len(factors))
     for number, factor in enumerate(factors):
-        updates = integers("common", 200, 9) + integers(f"round {number}", 800, 5).reshape(4, -1)
-        updates[0] *= factor
-        settled, site = play(harness, updates), harness.participant(0)
+        settled, site = play(harness, _updates(number, factor)), harness.participant(0)
         history = bytes([site.accepted_rounds, site.is_opposed, site.is_confirmed])
         yield _verdicts(settled.aggregation.screened) + site.sketch + history
 
@@ -78,6 +87,38 @@ def label_rule(_folder: Path) -> Iterator[bytes]:
     for count, reports in ((3, (*range(12), *range(17, 28))), (4, range(12)), (14, (0, 9, 25))):
         rounds = product(combinations_with_replacement(reports, count), range(4))
         yield b"".join(bytes(one) for chosen, strikes in rounds for one in label_verdicts(chosen, [strikes] * count))
+
+
+def label_bits(_folder: Path) -> Iterator[bytes]:
+    """The verdicts of edition 8 for all sets of one-bit reports, also if the first site has inputs on another scale."""
+    for count in range(3, 7):
+        rounds = []
+        for reports, exponent in product(product((0, 16), repeat=count), (0, 5, 6)):
+            sites = tuple(SiteContext(index, 100, NO_BLOB, label_report=one) for index, one in enumerate(reports))
+            context = ScreenContext(sites, screens_mistakes=True, checks_labels=True, is_second_version=True)
+            exponents = (exponent, *[0] * (count - 1))
+            rounds.append(_verdicts(judge(context, [100] * count, [5000] * count, exponents, ())))
+        yield b"".join(rounds)
+
+
+def stored_sketches(_folder: Path) -> Iterator[bytes]:
+    """What edition 8 stores of the sketches while a site flips its updates: their hashes, and each site's reference."""
+    factors, harness = (-1, -1, 1, 1), network(edition=8)
+    _start(harness, len(factors))
+    for number, factor in enumerate(factors):
+        settled = play(harness, _updates(number, factor))
+        updates, sites = settled.aggregation.screened, settled.screen.sites
+        stored = [(one.sketch, one.sketch_hash) for one in updates], [site.sketch for site in sites]
+        yield _verdicts(updates) + repr(stored).encode() + harness.participant(0).sketch
+
+
+def agreement_without_sketches(_folder: Path) -> Iterator[bytes]:
+    """The verdicts of edition 8 for a small model, in which one site disagrees, before and after convergence."""
+    sites = tuple(SiteContext(index, 100, NO_BLOB, expected_sum=20_000 * (index == 0)) for index in range(4))
+    for is_strict in (False, True):
+        context = ScreenContext(sites, screens_mistakes=True, is_strict=is_strict, is_second_version=True)
+        rounds = ((-3000, typical, typical + 1, typical + 2) for typical in range(0, 6000, 100))
+        yield b"".join(_verdicts(judge(context, [100] * 4, agreements, (), ())) for agreements in rounds)
 
 
 def cluster_choice(_folder: Path) -> Iterator[bytes]:

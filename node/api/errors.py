@@ -9,6 +9,9 @@ NOT_FOUND, REFUSED, STORAGE_FAILED, FORBIDDEN = -32001, -32002, -32003, -32004
 """Our RPC codes: what was asked for isn't there; a transaction was refused (`data.reason`); the disk is at fault; it
 takes the home's token."""
 
+METHOD_NOT_FOUND = -32601
+"""JSON-RPC's code, with which a node of an earlier version answers a method that it lacks."""
+
 
 class QuestionError(Exception):
     """A node was asked, and there is no answer: any of the errors below."""

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from bflnode.fl.models.model_file import content_fingerprint, read_model
 from bflnode.fl.tensors.fingerprints import Fingerprint
-from bflnode.node.api.errors import InspectionError, RpcError
+from bflnode.node.api.errors import METHOD_NOT_FOUND, InspectionError, RpcError
 from bflnode.node.api.learning_types import Model
 from bflnode.node.api.methods import Questions
 from bflnode.node.api.site_model_text import model_name
@@ -46,10 +46,8 @@ def record_export(home: Home, task: str, file: bytes, notify: Notify, shared: by
     if not (kind := described_kind(description)):
         return
     with open_reader(home) as reader:
-        found, context = reader.model(task=task), Context()
-        with suppress(InspectionError, RpcError):  # a running node of an old version has no privacy context
-            context = Context.from_json(reader.privacy_context())
-        public = HeldModels(home, reader, context).public(found)
+        found = reader.model(task=task)
+        public = HeldModels(home, reader, _privacy_context(reader)).public(found)
     fitted_ms = now_ms() if kind == model_name(PERSONALISED) and is_fitted_on_use(found) else None
     public.append(content_fingerprint(shared))
     record = ModelRecord.of(kind, found["task"], content_fingerprint(weights), public, fitted_ms)
@@ -57,6 +55,16 @@ def record_export(home: Home, task: str, file: bytes, notify: Notify, shared: by
         save_records(home, f"{found['task']}.{sha256(weights).hexdigest()}", [record])
     except StorageError as error:
         notify(f"this node may not recognise the model if you publish it with a task: {error}")
+
+
+def _privacy_context(reader: Questions) -> Context:
+    """Empty for a running node of an old version, which has none."""
+    try:
+        return Context.from_json(reader.privacy_context())
+    except RpcError as error:
+        if error.code != METHOD_NOT_FOUND:
+            raise
+        return Context()
 
 
 def record_held_models(home: Home, reader: Questions | None, context: Context) -> None:

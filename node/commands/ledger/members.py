@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from bflnode.node.api.errors import RpcError
+from bflnode.node.api.errors import METHOD_NOT_FOUND, RpcError
 from bflnode.node.commands.console.members import Labels
 from bflnode.node.commands.console.options import CommandError, examples, reading, reading_options
 from bflnode.node.commands.console.output import emit, paragraph, table
@@ -12,8 +12,6 @@ from bflnode.node.commands.console.output import emit, paragraph, table
 if TYPE_CHECKING:
     from bflnode.node.api.member_types import Members
     from bflnode.node.config.home import Home
-
-_METHOD_NOT_FOUND = -32601
 
 
 @click.command(epilog=examples("bflnode members", "bflnode members --json"))
@@ -28,7 +26,7 @@ def members(home: "Home", as_json: bool) -> None:
         try:
             answer = reader.members()
         except RpcError as error:
-            if error.code != _METHOD_NOT_FOUND:
+            if error.code != METHOD_NOT_FOUND:
                 raise
             remedy = "restart it with this version, or use `bflnode peers`"
             raise CommandError(f"the running node is older than 0.6.0, and has no members table: {remedy}") from error

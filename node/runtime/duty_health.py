@@ -4,8 +4,8 @@ Pure, like `health`, which covers consensus and the machine. A problem makes the
 reports a failure that is over, may not repeat, or is another operator's.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import MAX_PROPOSED_MS, Exclusion, SettledRound, Task, TaskStatus
@@ -203,6 +203,20 @@ def label_findings(
     if warning is not None and warning.is_confirmed and (is_learning(task) or time_ms < warning.time_ms + REPORTED_MS):
         text = f"learning round {warning.round} of {task_label(task)}: {warning.text}"
         yield Rated(Finding(Cause.LABELS, "this node", text, remedy_text(warning.dataset, task.id, store)))
+
+
+def dataset_label_findings(
+    warnings: Iterable[tuple[LabelWarning, Task]], time_ms: int, store: DatasetStore | None = None
+) -> Iterator[Rated]:
+    """The latest of each dataset's `label_findings`, since one remedy ends them all."""
+    by_dataset: dict[str, list[Finding]] = {}
+    for warning, task in sorted(warnings, key=lambda pair: pair[0].time_ms):
+        for rated in label_findings(warning, task, time_ms, store):
+            by_dataset.setdefault(warning.dataset, []).append(rated.finding)
+    for *earlier, latest in by_dataset.values():
+        others = "1 other task" if len(earlier) == 1 else f"{len(earlier)} other tasks"
+        note = f" (`bflnode data labels` also shows the findings of {others})" if earlier else ""
+        yield Rated(replace(latest, text=latest.text + note))
 
 
 def missing_site_findings(

@@ -45,9 +45,9 @@ from bflnode.storage.blob_store import BlobStore
 from .duty_health import (
     Rated,
     account_findings,
+    dataset_label_findings,
     failure_finding,
     jail_findings,
-    label_findings,
     missing_site_findings,
     task_findings,
 )
@@ -200,9 +200,10 @@ class Watch:
         for problem in node.evaluation_problems() if is_owner else ():
             remedy = "correct the cause in the error; only this node's own metrics are affected"
             yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
-        for task in recent_tasks(state) if is_owner else ():
-            if (labels := label_warning(node.home, task.id)) and labels.is_current(node.participant.gate.store):
-                yield from label_findings(labels, task, now_ms(), node.participant.gate.store)
+        tasks, store = recent_tasks(state) if is_owner else (), node.participant.gate.store
+        labels = [(one, task) for task in tasks if (one := label_warning(node.home, task.id)) and one.is_current(store)]
+        yield from dataset_label_findings(labels, now_ms(), store)
+        for task in tasks:
             for warning in node.participant.recipe_warnings(task.id):
                 remedy = "correct the recipe, or tell its author; other members cannot see this warning"
                 yield Rated(Finding(Cause.RECIPE, "the recipe's author", f"{task_label(task)}: {warning}", remedy))

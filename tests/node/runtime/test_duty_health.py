@@ -13,8 +13,9 @@ from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_
 from bflnode.consensus.store.tree import StateView
 from bflnode.node.duties import runner
 from bflnode.node.duties.failures import FailureLog
+from bflnode.node.privacy.outputs.label_warnings import LabelWarning
 from bflnode.node.rpc.methods import RpcMethods
-from bflnode.node.runtime.duty_health import account_findings, task_findings
+from bflnode.node.runtime.duty_health import account_findings, dataset_label_findings, task_findings
 from bflnode.node.runtime.round_log import ROUND_LOGGER, RoundLog
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.privacy_ledger import Event
@@ -103,6 +104,21 @@ def test_a_task_without_clients_is_reported_as_cancelled_for_a_day():
     [found] = findings(23)
     assert ("required clients registered in time" in found.finding.text, found.is_problem) == (True, False)
     assert findings(25) == []
+
+
+def test_wrong_labels_are_reported_once_per_dataset():
+    task = ordered().task
+    checks = [("scans", 3, True), ("scans", 1, True), ("photos", 2, True), ("scans", 4, False)]
+    warnings = [
+        (LabelWarning(number, number, "", f"{dataset} are confused", is_confirmed, dataset), task)
+        for dataset, number, is_confirmed in checks
+    ]
+    scans, photos = (one.finding for one in dataset_label_findings(warnings, 10))
+
+    assert scans.text.startswith("learning round 3 of")
+    assert scans.text.endswith("scans are confused (`bflnode data labels` also shows the findings of 1 other task)")
+    assert "`bflnode data labels scans --confirm`" in scans.remedy
+    assert photos.text.endswith("photos are confused")
 
 
 def test_a_client_that_is_expelled_for_broken_commitments_is_told():

@@ -196,6 +196,10 @@ def _render_accounts(accounts: "list[chain_types.AccountLine]", label: Labels) -
     )
 
 
+_FROM_THE_CHAIN = "estimated from the chain, whereas the member's own `bflnode status` has its exact ledger"
+"""The chain cannot show that a site has reused a noisy count for free, or which tasks had separate budgets."""
+
+
 def _render_account(answer: "chain_types.Account", label: Labels) -> None:
     from bflnode.node.formatting import plain_tokens, tokens_text
     from bflnode.node.privacy.budget_text import told_text
@@ -216,7 +220,7 @@ def _render_account(answer: "chain_types.Account", label: Labels) -> None:
                 ("task", f"{task_label(task['name'], task['task'])}: {_participation_text(task)}")
                 for task in answer["tasks"]
             ),
-            *([("privacy budget", told_text(told))] if told else []),
+            *([("privacy budget", f"{told_text(told)}; {_FROM_THE_CHAIN}")] if told else []),
         ]
     )
     table(

@@ -144,7 +144,7 @@ def test_everybody_sees_what_the_models_of_each_participant_have_told(tmp_path: 
         answer = read(*shown, "--home", home.root)
         assert [one["epsilon"] for one in answer.get("participants", answer.get("clients"))] == [told["epsilon"]] * 3
     text = run("account", harness.account(0).hex(), "--home", home.root).stdout
-    assert "epsilon 1.39 spent at delta 1e-05, 2 including reserved budget" in text
+    assert "epsilon 1.39 spent at delta 1e-05, 2 including reserved budget; estimated from" in " ".join(text.split())
     assert read("account", "--home", home.root)["privacy"] is None, "the requester has shown nothing"
 
 

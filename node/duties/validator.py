@@ -252,7 +252,7 @@ class ValidatorWork(Work):
         job = await self._similarity_job(duty, scheme, inputs)
         triangle, labels = b"", (0,) * len(duty.models)
         if job is not None:
-            triangle = (await self._tools.trainer.run(job)).triangle
+            triangle = await self._similarities(job, inputs)
             labels = round_labels(duty, inputs, triangle)
         computed = await self._outputs(scheme, inputs, triangle, labels, purpose)
         if not scheme.is_exact:
@@ -338,7 +338,7 @@ class ValidatorWork(Work):
         if job is None:
             return set()
         if ours is None:
-            ours = (await self._tools.trainer.run(job)).triangle
+            ours = await self._similarities(job, inputs)
         claim = duty.aggregation
         exemption = scheme.exemption_job(job, ours, claim)
         exempt = b"" if exemption is None else (await self._tools.trainer.run(exemption)).entries
@@ -368,6 +368,9 @@ class ValidatorWork(Work):
         """Measure the updates of a screened round, and keep the accepted ones."""
         job = await trio.to_thread.run_sync(lambda: scheme.screen_job(inputs, self._paths(scheme, inputs)))
         return inputs if job is None else inputs.screened(await self._tools.trainer.run(job))
+
+    async def _similarities(self, job: SimilarityJob, inputs: RoundInputs) -> bytes:
+        return (await self._tools.trainer.run(job)).triangle if inputs.triangle is None else inputs.triangle
 
     async def _fetch_probe(self, scheme: RoundScheme, inputs: RoundInputs) -> list[BlobId]:
         """Fetch the probe, if there is one."""

@@ -57,7 +57,7 @@ async def test_all_validators_aggregate_at_the_same_time_and_only_once(tmp_path,
         counts = [count_jobs(node, monkeypatch, all_have_begun) for node in nodes]
         async with going(nodes):
             await until_done(nodes)
-    assert [(count[UpdateMatrixJob], count[AggregateJob]) for count in counts] == [(1, 1)] * 3
+    assert [(count[ScreenJob], count[UpdateMatrixJob], count[AggregateJob]) for count in counts] == [(1, 0, 1)] * 3
 
 
 async def test_a_validator_aggregates_while_others_still_fetch_and_does_not_repeat_it(tmp_path, monkeypatch):
@@ -72,7 +72,7 @@ async def test_a_validator_aggregates_while_others_still_fetch_and_does_not_repe
         monkeypatch.setattr(work, "fetch_and_vote", after_the_others)
         async with going(nodes):
             await until_done(nodes)
-    assert [(count[UpdateMatrixJob], count[AggregateJob]) for count in counts] == [(1, 1)] * 3
+    assert [(count[ScreenJob], count[UpdateMatrixJob], count[AggregateJob]) for count in counts] == [(1, 0, 1)] * 3
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 import trio
 
+from bflnode.consensus.chain.screen_records import ScreenContext, SiteContext
 from bflnode.consensus.chain.specification import Similarity
 from bflnode.consensus.chain.task import Aggregation
 from bflnode.consensus.chain.terms import NO_BLOB
@@ -15,7 +16,14 @@ from bflnode.fl.sums.ring import SpoiltSumError
 from bflnode.node.audit.reexecution import FaultError, RoundAudit
 from bflnode.node.audit.sum_audit import SumAudit
 from bflnode.node.workers.round_schemes import RoundInputs, WrongOutput, WrongSimilarity, round_scheme
-from bflnode.node.workers.worker_protocol import MatrixJob, ProbeSamples, SumResult, UnsettledJob, UpdateMatrixJob
+from bflnode.node.workers.worker_protocol import (
+    MatrixJob,
+    ProbeSamples,
+    ScreenResult,
+    SumResult,
+    UnsettledJob,
+    UpdateMatrixJob,
+)
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.setups import SPECIFICATION
 from tests.node.learning_chain import LearningChain
@@ -113,3 +121,15 @@ def test_the_released_audit_of_models_works(tmp_path):
     assert RoundAudit(1, specification, chain.blobs, settled, settled.aggregation).run() == ()
     with pytest.raises(FaultError, match="output of cluster 0"):
         RoundAudit(1, specification, chain.blobs, settled, forged).run()
+
+
+@pytest.mark.parametrize(
+    ("last_norm", "expected"), [(100, triangle(1, 2, 3, 4, 5, 6)), (10**4, triangle(1, 2, 4)), (300, None)]
+)
+def test_similarities_from_screening_omit_a_rejected_update_and_do_not_hold_for_a_clipped_one(last_norm, expected):
+    screen = ScreenContext(tuple(SiteContext(position, 10, NO_BLOB) for position in range(4)))
+    facts = {"probe_seed": A, "opening": None, "state": NO_BLOB, "has_global_model": True, "screen": screen}
+    inputs = RoundInputs(slot=Slot(A, 1, 0), clients=(None,) * 4, updates=(A,) * 4, bases=(B,) * 4, **facts)
+    measured = ScreenResult((100, 100, 100, last_norm), (5000,) * 4, triangle=triangle(1, 2, 3, 4, 5, 6))
+
+    assert inputs.screened(measured).triangle == expected

@@ -124,7 +124,7 @@ class BlobHasher:
         self._current = sha256(b"\0")
 
 
-def manifest_of(pieces: Iterable[bytes]) -> BlobManifest:
+def manifest_of(pieces: Iterable[bytes | memoryview]) -> BlobManifest:
     """The manifest of a blob that comes in pieces of any size.
 
     Raises:

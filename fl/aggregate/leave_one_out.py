@@ -6,7 +6,8 @@ import numpy as np
 
 from bflnode.fl.models.roles import TensorRoles
 from bflnode.fl.tensors.arithmetic import rounded, shifted
-from bflnode.fl.tensors.weights import Tensor, Tensors
+from bflnode.fl.tensors.parts import ComputedModel, Part, part_of
+from bflnode.fl.tensors.weights import Tensor, Tensors, table_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,3 +41,20 @@ def leave_one_out(common: Tensors, sent: Tensors, base: Tensors, influence: Infl
         else:
             joint[name] = shifted(tensor, influence.ratio, tensor, own)
     return joint
+
+
+def lazy_leave_one_out(
+    common: Tensors, sent: Tensors, base: Tensors, influence: Influence, roles: TensorRoles
+) -> ComputedModel:
+    """`leave_one_out`, computed part by part when it is read. Only the head, with its ratio per row, is in memory."""
+
+    def computed(part: Part) -> Tensors:
+        return leave_one_out(part_of(common, part), part_of(sent, part), part_of(base, part), influence, roles)
+
+    head = computed(dict.fromkeys(roles.class_rows))
+
+    def joint(part: Part) -> Tensors:
+        of_head = {name: span for name, span in part.items() if name in head}
+        return {**computed({name: span for name, span in part.items() if name not in head}), **part_of(head, of_head)}
+
+    return ComputedModel(table_of(common), joint)

@@ -41,12 +41,17 @@ class LabelCheck:
         return bool(self.confused) or self.is_shuffled
 
 
+def checked_classes(counts: Sequence[int], known: Collection[int]) -> list[int]:
+    """The largest classes that are `known` to others, given each class's number of samples; none if too few."""
+    by_size = sorted(range(len(counts)), key=lambda one: -counts[one])
+    classes = [one for one in by_size if counts[one] >= MIN_PER_CLASS and one in known][:MAX_CLASSES]
+    return classes if len(classes) >= 2 and sum(counts[one] for one in classes) >= MIN_SAMPLES else []
+
+
 def checked_samples(labels: NDArray[np.int64], known: Collection[int]) -> NDArray[np.int64]:
-    """The indices of evenly spaced samples of the largest classes that are `known` to others; none if too few."""
+    """The indices of evenly spaced samples of the `checked_classes`."""
     counts = np.bincount(labels)
-    usable = [one for one in np.argsort(-counts, kind="stable") if counts[one] >= MIN_PER_CLASS and one in known]
-    classes = usable[:MAX_CLASSES]
-    if len(classes) < 2 or counts[classes].sum() < MIN_SAMPLES:
+    if not (classes := checked_classes(counts.tolist(), known)):
         return np.empty(0, np.int64)
     limit = min(MAX_PER_CLASS, MAX_SAMPLES // len(classes))
     chosen = []

@@ -7,16 +7,17 @@ from pathlib import Path
 from typing import Literal, cast
 
 from bflnode.consensus.codec.blob import manifest_of
-from bflnode.fl.aggregate.leave_one_out import leave_one_out
+from bflnode.fl.aggregate.leave_one_out import lazy_leave_one_out
 from bflnode.fl.data.class_rates import SITE, ClassRates
 from bflnode.fl.data.samples import Shard, load_shard
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.recipes.label_check import request_label_check
 from bflnode.fl.recipes.learner import recipe_learner, stop_processes
 from bflnode.fl.recipes.own_loop import assess_loop, with_baseline_state
+from bflnode.fl.recipes.own_model import class_counts
 from bflnode.fl.scoring.comparison import compare
 from bflnode.fl.scoring.evaluation import evaluation_of
-from bflnode.fl.scoring.label_check import LabelCheck, reversal_text
+from bflnode.fl.scoring.label_check import LabelCheck, checked_classes, reversal_text
 from bflnode.fl.scoring.label_significance import check_final_model
 from bflnode.fl.scoring.model_choice import choose_model
 from bflnode.fl.scoring.site_scores import Assessment, ModelMetrics, SiteScores, absent_labels
@@ -29,11 +30,11 @@ from bflnode.node.task_profile import Personalisation, defines_inputs
 
 from .job_files import combined_model, read_models, write_result
 from .learners import site_model_for
-from .worker_protocol import Candidate, Clip, CompareJob, CompareResult, JointModel, LabelJob, SiteScoreJob
+from .worker_protocol import Candidate, Clip, CompareJob, CompareResult, JointModel, LabelJob, Memory, SiteScoreJob
 
-_Tested = tuple[Candidate, bytes, Assessment, tuple[int, ...]]
-"""A model with the class rates that were applied, the weights that identify it, its test, and the site's training
-samples per class."""
+_Tested = tuple[Candidate, str, Assessment, tuple[int, ...]]
+"""A model with the class rates that were applied, its content id, its test, and the site's training samples per
+class."""
 
 
 def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
@@ -44,12 +45,11 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
     tested = _test_built_in(job, model) if defines_inputs(model.id) else _test_recipe(job, model, threads)
     absent: tuple[int, ...] = ()
     untested: tuple[int, ...] = ()
-    for one, weights, found, counts in tested:
+    for one, identifier, found, counts in tested:
         if found.test_classes:
             absent = absent_labels(counts)
             untested = tuple(label for label in absent if label not in found.test_classes)
         if metrics := tuple(found.metrics.items()):
-            identifier = manifest_of([weights]).id.hex()
             rows.append(ModelMetrics(one.kind, identifier, one.round, one.class_rates, metrics, found.samples))
         if one.kind != BEST_ROUND:
             servable.setdefault(one.kind, found)  # of the global model, the form with the site's class rates
@@ -113,7 +113,8 @@ def _test_built_in(job: SiteScoreJob, model: TaskModel) -> Iterator[_Tested]:
         weights, function = site.applied(weights, dataset.train if one.is_personalised else None)
         has_site_rates = model.classes > 1 and (one.is_personalised or one.kind == LOCAL_ONLY)
         tested = replace(one, class_rates=SITE) if has_site_rates else one
-        yield tested, weights, Assessment.of(function(dataset.test.inputs), dataset), dataset.train.histogram()
+        found = Assessment.of(function(dataset.test.inputs), dataset)
+        yield tested, manifest_of([weights]).id.hex(), found, dataset.train.histogram()
 
 
 def _test_recipe(job: SiteScoreJob, model: TaskModel, threads: int) -> Iterator[_Tested]:
@@ -124,20 +125,24 @@ def _test_recipe(job: SiteScoreJob, model: TaskModel, threads: int) -> Iterator[
     run = RecipeRun(recipe_learner(recipe.installation, spec), config, "", data)
     try:
         counts = run.class_counts()
+        identifiers: dict[tuple[str, Memory | None], str] = {}  # a model is tested with several class rates
         for one in job.candidates:
-            weights = _weights(one, model)
-            tensors = parse(weights, model.table)
+            with combined_model(one.path, one.memory, model) as weights:
+                tensors = parse(weights, model.table)
+            if (one.path, one.memory) not in identifiers:
+                identifiers[one.path, one.memory] = manifest_of([weights]).id.hex()
+            identifier = identifiers[one.path, one.memory]
             if spec.loop is not None:
                 learner = with_baseline_state(run.learner) if one.kind == LOCAL_ONLY else run.learner
-                yield one, weights, assess_loop(learner, tensors, data, config, is_compared=True), counts
+                yield one, identifier, assess_loop(learner, tensors, data, config, is_compared=True), counts
             elif spec.module is None:
-                yield one, weights, Assessment(run.learner.measure(tensors, data, config)), counts
+                yield one, identifier, Assessment(run.learner.measure(tensors, data, config)), counts
             elif one.is_personalised and counts:
                 own = OwnModel(run, tensors, counts, smooths_rates=one.smooths_rates)
-                yield replace(one, class_rates=SITE), weights, own.assess(), counts
+                yield replace(one, class_rates=SITE), identifier, own.assess(), counts
             else:
                 rates = ClassRates.of_counts(counts) if one.class_rates == SITE else None
-                yield one, weights, OwnModel(run, tensors, rates=rates).assess(), counts
+                yield one, identifier, OwnModel(run, tensors, rates=rates).assess(), counts
     finally:
         stop_processes(recipe.installation.log)
 
@@ -150,26 +155,31 @@ def _weights(candidate: Candidate, model: TaskModel) -> bytes:
 def run_label_check(job: LabelJob, threads: int) -> LabelCheck:
     """Do a `LabelJob`. A recipe's model runs in the process that trains it."""
     model, data, known = task_model(job.architecture_id, job.manifest), Path(job.data_path), job.joint.known_classes
-    joint, run, spec = joint_tensors(job.joint, model), job.recipe, model.manifest.recipe
+    run, spec = job.recipe, model.manifest.recipe
     if run is not None and spec is not None:
         call = run.site_config(job.device, threads)
-        learner = recipe_learner(run.installation, spec)
+        if not checked_classes(class_counts(run.installation, data, call), known):
+            return LabelCheck()
+        learner, joint = recipe_learner(run.installation, spec), joint_tensors(job.joint, model)
         return request_label_check(learner, joint, data, call, known, is_binary=job.is_binary)
     from bflnode.fl.train.fitting import TrainingConfig
     from bflnode.fl.train.label_check import check_labels
 
     config = TrainingConfig(device=cast(Literal["auto", "cpu", "cuda"], job.device), threads=threads)
     train = load_shard(data, exact=False).train
+    if not checked_classes(train.histogram(), known):
+        return LabelCheck()
+    joint = joint_tensors(job.joint, model)
     return check_labels(model.network, joint, train, known, config, is_binary=job.is_binary)
 
 
 def joint_tensors(joint: JointModel, model: TaskModel) -> Tensors:
-    """The weights of the other sites' joint model."""
+    """The weights of the other sites' joint model, which may be computed whenever they are read."""
     (common,), _ = read_models([joint.global_path], model)
     if (own := joint.own) is None:
         return common
     (sent,), (base,) = read_models([own.path], model, [own.start.base_path], [Clip(0, own.start, own.factor)])
-    return leave_one_out(common, sent, base, own.influence, model.roles)
+    return lazy_leave_one_out(common, sent, base, own.influence, model.roles)
 
 
 def run_comparison(job: CompareJob) -> CompareResult:

@@ -1,12 +1,13 @@
-"""The choice among a site's models of a table."""
+"""The choice among a site's models of a table, and the label check's job."""
 
 import numpy as np
 import pytest
 
 from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.models.architectures import architecture
-from bflnode.node.workers.scoring_jobs import run_site_scores
-from bflnode.node.workers.worker_protocol import Candidate, SiteScoreJob
+from bflnode.fl.scoring.label_check import MIN_SAMPLES, LabelCheck
+from bflnode.node.workers.scoring_jobs import run_label_check, run_site_scores
+from bflnode.node.workers.worker_protocol import Candidate, JointModel, LabelJob, SiteScoreJob
 from tests.fl.serving.test_baseline import _few_iterations as _few_iterations
 from tests.fl.serving.test_baseline import rows_of
 
@@ -53,3 +54,14 @@ def test_a_clear_lead_on_the_test_rows_overrules_cross_validation(tmp_path):
     np.subtract(1, test.labels, out=test.labels)
 
     assert best_model(tmp_path, rows_of(400, 0), test) == "personalised"
+
+
+def test_a_site_with_too_few_samples_for_the_label_check_reads_no_model(tmp_path):
+    def check(samples):
+        save_shard(tmp_path / "data.npz", Shard(rows_of(samples, 0), rows_of(10, 1)))
+        joint = JointModel(str(tmp_path / "missing"), (0, 1))
+        return run_label_check(LabelJob("linear/1x1x3/2", joint, str(tmp_path / "data.npz")), threads=1)
+
+    assert check(MIN_SAMPLES - 1) == LabelCheck()
+    with pytest.raises(FileNotFoundError):
+        check(MIN_SAMPLES)

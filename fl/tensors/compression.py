@@ -21,7 +21,7 @@ from functools import lru_cache
 import numpy as np
 from numpy.typing import NDArray
 
-from .parts import LazyTensors, elements, spans
+from .parts import LazyTensors, Part, elements, spans
 from .weights import DType, InvalidWeights, Sliceable, Tensor, Tensors, TensorTable, WeightsFault, floats_between
 
 MAGIC = b"bflint8\n"
@@ -142,38 +142,42 @@ def update_format(table: TensorTable, statistics: frozenset[str]) -> UpdateForma
     return UpdateFormat(table, integers | measured, quantised, (starts[1], starts[2], starts[3]), end)
 
 
-def encode(layout: UpdateFormat, trained: Tensors, base: Tensors) -> Iterator[tuple[int, memoryview]]:
-    """Encode a trained model in one pass, as pieces with their offsets: the codes in order, then all before them.
+def encode(layout: UpdateFormat, part: Part, trained: Tensors, base: Tensors) -> Iterator[tuple[int, memoryview]]:
+    """The bytes of an update for one part of a trained model, each with its offset. `MAGIC` is in no part.
 
     Args:
         layout: the format of the task's updates.
-        trained: the model after any privacy noise has been added.
-        base: the model that the client received.
+        part: its ranges begin at the start of a block.
+        trained: the part's tensors, after any privacy noise has been added.
+        base: the whole model that the client received.
 
     Raises:
         InvalidWeights: `trained` has a NaN or an infinity.
     """
-    head = np.empty(layout.sections[2], np.uint8).data
-    head[: len(MAGIC)] = MAGIC
-    for spec in layout.table.tensors:
-        name = spec.name
+    for name, span in part.items():
+        dtype = layout.table.tensors[layout.table.positions[name]].dtype.numpy
+        values, first = np.ascontiguousarray(trained[name], dtype).reshape(-1), 0 if span is None else span.start
+        if not np.isfinite(values).all():
+            raise InvalidWeights(WeightsFault.NOT_FINITE, f"tensor {name} has a NaN or an infinity")
         if name in layout.exact:
-            exact = _finite(name, trained[name].reshape(-1))
-            np.frombuffer(head, spec.dtype.numpy, spec.elements, layout.exact[name])[:] = exact
+            yield layout.exact[name] + first * dtype.itemsize, values.view(np.uint8).data
             continue
+        assert first % BLOCK_ELEMENTS == 0, "a scale depends on its whole block"
         scales_at, codes_at = layout.quantised[name]
-        scales = np.frombuffer(head, _FLOAT, _blocks(spec.elements), scales_at)
-        for span in spans(spec.elements):
-            wanted = _difference(_finite(name, elements(trained, name, span)), elements(base, name, span))
-            scales[span.start // BLOCK_ELEMENTS : _blocks(span.stop)], codes = _quantised(wanted)
-            yield codes_at + span.start, codes.data
-    yield 0, head
+        for chunk in spans(len(values)):
+            start, stop = first + chunk.start, first + chunk.stop
+            scales, codes = _quantised(_difference(values[chunk], elements(base, name, slice(start, stop))))
+            yield scales_at + _blocks(start) * _FLOAT.itemsize, scales.astype(_FLOAT).view(np.uint8).data
+            yield codes_at + start, codes.view(np.uint8).data
 
 
 def encoded(layout: UpdateFormat, trained: Tensors, base: Tensors) -> bytes:
-    """The whole update of `encode`."""
-    *codes, head = (piece for _, piece in encode(layout, trained, base))
-    return b"".join([head, *codes])
+    """The whole update of a trained model; raises as `encode`."""
+    data = bytearray(layout.size_bytes)
+    data[: len(MAGIC)] = MAGIC
+    for offset, piece in encode(layout, dict.fromkeys(layout.table.positions), trained, base):
+        data[offset : offset + len(piece)] = piece
+    return bytes(data)
 
 
 def compress(
@@ -215,12 +219,6 @@ def compress(
 def residual_table(layout: UpdateFormat) -> TensorTable:
     """The tensors of the rounding error that `compress` returns."""
     return TensorTable(tuple(spec for spec in layout.table.tensors if spec.name in layout.quantised))
-
-
-def _finite(name: str, values: Tensor) -> Tensor:
-    if not np.isfinite(values).all():
-        raise InvalidWeights(WeightsFault.NOT_FINITE, f"tensor {name} has a NaN or an infinity")
-    return values
 
 
 def _difference(trained: Tensor, base: Tensor) -> NDArray[np.float32]:

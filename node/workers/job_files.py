@@ -3,7 +3,7 @@
 import mmap
 import os
 import shutil
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import lru_cache, partial
 from pathlib import Path
@@ -12,8 +12,8 @@ from typing import BinaryIO
 from bflnode.fl.aggregate.screen import clipped_model
 from bflnode.fl.data.samples import LabelledData, load_shard
 from bflnode.fl.models.task_model import TaskModel, compressed_format
-from bflnode.fl.tensors.compression import DecodedModel, is_compressed, residual_table
-from bflnode.fl.tensors.parts import ComputedModel, LazyTensors, Part, assemble, part_of, placed
+from bflnode.fl.tensors.compression import MAGIC, DecodedModel, encode, is_compressed, residual_table
+from bflnode.fl.tensors.parts import ComputedModel, LazyTensors, Part, assemble, part_of, parts, placed
 from bflnode.fl.tensors.weights import InvalidWeights, Tensors, TensorTable, check_weights, parse, tensor_views
 from bflnode.fl.train.clipping import clipped, variances
 from bflnode.fl.train.interpolation import between
@@ -24,7 +24,7 @@ from bflnode.storage.durable import atomic_file
 from bflnode.storage.errors import disk_errors
 from bflnode.storage.system_calls import start_writeback
 
-from .worker_protocol import Clip, LookAhead, Memory, Start
+from .worker_protocol import Clip, LookAhead, Memory, Start, TrainJob
 
 PARTIAL_SUFFIX = ".partial"
 """A fixed name, so that what a killed worker leaves is overwritten by the next attempt instead of piling up."""
@@ -34,6 +34,9 @@ LARGE_BYTES = 4 * 1024 * 1024
 
 MAX_CHECKED_FILES = 1024
 """The models of the largest round, with their base models."""
+
+_FileFormat = tuple[bytes, Callable[[Part, Tensors], Iterable[tuple[int, memoryview]]]]
+"""The first bytes of a file, and a function that gives the bytes of a part with their offsets."""
 
 
 def read_prior(path: str) -> LabelledData | None:
@@ -219,13 +222,37 @@ def write_models(paths: Sequence[Path], table: TensorTable, pieces: Iterable[tup
 
 def write_parts(paths: Sequence[Path], table: TensorTable, pieces: Iterable[tuple[int, Part, Tensors]]) -> None:
     """`write_models` for parts in any order, each with the index of its file. The first file appears last."""
+    _write_files(paths, [(table.layout.prefix, partial(placed, table))] * len(paths), pieces)
+
+
+def write_trained_parts(
+    job: TrainJob, chosen: TaskModel, others: Sequence[Path], pieces: Iterable[tuple[int, Part, Tensors]]
+) -> None:
+    """`write_parts` to a job's output, which has the index 0 and may be a compressed update, and to other files."""
+    formats: list[_FileFormat] = [(chosen.table.layout.prefix, partial(placed, chosen.table))] * (1 + len(others))
+    if job.compresses:
+        formats[0] = MAGIC, partial(encode, compressed_format(chosen), base=_read_model(job.base_path, chosen))
+    _write_files([Path(job.output_path), *others], formats, pieces)
+
+
+def write_trained(job: TrainJob, chosen: TaskModel, trained: Tensors, copies: Sequence[Path] = ()) -> None:
+    """Write a job's output, and uncompressed copies of the trained model."""
+    files = range(1 + len(copies))
+    pieces = ((index, part, part_of(trained, part)) for part in parts(chosen.table) for index in files)
+    write_trained_parts(job, chosen, copies, pieces)
+
+
+def _write_files(
+    paths: Sequence[Path], formats: Sequence[_FileFormat], pieces: Iterable[tuple[int, Part, Tensors]]
+) -> None:
+    prefixes, encoders = zip(*formats, strict=True)
     with ExitStack() as stack:
         stack.enter_context(disk_errors(paths[0], "writing the result of a job"))
         files = [stack.enter_context(atomic_file(path, suffix=PARTIAL_SUFFIX)) for path in paths]
-        for file in files:
-            file.write(table.layout.prefix)
+        for file, prefix in zip(files, prefixes, strict=True):
+            file.write(prefix)
         for index, part, tensors in pieces:
-            for offset, piece in placed(table, part, tensors):
+            for offset, piece in encoders[index](part, tensors):
                 files[index].seek(offset)
                 _write_behind(files[index], piece)
 

@@ -35,6 +35,7 @@ from .job_files import (
     repeat_result,
     write_models,
     write_result,
+    write_trained,
 )
 from .learners import Report, learner_for, run_score
 from .optimiser_jobs import take_step
@@ -233,7 +234,7 @@ def _train(job: TrainJob, report: Report, threads: int) -> TrainResult:
     if job.update_scale != 1:
         model = task_model(job.architecture_id, job.manifest)
         (trained,), (base,) = read_models([job.output_path], model, [job.base_path])
-        write_result(Path(job.output_path), model_bytes(moved(base, trained, job.update_scale), model))
+        write_trained(job, model, moved(base, trained, job.update_scale))
     return result
 
 

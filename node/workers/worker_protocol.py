@@ -157,6 +157,7 @@ class TrainJob:
         precision: the setting `training.precision`.
         task: the id of the task, whose training and baseline take turns.
         is_repeatable: whether an own model trains with `seed` instead of a secret, as in a seeded testnet.
+        compresses: whether `output_path` gets the compressed update instead of the trained model.
     """
 
     architecture_id: str
@@ -183,6 +184,7 @@ class TrainJob:
     precision: str = "float32"
     task: bytes = b""
     is_repeatable: bool = False
+    compresses: bool = False
 
     @property
     def site_training(self) -> SiteTraining:
@@ -219,7 +221,7 @@ class TrainResult:
 
 @dataclass(frozen=True, slots=True)
 class CompressJob:
-    """Write a trained model as a compressed update, and its rounding error; see `bflnode.fl.tensors.compression`.
+    """Write a trained model as a compressed update, and its rounding error, for a task with error feedback.
 
     Attributes:
         residual_path: the rounding error of the previous update; it may be missing.

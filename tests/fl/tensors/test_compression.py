@@ -19,6 +19,7 @@ from bflnode.fl.tensors.compression import (
     encoded,
     update_format,
 )
+from bflnode.fl.tensors.parts import part_of, parts
 from bflnode.fl.tensors.weights import InvalidWeights, WeightsFault, serialize, table_of
 
 LARGEST = np.finfo(np.float32).max
@@ -68,14 +69,15 @@ def test_any_range_decodes_as_the_specification_says():
     assert np.abs(expected - trained["w"]).max() <= scales.max() / 2 * 1.001
 
 
-def test_an_update_is_encoded_in_small_pieces_that_fill_its_file():
-    generator, sizes = np.random.default_rng(1), {"a": 3 * CHUNK_ELEMENTS + 5, "b": 0, "mean": 7, "z": 300}
+def test_an_update_that_is_encoded_part_by_part_has_the_same_bytes():
+    generator, sizes = np.random.default_rng(1), {"a": 3 * CHUNK_ELEMENTS + 5, "b": 0, "mean": 70_000, "z": 300}
     base, trained = ({name: generator.standard_normal(size, np.float32) for name, size in sizes.items()} for _ in "12")
     layout, data = format_of(base, ["mean"]), bytearray(format_of(base, ["mean"]).size_bytes)
-    for offset, piece in encode(layout, trained, base):
-        assert len(piece) <= CHUNK_ELEMENTS
-        data[offset : offset + len(piece)] = piece
-    assert data == compress(layout, trained, base)[0]
+    data[: len(MAGIC)] = MAGIC
+    for part in parts(layout.table):
+        for offset, piece in encode(layout, part, part_of(trained, part), base):
+            data[offset : offset + len(piece)] = piece
+    assert data == encoded(layout, trained, base) == compress(layout, trained, base)[0]
 
 
 @pytest.mark.parametrize("wrong", [{"variance": floats(np.inf)}, {"weight": floats(0, np.nan, 0)}])

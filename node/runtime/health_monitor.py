@@ -201,8 +201,9 @@ class Watch:
             remedy = "correct the cause in the error; only this node's own metrics are affected"
             yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
         tasks, store = recent_tasks(state) if is_owner else (), node.participant.gate.store
-        labels = [(one, task) for task in tasks if (one := label_warning(node.home, task.id)) and one.is_current(store)]
-        yield from dataset_label_findings(labels, now_ms(), store)
+        stored = ((label_warning(node.home, task.id), task) for task in tasks)
+        current = [(labels, task) for labels, task in stored if labels is not None and labels.is_current(store)]
+        yield from dataset_label_findings(current, now_ms(), store)
         for task in tasks:
             for warning in node.participant.recipe_warnings(task.id):
                 remedy = "correct the recipe, or tell its author; other members cannot see this warning"

@@ -75,7 +75,7 @@ def sandboxed_python(
         RecipeError: as `require_sandbox`, or the interpreter does not start.
     """
     require_sandbox(sandbox)
-    devices = [path for pattern in _GPU_DEVICES for path in Path("/dev").glob(pattern)] if has_gpu else []
+    devices = gpu_devices() if has_gpu else []
     named = [Path(name) for name in sandbox.readable]
     readable = [*map(Path, _SYSTEM), *named, *model_paths(named), *environment_paths(python, variables, work)]
     readable += map(Path, _GPU_FILES if devices else ())
@@ -195,3 +195,8 @@ def _detours(path: Path) -> Iterator[Path]:
 
 def _real(path: str | Path) -> Path:
     return Path(os.path.realpath(path))
+
+
+def gpu_devices() -> list[Path]:
+    """This machine's device files of GPUs."""
+    return [path for pattern in _GPU_DEVICES for path in Path("/dev").glob(pattern)]

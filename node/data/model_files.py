@@ -57,12 +57,17 @@ def load_model(
     code: Path | None = None,
     home: Home | None = None,
     class_rates: ClassRates | GivenRates | None = None,
+    *,
+    description: ModelDescription | None = None,
 ) -> "LoadedModel":
-    """See `bflnode.load_model`."""
+    """See `bflnode.load_model`. With a `description`, the source has only canonical weights, as a stored blob does."""
     name = "the model" if isinstance(source, bytes) else str(source)
     name = without_password(name) if name.startswith(("http://", "https://")) else name
     try:
-        weights, description = checked_model(_content(source))
+        if description is None:
+            weights, description = checked_model(_content(source))
+        else:
+            _require_described(weights := _content(source), description)
         chosen = architecture_id or (description.architecture if description else "")
         if not chosen:
             raise ModelFileError(
@@ -83,7 +88,9 @@ def load_model(
         schema = Schema.from_bytes(description.schema.encode()) if description and description.schema else None
         version = description.input_version if description else FIRST_VERSION
         preprocessing = model.manifest.preprocessing.with_version(version)
-        loaded = LoadedModel(found, weights, names, content_id(weights), schema, preprocessing)
+        loaded = LoadedModel(
+            found, weights, names, description.id if description else content_id(weights), schema, preprocessing
+        )
         return _with_metadata(loaded, description, class_rates)
     except (ModelFileError, ManifestError, UnknownArchitecture, InvalidWeights, SchemaError) as error:
         fault = str(error) if isinstance(error, ModelFileError) else f"cannot be loaded: {error}"
@@ -137,7 +144,7 @@ def _load_own_model(
     if not (manifest.module or manifest.loop):
         raise ModelFileError(f"belongs to a recipe, whose code bflnode does not load here: {RECIPE_USE}")
     spec = manifest.recipe
-    assert spec is not None, "a module is part of a recipe"
+    assert spec is not None and description is not None, "a module is part of a described recipe"  # noqa: PT018
     if code is None and home is not None:
         store = RecipeStore(home)
         approval = next((one for one in store.approvals() if one.digest == spec.digest), None)
@@ -155,10 +162,10 @@ def _load_own_model(
     if spec.module is None:
         from bflnode.fl.serving.loaded_loop_model import LoadedLoopModel
 
-        return LoadedLoopModel(code, spec, weights, content_id(weights))
+        return LoadedLoopModel(code, spec, weights, description.id)
     from bflnode.fl.serving.loaded_own_model import LoadedOwnModel, imported_network
 
-    return LoadedOwnModel(imported_network(code, spec), spec.module, weights, content_id(weights))
+    return LoadedOwnModel(imported_network(code, spec), spec.module, weights, description.id)
 
 
 def own_module(found: Mapping[str, Any]) -> ModuleSpec | None:
@@ -238,9 +245,14 @@ def checked_model(content: bytes) -> tuple[bytes, ModelDescription | None]:
         ModelFileError: it is no model, or not the one that it says.
     """
     weights, description = read_model(content)
-    if description is not None and content_id(weights) != description.id:
-        raise ModelFileError(f"is damaged: its weights are not those of {description.id[:16]}: get it again")
+    if description is not None:
+        _require_described(weights, description)
     return weights, description
+
+
+def _require_described(weights: bytes, description: ModelDescription) -> None:
+    if content_id(weights) != description.id:
+        raise ModelFileError(f"is damaged: its weights are not those of {description.id[:16]}: get it again")
 
 
 def content_id(weights: bytes) -> str:

@@ -11,7 +11,8 @@ import re
 import shutil
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import replace
 from pathlib import Path
 from time import monotonic
@@ -42,6 +43,9 @@ from .datasets import SUFFIX, recipe_input, summary
 from .recipe_sandbox import home_sandbox
 
 NodeConfig = Mapping[str, bool | int | float | str]
+
+_idle_trials: ContextVar[dict[object, tuple[ExitStack, Installation]] | None] = ContextVar("idle_trials", default=None)
+"""Within `shared_trials`: each installation that awaits its next trial, and the stack that removes it."""
 
 RECOUNT_S = 120.0
 """A node reconsiders a task every few seconds, but repeats a failed count only so often, or after a repair."""
@@ -180,7 +184,7 @@ class RecipeStore:
 
         The interpreter may be a wrapper that confines the code. Raises `RecipeError`.
         """
-        with trial(folder, python, node_config) as plain:
+        with _shared_trial(folder, python, node_config) as plain:
             earlier = self._earlier(recipe_name(folder), plain.digest)
             chosen = _with_sandbox(earlier, sandbox, readable)
             yield replace(plain, python=plain.python or earlier.python, sandbox=self.sandbox(chosen))
@@ -372,3 +376,40 @@ def _not_approved(architecture_id: str, option: str, use: str) -> DatasetError:
         f"recipe {digits[:12]} is not approved{use}: review its folder, then run "
         f"`bflnode recipe add FOLDER {option} --hash {digits[:32]}`"
     )
+
+
+@contextmanager
+def shared_trials() -> Iterator[None]:
+    """Within this block, successive trials of one recipe share its log, its state and its process.
+
+    A process may need ten seconds to import the recipe's libraries. As always, a call with another sandbox, device or
+    other settings gets a process of its own.
+    """
+    if _idle_trials.get() is not None:
+        yield
+        return
+    idle: dict[object, tuple[ExitStack, Installation]] = {}
+    token = _idle_trials.set(idle)
+    try:
+        yield
+    finally:
+        _idle_trials.reset(token)
+        for cleanup, _ in idle.values():
+            cleanup.close()
+
+
+@contextmanager
+def _shared_trial(
+    folder: Path, python: str | Path | None, node_config: Mapping[str, object] | None
+) -> Iterator[Installation]:
+    """`trial`, which `shared_trials` keeps unless it fails."""
+    idle, key = _idle_trials.get(), (folder.absolute(), str(python or ""), repr(dict(node_config or {})))
+    if idle is not None and key in idle:
+        cleanup, installation = idle.pop(key)
+    else:
+        cleanup = ExitStack()
+        installation = cleanup.enter_context(trial(folder, python, node_config))
+    with cleanup:
+        yield installation
+        if idle is not None and key not in idle:
+            idle[key] = cleanup.pop_all(), installation

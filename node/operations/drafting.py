@@ -16,6 +16,7 @@ from bflnode.node.api.learning_types import ENDED, Model
 from bflnode.node.api.task_names import namesakes_of, shared_name
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, content_id, with_description
+from bflnode.node.data.recipes import shared_trials
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import with_network_defaults
@@ -80,7 +81,7 @@ def draft_task(
         raise OperationError(missing.obstacle)
     if settings.evaluate and settings.initial != settings.evaluate:
         raise OperationError("evaluate and initial name different models: leave out initial")
-    with TemporaryDirectory() as scratch:
+    with TemporaryDirectory() as scratch, shared_trials():
         if settings.initial:
             model = _initial_file(home, settings, folder, Path(scratch), notify)
             settings = settings.model_copy(update={"initial": str(model)})

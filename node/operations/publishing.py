@@ -12,6 +12,7 @@ from bflnode.node.api.learning_types import ENDED, Task
 from bflnode.node.config.account_names import known_names, named_account
 from bflnode.node.config.home import Home
 from bflnode.node.duties.requester import SealKeys
+from bflnode.node.formatting import size_text
 from bflnode.node.queries.reader import Reader
 from bflnode.node.tasks.publish import Draft
 from bflnode.storage.blob_store import BlobStore
@@ -21,7 +22,7 @@ from .quote import Plan
 from .review import is_resumed
 from .sending import require_running, send
 from .site_files import review_files
-from .waiting import POLL_S, WAIT_S, Notify, PhaseLines, ignore
+from .waiting import LARGE_MODEL_BYTES, POLL_S, WAIT_S, Notify, PhaseLines, ignore
 
 ACCEPTANCE_WAIT_S = 60.0
 """How long publishing waits for validators: they fetch the task's files, which takes seconds where these are small."""
@@ -43,6 +44,8 @@ def publish_draft(
     """
     files = review_files(reader, home, order)
     files.check()
+    if (size_bytes := sum(map(len, order.files))) >= LARGE_MODEL_BYTES:
+        notify(f"storing the task's files ({size_text(size_bytes)}), and sending the task")
 
     def serve_files(transaction: Transaction) -> None:
         files.release(Hash(transaction.id))

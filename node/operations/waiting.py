@@ -11,6 +11,9 @@ WAIT_S = 60.0
 POLL_S = 0.5
 """Between two requests for a task's status or result."""
 
+LARGE_MODEL_BYTES = 64 * 2**20
+"""From this size on, hashing, storing or loading a model can take seconds, and is announced."""
+
 FIRST_LINE_S = 5.0
 """A shorter phase is not reported."""
 

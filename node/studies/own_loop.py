@@ -9,6 +9,7 @@ from bflnode.fl.recipes import RecipeConfig, RecipeError
 from bflnode.fl.recipes.declaration import logged_warnings
 from bflnode.fl.recipes.learner import recipe_learner
 from bflnode.fl.recipes.own_loop import LoopTrial, try_loop
+from bflnode.fl.recipes.trial_steps import trial_device
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
@@ -84,9 +85,13 @@ def _try(home: Home, draft: Draft, site: RecipeSite, report: Report) -> LoopTria
     if site.data is None:
         return None
     report("Trying one round of `train` before the task is published; this can take minutes.")
-    config = RecipeConfig(**settings.training.model_dump(), rounds=settings.rounds)
     initial = next(one for one in draft.files if manifest_of([one]).id == draft.body.specification.initial_model)
-    with RecipeStore(home).trial(Path(settings.recipe), readable=site.readable) as installation:
+    with (
+        RecipeStore(home).trial(Path(settings.recipe), readable=site.readable) as installation,
+        trial_device(installation) as device,
+    ):
+        config = RecipeConfig(**settings.training.model_dump(), rounds=settings.rounds, device=device)
+        drafted = logged_warnings(installation)  # the draft has these among its own warnings
         try:
             trial = try_loop(recipe_learner(installation, spec), parse(initial, spec.table), site.data, config)
         except RecipeError as error:
@@ -94,7 +99,7 @@ def _try(home: Home, draft: Draft, site: RecipeSite, report: Report) -> LoopTria
             lines = re.findall(r'recipe\.py", line (\d+)', error.output)
             place = f"{file}, line {lines[-1]}" if lines else file
             raise SettingsError(f"a trial round of {place} failed: {recipe_cause(error)}\n{_CONTRACT}.") from None
-        warnings = logged_warnings(installation)
+        warnings = [one for one in logged_warnings(installation) if one not in drafted]
         reseedings = [one for one in warnings if "secret seed" in one]  # a library's `set_seed` causes three
         for warning in (one for one in warnings if one not in reseedings[:-1]):
             report(f"Warning: {warning}.")

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from bflnode.fl.recipes import RecipeConfig, RecipeError
 from bflnode.fl.recipes.own_model import run_on_module
+from bflnode.fl.recipes.trial_steps import trial_device
 from bflnode.fl.train.own_trial import batch_loss, site_batch_loss
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
@@ -41,21 +42,22 @@ def compare_with_live(
         live: has the recipe's functions and constants as attributes.
         folder: the recipe.
         data: samples that the gate allows this code to read.
-        report: receives the warning.
+        report: receives the progress and the warning.
         readable: further paths in that sandbox.
     """
     if data is None:
         report(f"{_NOT_COMPARED} no batch is available: name a dataset that your code may read in `data`.")
         return
+    report("building the model, and comparing the recipe with your code on one batch")
     try:
         expected, tensors = batch_loss(live, data)
     except Exception as error:  # noqa: BLE001 - the user's code may raise anything; drafting decides if that is fatal
         report(f"{_NOT_COMPARED} your code fails on a batch here ({type(error).__name__}: {error}).")
         return
     file = folder / "recipe.py"
-    with RecipeStore(home).trial(folder, readable=readable) as installation:
+    with RecipeStore(home).trial(folder, readable=readable) as installation, trial_device(installation) as device:
         try:
-            found = run_on_module(installation, site_batch_loss, RecipeConfig(), data, tensors)[0]["loss"]
+            found = run_on_module(installation, site_batch_loss, RecipeConfig(device=device), data, tensors)[0]["loss"]
         except RecipeError as error:
             raise SettingsError(f"your code runs here, but {file} fails ({recipe_cause(error)}). {_REMEDY}") from None
     if not math.isfinite(expected):

@@ -14,6 +14,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.default_home import DEFAULT_HOME
 from bflnode.node.config.home import Home, expanded
+from bflnode.node.data.recipes import shared_trials
 from bflnode.node.operations.task_defaults import DEFAULT_REWARD as DEFAULT_REWARD
 from bflnode.node.operations.task_defaults import default_dictionary
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -179,14 +180,17 @@ class Node:
             given["initial"] = str(given["initial"])
         initial_task = self._references.initial_task(given.get("initial"))
         resolved = {"initial": initial_task} if initial_task else {}
-        with translated():
-            chosen = {**self.sites.defaults, **given, **resolved}
-            table, site = training_settings(self.home, model, data, chosen, self.report)
-        table |= {key: given[key] for key in resolved}  # earlier calls are recognised by the name as it was given
-        call = training_call(model, data, given, table)
         is_named = bool(settings.get("name"))
-        request = TrainingRequest(self.home, table, self.report, is_named, self.sites, site, call, resolved=resolved)
-        found, code = request.task_and_code()
+        with shared_trials():
+            with translated():
+                chosen = {**self.sites.defaults, **given, **resolved}
+                table, site = training_settings(self.home, model, data, chosen, self.report)
+            table |= {key: given[key] for key in resolved}  # earlier calls are recognised by the name as it was given
+            call = training_call(model, data, given, table)
+            request = TrainingRequest(
+                self.home, table, self.report, is_named, self.sites, site, call, resolved=resolved
+            )
+            found, code = request.task_and_code()
         self._references.remember(found)
         task = TrainingTask(self.sites, found, self.report, code)
         self.sites.approve(task, task.code)

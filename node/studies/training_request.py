@@ -158,11 +158,11 @@ def training_settings(
     if not table.keys() & _INPUT_KEYS and "/" not in str(table.get("architecture")):
         table = _with_inputs(home, table, DatasetStore.of(home).path(name) if name else None)
     label = table.get("recipe", str(table.get("architecture", "")).partition("/")[0])
-    site, code = RecipeSite(), str(table.get("recipe", ""))
+    site, code = RecipeSite(notify=report), str(table.get("recipe", ""))
     readable = readable_paths(given_paths, has_code=bool(code))
     if name and code:
         is_chosen = bool(data) or callable(model)
-        site = RecipeSite(data=draft_data(home, name, code, home.root / DRAFTS, is_chosen=is_chosen))
+        site = replace(site, data=draft_data(home, name, code, home.root / DRAFTS, is_chosen=is_chosen))
     if readable:
         site = replace(site, readable=readable)
     if "train" in functions:

@@ -7,8 +7,8 @@ founders can agree on a task, with identical initial weights, without running an
 import json
 import logging
 import re
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -22,13 +22,13 @@ from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, described_header, header_size, read_model
 from bflnode.fl.recipes import RecipeConfig, RecipeError
-from bflnode.fl.recipes.declaration import Declaration, declare
+from bflnode.fl.recipes.declaration import Declaration, declare, logged_warnings
 from bflnode.fl.recipes.folder import is_flower, recipe_digest
 from bflnode.fl.recipes.in_process import defined_names
 from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.recipes.learner import RecipeLearner, describe, recipe_learner, trial
 from bflnode.fl.recipes.settings import resolve_settings
-from bflnode.fl.recipes.trial_steps import try_steps
+from bflnode.fl.recipes.trial_steps import trial_device, try_steps
 from bflnode.fl.recipes.validation import pack_validation, unpack_validation
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, Tensors, parse, serialize
 from bflnode.node.config.home import Home, expanded
@@ -108,6 +108,7 @@ class RecipeSite:
         readable: further paths that the recipe can read in that sandbox.
         tries_loop: whether a recipe's own `train` gets a trial, as a model that bflnode trains always does. By default
             it gets one in a published task of edition 8.
+        notify: is told before each step that runs the recipe; by default the log is.
     """
 
     python: str | Path | None = None
@@ -116,6 +117,7 @@ class RecipeSite:
     home: Home | None = None
     readable: tuple[Path, ...] = ()
     tries_loop: bool | None = None
+    notify: Callable[[str], object] = field(default=_log.warning, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +150,7 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
         raise OrderError("recipe is a hash, and initial is not a model of that recipe: name the recipe's folder")
     with recipe_errors():
         resolve_settings(code, values)
-        _log.warning("running the recipe %s (%s) to build its model", code, recipe_digest(code)[:12])
+        site.notify(f"running the recipe {code} ({recipe_digest(code)[:12]}) to build its model")
         with _installed(code, site, values) as installation, TemporaryDirectory(prefix="bflnode-") as scratch:
             config = RecipeConfig(seed=settings.seed, device="cpu")
             data = site.data
@@ -158,8 +160,9 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
                 save_shard(data := Path(scratch, "data.npz"), shard)
             spec, tensors = describe(installation, config, data)
             learner = RecipeLearner(installation, spec) if spec.module else recipe_learner(installation, spec)
-            untried = _try_training(settings, learner, tensors, replace(site, data=data))
             declaration = declare(installation, config, data)
+            untried = _try_training(settings, learner, tensors, replace(site, data=data))
+            declaration = replace(declaration, notes=logged_warnings(installation))
     if spec.module is not None:
         _check_metric(settings.select, defined_names(code), has_classes=bool(spec.module.classes or spec.module.scores))
     spec = replace(spec, settings=values)
@@ -189,10 +192,11 @@ def _try_training(
         return ()
     if site.data is None:
         return (_NOT_TRIED.format("it has no samples here (--recipe-data, or `data` in Python)"),)
-    _log.warning("trying the recipe's training on a few samples")
-    device = "cpu" if learner.spec.module else "auto"  # a loop keeps the task's whole batches
-    config = RecipeConfig(**settings.training.model_dump(), rounds=settings.rounds, seed=settings.seed, device=device)
-    reason = try_steps(learner, initial, site.data, config, settings.select)
+    site.notify("trying the recipe's training on a few samples")
+    config = RecipeConfig(**settings.training.model_dump(), rounds=settings.rounds, seed=settings.seed)
+    # A loop keeps the task's whole batches, so it may need a GPU.
+    with nullcontext("cpu") if learner.spec.module else trial_device(learner.installation) as device:
+        reason = try_steps(learner, initial, site.data, replace(config, device=device), settings.select)
     return (_NOT_TRIED.format(reason),) if reason else ()
 
 

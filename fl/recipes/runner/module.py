@@ -48,6 +48,7 @@ class ModuleRecipe:
         self._built: OwnNetwork | None = None
         self._spec: ModuleSpec | None = None
         self._site: object = None
+        self._tried_on: object = None
         self._data: dict[str, LabelledData] = {}
         self._splits: dict[str, Split] = {}
         self._used: set[str] = set()
@@ -102,20 +103,25 @@ class ModuleRecipe:
         alert(text)
 
     def _build(self, request: dict[str, Any], path: Path | None, config: Config) -> None:
-        """The model follows the task's description. Without a task, a trial makes one."""
+        """The model follows the task's description. Without a task, a trial makes one.
+
+        A trial on the same data is not repeated: sites use the first model that the code builds, too.
+        """
         if request.get("module"):
             spec = ModuleSpec.from_json(request["module"])
             if self._built is None or spec != self._spec:
                 self._built, self._site = own_network(self._code, config.settings, spec=spec), None
-            self._spec = spec
+            self._spec, self._tried_on = spec, None
         elif self._built is None or (request["action"] == "describe" and not request["function"]):
-            trial = Trial(self._code, config.settings, path, warn)
-            self._spec = trial.describe(config.device)
-            self._built, self._site = trial.network, None
+            if (data := _version(path)) != self._tried_on:
+                trial = Trial(self._code, config.settings, path, warn)
+                self._spec = trial.describe(config.device)
+                self._built, self._tried_on = trial.network, data
+            self._site = None
 
     def _begin(self, path: Path | None, config: Config) -> None:
         assert self._built is not None, "the model is built first"
-        site = (config.state, path, path.stat().st_mtime_ns if path and path.is_file() else None)
+        site = (config.state, *_version(path))
         if site != self._site:
             self._site, self.network, self._data, self._splits = site, self._built, {}, {}
         self.state, self.path, self._call, self._used = config.state, path, config, set()
@@ -193,6 +199,10 @@ class ModuleRecipe:
 
     def _try(self, data: LabelledData) -> None:
         self.network = tried_network(self.network, data, self.config.device, warn)
+
+
+def _version(path: Path | None) -> tuple[Path | None, int | None]:
+    return path, path.stat().st_mtime_ns if path and path.is_file() else None
 
 
 def _is_random(data: LabelledData) -> bool:

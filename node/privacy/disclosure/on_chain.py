@@ -39,6 +39,10 @@ SKETCH_RISK = (
     "one"
 )
 
+_LABEL_REPORTS = "label-reports"
+
+_GRADE_REMARK = "; in edition 7, also a grade"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Item:
@@ -275,8 +279,8 @@ ITEMS = (
     ),
     SKETCHES,
     Item(
-        name="label-reports",
-        text="each site's label report (whether its labels look wrong; in edition 7, also a grade)",
+        name=_LABEL_REPORTS,
+        text=f"each site's label report (whether its labels look wrong{_GRADE_REMARK})",
         is_kept=_has_label_reports,
         tasks="screened classifiers with the label check, without an epsilon, from edition 7",
         fields={
@@ -355,8 +359,18 @@ def disclosure(items: Iterable[Item], task: TaskLike | None, genesis: Genesis | 
         suffix = " (with noise)" if is_private and item.takes_noise else ""
         if item is SKETCHES:
             suffix, found["warning"] = _sketch_remarks(task, genesis)
-        found["items"].append({"name": item.name, "text": item.text + suffix})
+        text = item.text
+        if item.name == _LABEL_REPORTS and _lacks_grades(task, genesis):
+            text = text.replace(_GRADE_REMARK, "")
+        found["items"].append({"name": item.name, "text": text + suffix})
     return found
+
+
+def _lacks_grades(task: TaskLike | None, genesis: Genesis | None) -> bool:
+    """Whether label reports are known to be those of edition 8 or later."""
+    if task is None:
+        return genesis is not None and rules_of(genesis.edition).has_second_training_version
+    return training_version(task.terms) >= SECOND_TRAINING_VERSION
 
 
 def _sketch_remarks(task: TaskLike | None, genesis: Genesis | None) -> tuple[str, str]:

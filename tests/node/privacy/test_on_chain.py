@@ -131,6 +131,7 @@ def test_founders_and_newcomers_see_the_list_of_the_founding_task(tmp_path):
 
     assert (shows(joined, as_json), shows(initialised, as_json)) == (True, True)
     assert {"sketches", "label-reports"} <= {item["name"] for item in as_json["items"]}
+    assert "(whether its labels look wrong)" in str(as_json["items"])
 
 
 @pytest.mark.slow

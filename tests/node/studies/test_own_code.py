@@ -1,5 +1,6 @@
 """The arguments of an own model, and the comparison of its recipe with the live code."""
 
+import os
 from pathlib import Path
 
 import numpy as np
@@ -8,6 +9,8 @@ import torch
 import trio
 from torch import nn
 
+from bflnode.fl.recipes import calls, trial_steps
+from bflnode.node.api.errors import UnreachableError
 from bflnode.node.config.settings import change_settings
 from bflnode.node.daemon import _started, _write_address_file
 from bflnode.node.rpc import server as rpc
@@ -46,6 +49,18 @@ class Stepping(nn.Sequential):
         return nn.functional.cross_entropy(self(batch[0]), batch[1])
     def validation_step(self, batch, index):
         pass
+"""
+
+
+COUNTING = """
+import os
+from torch import nn
+def build():
+    with open(LOG, "a") as file:
+        print(os.getpid(), file=file)
+    return nn.Sequential(nn.Flatten(), nn.Linear(4, 2))
+def train(model, data, config):
+    model[1].bias.data += 1
 """
 
 
@@ -112,6 +127,27 @@ def test_unusable_arguments_are_refused_with_their_remedy(node):
     for message, arguments in refusals.items():
         with pytest.raises(SettingsError, match=message):
             node.train(**{"model": nn.Identity, **arguments})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("has_own_loop", "gpus", "processes"), [(False, (), 1), (True, (), 1), (False, ("0",), 2)])
+def test_all_trials_of_a_model_share_a_process_unless_one_may_use_a_gpu(
+    node, monkeypatch, has_own_loop, gpus, processes
+):
+    monkeypatch.setattr(trial_steps, "gpu_devices", list)
+    monkeypatch.setattr(trial_steps, "visible_gpus", lambda: gpus)
+    read("data", "add", "rows", "rows.npz")
+    log, said, earlier = Path("builds").absolute(), [], set(calls._processes)
+    code = notebook(COUNTING.replace("LOG", repr(str(log))))
+
+    with pytest.raises(UnreachableError, match="no node runs"):
+        connect("north", report=said.append).train(code["build"], seed=0, train=code["train"] if has_own_loop else None)
+
+    builds = [pid for pid in log.read_text().split() if int(pid) != os.getpid()]
+    assert len(set(builds)) == processes
+    assert has_own_loop or len(builds) == processes, "a process describes the model that it has compared"
+    assert any(line.startswith("Trying one round" if has_own_loop else "trying the recipe") for line in said)
+    assert set(calls._processes) <= earlier
 
 
 @pytest.mark.slow

@@ -22,6 +22,7 @@ from bflnode.consensus.rounds.duties import Aggregate, AttestTo, expected_aggreg
 from bflnode.consensus.store.tables import SETTLED, TASKS, round_of, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.sync.scheduling import DOWNLOAD_TASK
+from bflnode.node.workers.trainer import JOB_TASK
 from bflnode.node.workers.aggregation_jobs import needs_probe
 from bflnode.storage.blob_files import StagedBlob
 from bflnode.storage.blob_store import BlobStore
@@ -183,6 +184,7 @@ class Precomputations:
             run.computing_since_s = trio.current_time()
 
         DOWNLOAD_TASK.set(run.duty.slot.task)
+        JOB_TASK.set(run.duty.slot.task)
         try:
             if earlier is not None:
                 await earlier.closed.wait()  # both use the same scratch files

@@ -99,11 +99,20 @@ def choice_text(site: SiteModels) -> str:
 
 def status_text(site: SiteModels) -> str:
     """The model in service and the reason for it, or the reason why there are no scores."""
+    if site["status"] == "pending" and site["scores"] and (text := baseline_text(site)):
+        return f"{text} Its scores follow, and it may then replace the model in service."
     if site["status"] != "scored":
         return site.get("unscored_reason") or _STATUS_TEXTS[site["status"]]
     if site["served"] == site["default"]:
         return f"In service: the {model_name(site['served'])}."
     return f"In service: the {model_name(site['served'])}. {choice_text(site)}"
+
+
+def baseline_text(site: SiteModels) -> str:
+    """The sentence for an unfinished baseline; otherwise empty."""
+    if not (left := site.get("baseline_rounds_left")):
+        return ""
+    return f"The local-only baseline is still training ({left} round{'s' * (left > 1)} left), while the node runs."
 
 
 def against_alone_text(site: SiteModels) -> str:

@@ -108,6 +108,9 @@ class SiteModels(TypedDict):
     """With `absent_classes`: those that the site's test data lacks too."""
     unscored_reason: NotRequired[str]
     """With the status `none`: the cause and the next step, if a lost home registered for the task."""
+    baseline_rounds_left: NotRequired[int]
+    """The rounds that the local-only baseline has yet to train. The status stays `pending` until it has, even if
+    `scores` already has the federated models."""
     no_baseline_reason: NotRequired[str]
     """With the status `scored`: why the task has no local-only model, as a clause with any remedy."""
     against_alone: NotRequired[AgainstAlone | None]

@@ -14,6 +14,11 @@ def is_scoring(site: SiteModels | None) -> bool:
     return site is not None and site["status"] in ("training", "pending")
 
 
+def awaits_baseline(site: SiteModels | None) -> bool:
+    """Whether a site has scored its federated models, and only its local-only baseline is missing."""
+    return site is not None and bool(site["scores"] and site.get("baseline_rounds_left"))
+
+
 def model_label(score: ModelScore) -> str:
     """Tells a site's scores apart: such as `personalised`, or `global (equal rates)`."""
     names_rates = score["class_rates"] == EQUAL or (score["kind"] == GLOBAL and score["class_rates"])

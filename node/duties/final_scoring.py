@@ -2,6 +2,7 @@
 
 It follows the chain and the home instead of the node's duties, so it also covers a missed end, a restored backup and a
 changed dataset. The scores stay at the site. Scoring is the last use of a task's recipe, so its processes then end.
+If the baseline takes long, the federated models are scored first, and all models again once it has finished.
 """
 
 import logging
@@ -69,7 +70,7 @@ class FinalScorer:
         chain: says which tasks have ended.
         tools: the node's stores and its trainer.
         background: the low-priority trainer. Without it no baseline is fitted.
-        controls: trains baselines, whose last round is awaited.
+        controls: trains baselines, and knows which of them to wait for.
 
     Attributes:
         scoring: the task whose models are being scored now, if any.
@@ -82,6 +83,8 @@ class FinalScorer:
         self._store = tools.open_gate().store
         self._tasks = TaskHistory[Task]()
         self._done: set[Hash] = set()
+        self._done_early: set[Hash] = set()
+        """The tasks that were scored without their unfinished baseline."""
         self._tried: dict[Hash, tuple[str, ...]] = {}
         """By task, the `SiteFiles.basis` of the last attempt. A failure is tried again only after a restart."""
         self._problems: dict[Hash, str] = {}
@@ -103,8 +106,9 @@ class FinalScorer:
         while True:
             changed = self._chain.changed
             is_complete = await self.catch_up()
-            for trainer in filter(None, (self._tools.trainer, self._background)):
-                await trainer.stop_recipes(self._is_over)
+            await self._tools.trainer.stop_recipes(lambda task: self._is_over(task, self._done, self._done_early))
+            if self._background is not None:
+                await self._background.stop_recipes(lambda task: self._is_over(task, self._done))
             pause_s = PAUSE_S if is_complete else min(2 * pause_s, MAX_PAUSE_S)
             await trio.sleep(pause_s)
             with trio.move_on_after(WATCH_S):
@@ -120,19 +124,37 @@ class FinalScorer:
         if stamps != self._stamps:
             has_new_data = stamps[0] != self._stamps[0]
             self._done -= {task.id for task in (ended if has_new_data else ended[-WATCHED_TASKS:])}
+            if has_new_data:
+                self._done_early.clear()
         self._stamps, is_complete = stamps, True
         for task in reversed(ended):
-            if task.id in self._done or (self._controls is not None and self._controls.is_busy(task.id)):
-                continue
-            if await self._try_update(task):
-                self._done.add(task.id)
-            else:
-                is_complete = False
+            if self._controls is not None and self._controls.is_busy(task.id):
+                is_complete &= await self._score_early(task, self._controls)
+            elif task.id not in self._done:
+                is_complete &= await self._score_finally(task)
         return is_complete
 
-    def _is_over(self, task: bytes) -> bool:
-        """Whether a task is scored, and no contribution evaluation follows."""
-        return task in self._done and task not in self._tasks.open
+    async def _score_early(self, task: Task, controls: Controls) -> bool:
+        """Score the federated models, unless the baseline is about to finish; False if that has to be tried again."""
+        self._done.discard(task.id)
+        if task.id in self._done_early or controls.schedule.is_awaited(task.id):
+            return True
+        if is_done := await self._try_update(task):
+            self._done_early.add(task.id)
+        controls.schedule.note_scored(task.id)
+        return is_done
+
+    async def _score_finally(self, task: Task) -> bool:
+        if self._controls is not None:
+            self._controls.discard_working_files(task.id)
+        if is_done := await self._try_update(task):
+            self._done.add(task.id)
+            self._done_early.discard(task.id)
+        return is_done
+
+    def _is_over(self, task: bytes, *scored: set[Hash]) -> bool:
+        """Whether a task is among the scored ones, and no contribution evaluation follows."""
+        return any(task in tasks for tasks in scored) and task not in self._tasks.open
 
     def _home_stamps(self) -> tuple[object, object]:
         """Values that change with the datasets, and with the stored models."""
@@ -234,11 +256,15 @@ class FinalScorer:
         model = await fetch_task_model(tools, specification, task.terms)
         job = replace(job, manifest=manifest_bytes(model))
         run = await approved_recipe(tools, task.id, model, files.dataset)
+        has_backlog = self._controls is not None and bool(self._controls.schedule)
         if run is None:
-            return await self._run(job, in_background=True)
+            return await self._run(job, in_background=not has_backlog)
         timeout_s = specification.deadlines.commit_ms / 1000
         run = replace(run, round=files.part.round, timeout_s=timeout_s, rounds=specification.rounds)
         job = replace(job, recipe=run, device=tools.device)
+        if files.local is not None and profile_of(task).trains_module and task.id in self._done_early:
+            run = replace(run, installation=baseline_installation(run.installation))  # only its process is left
+            return await self._run(replace(job, recipe=run), in_background=True)
         if files.local is None or profile_of(task).can_apply_model:
             return await self._run(job, in_background=False)
         *federated, local = job.candidates  # an own loop may keep local layers in its state

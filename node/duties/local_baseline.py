@@ -1,11 +1,15 @@
 """What this node measures beside the protocol: a model trained on its own data alone, and accuracy on the global test.
 
 The local-only baseline is a site's ordinary round, started from its own last model, with a longer first round. It runs
-after the COMMIT is sent, in a trainer process of its own with low priority. Where the two compete for memory, it
-takes turns with training instead; see `workers.pool`.
+in a trainer process of its own, when `baseline_schedule` allows. No round is dropped, even after a restart.
+
+data/rounds/control-TASK.ROUND.ATTEMPT.*   the model and the moving average after a round, until the next has finished
 """
 
 import logging
+import math
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -19,26 +23,40 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.recipes.state import baseline_state
+from bflnode.fl.support.devices import cpu_fallback
+from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import recipe_input, summary
+from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.guarantee import is_of_table
+from bflnode.node.privacy.outputs.pending_baselines import PendingRound, add_pending, pending_rounds, remove_pending
 from bflnode.node.privacy.outputs.personal_models import keep_baseline
 from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import baseline_training, task_profile
 from bflnode.node.tasks.task_file import DEFAULTS
 from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.trainer import Trainer
-from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, TrainJob
+from bflnode.node.workers.trainer import JobError, Trainer, TrainerError
+from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, TrainJob, TrainResult
+from bflnode.node.workers.worker_start import set_idle_priority
+from bflnode.storage.errors import MissingError
 
+from .baseline_schedule import BaselineSchedule
 from .client import training_job
 from .context import Tools
 from .failures import error_line, is_disk_failure
 from .models import approved_recipe, fetch_task_model
+from .scoring import MAX_FAILURES, PAUSE_S
 
 _log = logging.getLogger(__name__)
 
-MAX_WAITING = 4
-"""Rounds that wait to be measured; a slow machine leaves some out."""
+WATCH_S = 0.25
+"""Between two looks at the schedule while a baseline is unfinished. A trainer takes longer to fill its memory."""
+
+LINGER_S = 30.0
+"""A deferred baseline's process is kept this long after its last round, for the final scores."""
+
+FETCH_S = 600.0
+"""How long peers are asked for the initial model, which a site that joined late does not have."""
 
 RECIPE_TIMEOUT_S = 6 * 3600.0
 """A baseline has no deadline and low priority, but a recipe that hangs must not block those of other tasks."""
@@ -59,102 +77,245 @@ class Trained:
 
 
 class Controls:
-    """Trains the control model and evaluates received models, one round at a time.
+    """Trains the local-only baselines and evaluates received models, one round at a time.
 
     Attributes:
+        schedule: the unfinished baselines, and when each may train.
         problem: why the last round was not measured, for the owner only; otherwise empty.
     """
 
-    def __init__(self, tools: Tools, trainer: Trainer, test_set: Path | None) -> None:
+    def __init__(
+        self, tools: Tools, trainer: Trainer, test_set: Path | None, has_one_gpu: Callable[[], bool] = lambda: False
+    ) -> None:
         self._tools = tools
         self._trainer = trainer
         self._test_set = test_set
+        self._store = tools.open_gate().store
+        self.schedule = BaselineSchedule(tools, has_one_gpu)
         self.problem = ""
-        self._pending: list[Hash] = []
-        self._send, self._receive = trio.open_memory_channel[Trained](MAX_WAITING)
+        self._noted = trio.Event()
+        self._shards: dict[Hash, Path | None] = {}
+        """By task, the data of its last noted round. It counts only if the ledger binds no dataset to the task."""
+        self._current: tuple[Hash, trio.CancelScope] | None = None
+        self._holds_large_model = False
+        self._with_files = {path.name.partition(".")[0] for path in tools.journal.directory.glob("control-*")}
+        for pending in pending_rounds(self._store.home):
+            self.schedule.add(pending.slot.task)
 
     def is_busy(self, task: Hash) -> bool:
         """Whether a round of the task is waiting or being measured."""
-        return task in self._pending
+        return task in self.schedule
 
     def note(self, trained: Trained) -> None:
         """A COMMIT has been sent: measure that round when there is time."""
         if not task_profile(trained.specification, trained.terms).trains_baseline:
             return
-        self._pending.append(trained.slot.task)
-        try:
-            self._send.send_nowait(trained)
-        except trio.WouldBlock:
-            skipped = self._receive.receive_nowait()  # the oldest, so that a task's last round gets its baseline
-            self._pending.remove(skipped.slot.task)
-            self._send.send_nowait(trained)
-            _log.info("learning round %d is not evaluated: the trainer is behind", skipped.slot.number)
+        add_pending(self._store.home, PendingRound(trained.slot, trained.base))
+        self.schedule.add(trained.slot.task, TaskView(trained.slot.task, trained.specification, trained.terms))
+        self._shards[trained.slot.task] = trained.shard
+        self._noted.set()
+        self._noted = trio.Event()
+
+    def discard_working_files(self, task: Hash) -> None:
+        """Delete the files from which an ended task's baseline would continue, unless it has rounds left."""
+        if not self.is_busy(task) and _prefix(task) in self._with_files:
+            self._with_files.remove(_prefix(task))
+            remove_results(self._tools.journal.directory.glob(f"{_prefix(task)}.*.*.*"))
 
     async def run(self) -> None:
         """Measure rounds until cancelled."""
         DOWNLOAD_TASK.set(BACKGROUND)
-        async for trained in self._receive:
-            try:
-                if "control" not in self._tools.journal.entry(trained.slot).metrics:
-                    await self._measure(trained)
-                    self.problem = ""
-            except Exception as error:
-                if is_disk_failure(error):
-                    raise
-                self.problem = f"the local-only baseline of round {trained.slot.number}: {error_line(error)}"
-                _log.warning("learning round %d is not evaluated: %s", trained.slot.number, error)
-            finally:
-                self._pending.remove(trained.slot.task)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._give_way)
+            while True:
+                if self.schedule and (task := self.schedule.next_task()):
+                    await self._next_round(task)
+                else:
+                    await self._pause(is_idle=not self.schedule)
+
+    async def _pause(self, *, is_idle: bool) -> None:
+        with trio.move_on_after(math.inf if is_idle else WATCH_S):
+            await self._noted.wait()
+
+    async def _give_way(self) -> None:
+        """Keep the process's priority as the schedule says, and free a deferred baseline's memory for training."""
+        used_s, process = trio.current_time(), None
+        try:
+            while True:
+                is_yielding = False
+                if self._current is not None:
+                    (task, scope), used_s = self._current, trio.current_time()
+                    if self.schedule.may_train(task):
+                        is_yielding = self.schedule.gives_way(task)
+                    else:
+                        scope.cancel()  # which kills the process; the round stays pending
+                elif self._should_free_memory(used_s):
+                    await self._trainer.stop()
+                process = self._trainer.status().process_id
+                self._holds_large_model &= process is not None or self._current is not None
+                is_set = process is None or set_idle_priority(process, is_idle=is_yielding)
+                await self._pause(is_idle=is_set and not (self.schedule or self._holds_large_model))
+        finally:
+            if process is not None and self._current is not None:  # a killed process needs CPU time to end
+                set_idle_priority(process, is_idle=False)
+
+    def _should_free_memory(self, used_s: float) -> bool:
+        if not self._holds_large_model or self._trainer.status().job is not None:
+            return False
+        return self.schedule.is_site_training() or trio.current_time() > used_s + LINGER_S
+
+    async def _next_round(self, task: TaskView) -> None:
+        """Train a task's first pending round. It stays pending if the baseline has to give way."""
+        await trio.lowlevel.checkpoint()
+        home = self._store.home
+        for pending in pending_rounds(home, task.key)[:1]:
+            if is_large := self.schedule.is_deferred(task):
+                self._holds_large_model = True
+            if is_large and self.schedule.is_site_training():
+                _log.warning("the baseline of task %r is overdue, and trains beside a task", task.specification.name)
+            with trio.CancelScope() as scope:
+                self._current = task.id, scope
+                if await self._try_round(task, pending):
+                    remove_pending(home, pending)
+            self._current = None
+        if not pending_rounds(home, task.key):
+            self.schedule.remove(task.id)
+            self._shards.pop(task.id, None)
+
+    async def _try_round(self, task: TaskView, pending: PendingRound) -> bool:
+        """Measure a round or report its failure. False if people were withdrawn meanwhile, so it must be repeated."""
+        slot, home, problem = pending.slot, self._store.home, ""
+        if "control" in self._tools.journal.entry(slot).metrics:
+            return True
+        listed = None
+        try:
+            listed = (await trio.to_thread.run_sync(load_withdrawals, home)).people
+            data = await trio.to_thread.run_sync(self._data, task)
+            await self._measure(Trained(slot, pending.base, task.specification, data, task.is_private, task.terms))
+        except Exception as error:
+            if is_disk_failure(error):
+                raise
+            remove_results(self._round_files(slot))
+            if listed is not None and await self._has_new_withdrawals(listed):
+                return False
+            problem = f"the local-only baseline of round {slot.number}: {error_line(error)}"
+            _log.warning("learning round %d is not evaluated: %s", slot.number, error)
+        self.problem = problem
+        return True
+
+    async def _has_new_withdrawals(self, listed: object) -> bool:
+        with suppress(HomeError):  # the gate reports a damaged list
+            return (await trio.to_thread.run_sync(load_withdrawals, self._store.home)).people != listed
+        return False
+
+    def _data(self, task: TaskView) -> Path | None:
+        """The task's dataset as it is now, which may be long after the round; None for the node's first dataset."""
+        binding = self._store.ledger.binding(task.key)
+        if binding is None:
+            return self._shards.get(task.id)
+        if not binding.dataset:
+            raise DatasetError("the task has no dataset any more")
+        if load_withdrawals(self._store.home).forbids(self._store.recipe_version(binding.dataset)):
+            raise DatasetError(f"dataset {binding.dataset} has people who were withdrawn")
+        return self._store.view(binding.dataset, task.terms)
 
     async def _measure(self, trained: Trained) -> None:
-        tools, slot, specification = self._tools, trained.slot, trained.specification
-        if self._test_set is not None and await trio.to_thread.run_sync(_fits, self._test_set, trained):
-            base = await trio.to_thread.run_sync(tools.blobs.path, trained.base)
-            evaluate = EvaluateJob(specification.architecture, str(base), str(self._test_set))
-            tools.journal.update(slot, global_accuracy=(await self._trainer.run(evaluate)).accuracy)
-        name, home = f"control-{slot.task.hex()[:16]}", tools.open_gate().store.home
-        listed = await trio.to_thread.run_sync(load_withdrawals, home)
-        job = await self._job(trained, tools.journal.directory / f"{name}.safetensors")
-        trained_alone = await tools.trainer.run_baseline(job, self._trainer, specification.deadlines.commit_ms / 1000)
-        if (await trio.to_thread.run_sync(load_withdrawals, home)).people != listed.people:
-            remove_results(tools.journal.directory.glob(f"{name}.*"))  # the job continued a baseline with those people
-        if not is_of_table(trained.terms):
-            measured = Path(job.output_path if job.personal is None else job.personal.model_path)
-            await trio.to_thread.run_sync(keep_baseline, tools.open_gate().store, slot, measured)
+        tools, slot = self._tools, trained.slot
+        listed = (await trio.to_thread.run_sync(load_withdrawals, self._store.home)).people
+        await self._evaluate_received(trained)
+        self._with_files.add(_prefix(slot.task))
+        job = await self._job(trained)
+        trained_alone = await self._train(job)
+        if await self._has_new_withdrawals(listed):
+            raise DatasetError("people were withdrawn while it trained")
+        measured = Path(job.output_path if job.personal is None else job.personal.model_path)
+        if not is_of_table(trained.terms) and not self._is_superseded(trained):
+            await trio.to_thread.run_sync(keep_baseline, self._store, slot, measured)
         if (reported := tools.journal.entry(slot).reported) is not None:
             reported = {**reported, "control": dict(trained_alone.post_metrics)}
         tools.journal.update(
             slot, control_accuracy=trained_alone.post_accuracy, control=trained_alone.post, reported=reported
         )
+        needed = {Path(job.output_path).with_suffix(suffix) for suffix in (".safetensors", ".average")}
+        remove_results(set(tools.journal.directory.glob(f"{_prefix(slot.task)}.*")) - needed)
 
-    async def _job(self, trained: Trained, model: Path) -> TrainJob:
-        """The job that continues the baseline in the file `model`, or starts it from the task's initial model."""
-        tools, specification = self._tools, trained.specification
-        base, is_first = model, not await trio.Path(model).exists()
-        if is_first:
-            await tools.exchange.fetch(specification.initial_model, max_bytes=specification.model_bytes)
-            base = await trio.to_thread.run_sync(tools.blobs.path, specification.initial_model)
-        job = training_job(specification, tools, base=base, output=model, slot=trained.slot, data=trained.shard)
-        job = baseline_job(job, trained.terms, is_first=is_first, is_private=trained.is_private)
+    def _is_superseded(self, trained: Trained) -> bool:
+        """Whether the next round follows at once, so that hashing and storing a large model would be wasted."""
+        return self._holds_large_model and len(pending_rounds(self._store.home, trained.slot.task.hex())) > 1
+
+    async def _evaluate_received(self, trained: Trained) -> None:
+        if self._test_set is None or not await trio.to_thread.run_sync(_fits, self._test_set, trained):
+            return
+        try:
+            base = await trio.to_thread.run_sync(self._tools.blobs.path, trained.base)
+        except MissingError:
+            _log.info("learning round %d has no global accuracy: its model was pruned", trained.slot.number)
+            return
+        job = EvaluateJob(trained.specification.architecture, str(base), str(self._test_set))
+        self._tools.journal.update(trained.slot, global_accuracy=(await self._trainer.run(job)).accuracy)
+
+    async def _train(self, job: TrainJob) -> TrainResult:
+        """A process that is killed, for example while its node stops, must not cost the baseline a round."""
+        for _ in range(MAX_FAILURES - 1):
+            try:
+                return await self._trainer.run(job)
+            except TrainerError as error:
+                if isinstance(error, JobError):
+                    raise
+                _log.warning("a round of the baseline starts again: %s", error)
+                await trio.sleep(PAUSE_S)
+        return await self._trainer.run(job)
+
+    def _model_file(self, slot: Slot) -> Path:
+        return self._tools.journal.directory / f"{_prefix(slot.task)}.{slot.number:06d}.{slot.attempt:03d}.safetensors"
+
+    def _round_files(self, slot: Slot) -> list[Path]:
+        return [self._model_file(slot).with_suffix(suffix) for suffix in (".safetensors", ".personal", ".average")]
+
+    def _previous_model(self, slot: Slot) -> Path | None:
+        """The baseline before a round. Up to version 0.6.0, its name had no round."""
+        folder, own = self._tools.journal.directory, self._model_file(slot)
+        earlier = [path for path in folder.glob(f"{_prefix(slot.task)}.*.safetensors") if path < own]
+        unnumbered = folder / f"{_prefix(slot.task)}.safetensors"
+        return max(earlier, default=unnumbered if unnumbered.exists() else None)
+
+    async def _job(self, trained: Trained) -> TrainJob:
+        """The job that continues the baseline, or starts it from the task's initial model. It can be repeated."""
+        tools, slot, specification = self._tools, trained.slot, trained.specification
+        previous = self._previous_model(slot)
+        base, model = previous or await self._initial_model(specification), self._model_file(slot)
+        job = training_job(specification, tools, base=base, output=model, slot=slot, data=trained.shard)
+        job = baseline_job(job, trained.terms, is_first=previous is None, is_private=trained.is_private)
+        if (task := tools.context().task(slot.task.hex())) is not None and self.schedule.avoids_gpu(task):
+            job = cpu_fallback(job)
         if task_profile(specification, trained.terms).needs_code_approval:
             job = await self._with_recipe(job, trained)
         return job
 
+    async def _initial_model(self, specification: TaskSpecification) -> Path:
+        with trio.move_on_after(FETCH_S):
+            await self._tools.exchange.fetch(specification.initial_model, max_bytes=specification.model_bytes)
+        return await trio.to_thread.run_sync(self._tools.blobs.path, specification.initial_model)
+
     async def _with_recipe(self, job: TrainJob, trained: Trained) -> TrainJob:
         tools, slot, specification = self._tools, trained.slot, trained.specification
         model = await fetch_task_model(tools, specification, trained.terms)
-        binding = await trio.to_thread.run_sync(tools.open_gate().ledger.binding, slot.task.hex())
+        binding = await trio.to_thread.run_sync(self._store.ledger.binding, slot.task.hex())
         if binding is None or not binding.dataset:
             raise DatasetError("the task has no dataset any more")
         run = await approved_recipe(tools, slot.task, model, binding.dataset)
         assert run is not None, "the task's model has a recipe"
         run = replace(run, round=slot.number, timeout_s=RECIPE_TIMEOUT_S, rounds=specification.rounds)
-        if not run.installation.frozen:  # otherwise it shares the task's process, where each call builds its own module
-            run = replace(run, installation=baseline_installation(run.installation))
+        run = replace(run, installation=baseline_installation(run.installation))
         data = await trio.to_thread.run_sync(recipe_input, Path(job.shard_path))
         if not task_profile(specification, trained.terms).trains_module:  # an own loop has only its own techniques
             job = replace(job, training=None, personal=None)
         return replace(job, manifest=manifest_bytes(model), recipe=run, shard_path=str(data))
+
+
+def _prefix(task: Hash) -> str:
+    """The start of the names of a baseline's working files. A withdrawal finds them by it."""
+    return f"control-{task.hex()[:16]}"
 
 
 def baseline_installation(task: Installation) -> Installation:
@@ -170,7 +331,8 @@ def baseline_job(job: TrainJob, terms: Terms | None, *, is_first: bool, is_priva
         job = replace(job, learning_rate=DEFAULTS.training.learning_rate)
     training = baseline_training(terms, is_first=is_first)
     personal, average = (Path(job.output_path).with_suffix(suffix) for suffix in (".personal", ".average"))
-    files = PersonalFiles(str(personal), str(average), str(average) if average.exists() and not is_first else "")
+    previous = Path(job.base_path).with_suffix(".average")
+    files = PersonalFiles(str(personal), str(average), str(previous) if previous.exists() and not is_first else "")
     return replace(job, training=training, personal=files if training.personalises else None)
 
 

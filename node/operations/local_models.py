@@ -14,14 +14,22 @@ from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api.client import fetch_model
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.learning_types import Model, Task
-from bflnode.node.api.site_model_text import NEW_SPLIT_WARNING, UNSCORED_WARNING, choice_text, status_text
+from bflnode.node.api.site_model_text import (
+    NEW_SPLIT_WARNING,
+    UNSCORED_WARNING,
+    baseline_text,
+    choice_text,
+    status_text,
+)
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, PERSONALISED
+from bflnode.node.api.site_scores import awaits_baseline
 from bflnode.node.api.wait_types import download_text
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
 from bflnode.node.privacy.outputs.personal_models import (
     RESTORE_ADVICE,
     DamagedModelError,
@@ -31,6 +39,7 @@ from bflnode.node.privacy.outputs.personal_models import (
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.state.privacy_ledger import bound_dataset
 from bflnode.node.workers.worker_protocol import Memory
+from bflnode.storage.home_lock import running_pid
 
 from .errors import OperationError
 from .results import fetch_result
@@ -115,12 +124,15 @@ def chosen_kind(found: Model, which: str, notify: Notify) -> str:
     for warning in of_all_models if which else site["warnings"]:
         if warning != NEW_SPLIT_WARNING:  # it belongs beside a score
             notify(warning)
+    if which == LOCAL_ONLY and (unfinished := baseline_text(site)):
+        is_awaited = site["status"] != "training"
+        notify(unfinished + " This call waits for it, unless the node is stopped." * is_awaited)
     if which not in ("", BEST_MODEL):
         return which
     kind = site["best"] if which else site["served"]
     if kind != site["default"]:
         notify(choice_text(site))
-    elif site["status"] == "failed" or (which and site["status"] != "scored"):
+    elif site["status"] == "failed" or (site["status"] != "scored" and (which or awaits_baseline(site))):
         notify(status_text(site))
     elif site["status"] == "pending":
         notify(UNSCORED_WARNING)
@@ -146,11 +158,14 @@ def site_weights(home: Home, found: Model, kind: str) -> tuple[StoredModel, byte
 
 
 def local_model(home: Home, found: Model) -> tuple[StoredModel, bytes]:
-    """`site_weights` of the local-only model, which must exist."""
+    """`site_weights` of the local-only model, which must exist. After the task, this waits for its last round."""
+    has_ended = "site" in found and found["site"]["status"] != "training"
+    while has_ended and pending_rounds(home, found["task"]) and running_pid(home.root) is not None:
+        time.sleep(POLL_S)
     if stored := site_weights(home, found, LOCAL_ONLY):
         return stored
     if "site" in found and found["site"]["status"] in ("training", "pending"):
-        remedy = "try again when `bflnode model list` shows the final scores"
+        remedy = "keep the node running, and try again when `bflnode model list` shows that model's scores"
     elif "unscored_reason" in found.get("site", ()):
         remedy = f"it stayed in the lost home; choose {GLOBAL}"
     elif "no_baseline_reason" in found.get("site", ()):

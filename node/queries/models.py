@@ -297,9 +297,12 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
     if scores.absent_classes:
         site["absent_classes"] = class_labels(scores.absent_classes, found["class_names"])
         site["untested_classes"] = class_labels(scores.untested_classes, found["class_names"])
+    if files.baseline_rounds_left:
+        site["baseline_rounds_left"] = files.baseline_rounds_left
+    is_provisional = files.baseline_rounds_left > 0 and site["status"] == "scored"
     if files.version and not has_stopped_training(task):
         site["status"] = "training"
-    elif files.version and part.round and stored is None:
+    elif files.version and part.round and (stored is None or is_provisional):
         site["status"] = "pending"
     elif not files.dataset and used.is_from_lost_home:
         site["unscored_reason"] = unscored_reason(task)
@@ -417,7 +420,7 @@ def _cautions(used: UsedData, files: SiteFiles, found: Model) -> list[str]:
 
 
 def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
-    """Baselines wait in a queue that a restart empties, and none is trained after a task's end."""
+    """Why a scored task has no local-only model, although no round of its baseline is left."""
     if not load_configuration(home).training.control:
         return "`training.control` is off"
     if used.precedes_withdrawal:
@@ -428,8 +431,8 @@ def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
     if not rounds:
         return "this home has no record of training in the task"
     return (
-        "the node was stopped before its baseline had finished, unless its log shows a failure or `training.control` "
-        "was off; only a new task trains one"
+        "the baseline has failed (see the log), or `training.control` was off, or a version before 0.7 was stopped "
+        "before it had finished; only a new task trains one"
     )
 
 

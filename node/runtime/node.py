@@ -77,6 +77,7 @@ from bflnode.node.p2p.transport.late_nursery import LateNursery
 from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.p2p.transport.tunnel import usable_proxy
 from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.outputs.pending_baselines import pending_rounds, remove_pending
 from bflnode.node.privacy.outputs.personal_models import migrate_site_models
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.journal import Journal
@@ -113,7 +114,7 @@ from .unjailing import Unjailer
 _log = logging.getLogger(__name__)
 
 CONTROL_NICENESS = 10
-"""The control's training takes the CPU that duties leave over, but isn't starved by them."""
+"""The baseline's process always has this. While a task runs, `set_idle_priority` lowers it further."""
 
 
 class Node:
@@ -378,7 +379,10 @@ class Node:
             starter = worker_starter(training.threads, CONTROL_NICENESS)
             test_set = self.home.test_set if self.home.test_set.exists() else None
             background = make_trainer(self.home.run / "control", starter, stack, self.trainer.gpus)
-            controls = Controls(replace(tools, context=self._privacy_context), background, test_set)
+            own_tools, gpus = replace(tools, context=self._privacy_context), self.trainer.gpus
+            controls = Controls(own_tools, background, test_set, lambda: gpus.has_one_card)
+        else:
+            remove_pending(self.home, *pending_rounds(self.home))
         self._controls, self._report_problems = controls, tools.report_problems
         self.scorer = Scorer(self.chain, tools, background, test_set)
         self.final_scorer = FinalScorer(self.chain, replace(tools, context=self._privacy_context), background, controls)

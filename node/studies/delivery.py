@@ -1,5 +1,6 @@
 """Hands a training task's models to a program, with the class rates that it has."""
 
+import time
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
@@ -9,10 +10,10 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import BFLN_TERMS, SECOND_TRAINING_VERSION, terms_in_force, training_version
 from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE, ClassRates, GivenRates, equal_rates_notice
 from bflnode.fl.data.samples import DatasetError
-from bflnode.node.api.errors import QuestionError
+from bflnode.node.api.errors import QuestionError, UnreachableError
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.selection_types import BEST
-from bflnode.node.api.site_model_types import CHOICES, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
+from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
 from bflnode.node.formatting import printable
@@ -28,13 +29,17 @@ from bflnode.node.operations.results import fetch_result
 from bflnode.node.operations.site_models import record_export
 from bflnode.node.operations.waiting import ignore
 from bflnode.node.queries.reader import open_reader
+from bflnode.storage.home_lock import running_pid
 
 from .errors import SettingsError, StudyError
 from .sites import Sites
-from .task import Report
+from .task import POLL_S, Report
 
 if TYPE_CHECKING:
     from bflnode.fl.serving.loaded_model import LoadedModel
+
+SCORING_S = 300.0
+"""How long a site may take to score its models once the baseline is trained. The training itself has no limit."""
 
 
 def final_scores(sites: Sites, task: str) -> dict[str, SiteModels]:
@@ -56,6 +61,33 @@ def _site_models(sites: Sites, task: str) -> list[tuple[str, SiteModels]]:
     return found
 
 
+def await_baselines(sites: Sites, task: str, report: Report, only: Home | None = None) -> None:
+    """Return when each running site, or the given one, has trained and scored its baseline."""
+    waiting = {name: home for name, home in sites.homes.items() if only in (None, home)}
+    said, deadline = 0, time.monotonic() + SCORING_S
+    while time.monotonic() < deadline:
+        found = {name: site for name, home in waiting.items() if (site := _unfinished(home, task))}
+        if not (waiting := {name: waiting[name] for name in found}):
+            return
+        if left := max(site.get("baseline_rounds_left", 0) for site in found.values()):
+            deadline = time.monotonic() + SCORING_S
+            if left != said:
+                rounds = f"{left} round{'s' * (left > 1)} left"
+                report(printable(f"waiting for the local-only baseline of {', '.join(found)} ({rounds})"))
+        said = left
+        time.sleep(POLL_S)
+
+
+def _unfinished(home: Home, task: str) -> SiteModels | None:
+    """A running site's models, if their final scores are still to come."""
+    if running_pid(home.root) is not None:
+        with suppress(QuestionError, UnreachableError), open_reader(home) as reader:
+            site = reader.model(task=task).get("site")
+            if site is not None and site["status"] == "pending" and reader.is_running:
+                return site
+    return None
+
+
 class Delivery:
     """The models behind `TrainingResults`, whose methods describe the arguments. Callers translate the errors."""
 
@@ -67,6 +99,7 @@ class Delivery:
         self, site: str | None, which: str, best: bool, rates: GivenRates | None, code: str | Path | None
     ) -> "LoadedModel":
         """The model, which reads tables as its site does. A testnet's global model has no site."""
+        self._await_choice(site, which, best)
         model = self._module(site, which, best, rates, expanded(code) if code else self._code)
         if model.schema is not None and (site is not None or len(self._sites.homes) == 1):
             model.column_mapping = column_mapping(self._home(site, which, best), self._task["id"])
@@ -123,6 +156,7 @@ class Delivery:
 
     def file(self, site: str | None, which: str, best: bool, rates: GivenRates | None) -> bytes:
         """A global model gets class rates only on request, in its head's bias."""
+        self._await_choice(site, which, best)
         home = self._home(site, which, best)
         if not self._is_global(home, site, which, rates):
             exported_kind(self._received(home), which)
@@ -160,6 +194,10 @@ class Delivery:
                 metrics, _ = predictor.with_rates(rates).test_metrics()
             scores[name] = {**plain[0], "class_rates": POOLED, "metrics": dict(metrics)}
         return scores
+
+    def _await_choice(self, site: str | None, which: str, best: bool) -> None:
+        if which in (LOCAL_ONLY, BEST_MODEL):
+            await_baselines(self._sites, self._task["id"], self._report, self._home(site, which, best))
 
     def _home(self, site: str | None, which: str, best: bool) -> Home:
         homes = self._sites.homes

@@ -28,6 +28,8 @@ class Sites:
 
     def __init__(self, home: Home, report: Report) -> None:
         self.home, self._report = home, report
+        self.returned_tasks: set[str] = set()
+        """The tasks whose results the program has. Their local-only baselines may still be training."""
 
     @property
     def homes(self) -> Mapping[str, Home]:

@@ -30,6 +30,7 @@ from bflnode.node.testnets.site_data import (
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.home_lock import running_pid
 
+from .delivery import await_baselines
 from .errors import SettingsError, StudyError, translated
 from .sites import SiteLoaders, Sites
 from .study import Node, print_to_stderr
@@ -110,6 +111,7 @@ class Testnet(Node):
     def __init__(self, sites: _AllSites, report: Report, loaders: SiteLoaders | None = None) -> None:
         super().__init__(sites.testnet.homes[0], report, sites)
         self._stop, self._loaders = sites.stop, loaders or SiteLoaders()
+        self._all_sites = sites
         self.directory = sites.testnet.directory
         self.nodes = {name: Node(home, report) for name, home in sites.homes.items()}
 
@@ -118,14 +120,20 @@ class Testnet(Node):
         return super().train(model, data=data, **settings | self._loaders.task_settings(model, settings, self.report))
 
     def close(self) -> None:
-        """Stop all nodes. Results stay readable."""
+        """Stop all nodes. Results stay readable, so their baselines finish first, unless you interrupt that."""
         with translated():
-            self._stop()
+            try:
+                while self._all_sites.returned_tasks:
+                    await_baselines(self._all_sites, self._all_sites.returned_tasks.pop(), self.report)
+            finally:
+                self._stop()
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, *exception: object) -> None:
+        if exception and exception[0] is not None:  # an error or an interrupt does not wait
+            self._all_sites.returned_tasks.clear()
         self.close()
 
     def __repr__(self) -> str:

@@ -14,7 +14,7 @@ from bflnode.fl.data.class_rates import GivenRates
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import ENDED, JournalEntry, Task, TaskLine
 from bflnode.node.api.named_metrics import format_metric
-from bflnode.node.api.site_scores import common_next_step, is_scoring, site_warnings
+from bflnode.node.api.site_scores import awaits_baseline, common_next_step, is_scoring, site_warnings
 from bflnode.node.api.task_names import namesakes_of
 from bflnode.node.config.account_names import known_names, with_names
 from bflnode.node.config.home import Home, expanded
@@ -28,7 +28,7 @@ from bflnode.node.task_profile import task_profile
 from bflnode.node.testnets.run import MEASURING_DEADLINE_S
 from bflnode.storage.durable import atomic_file
 
-from .delivery import Delivery, final_scores, unscored_reasons
+from .delivery import Delivery, await_baselines, final_scores, unscored_reasons
 from .errors import StudyError, translated
 from .sites import Sites
 from .task import POLL_S, PublishedTask, Report
@@ -41,7 +41,7 @@ FAILURE_POLL_S = 3.0
 """Between two searches for sites that cannot train, each of which queries every node."""
 
 _BASELINE_LOST = (
-    "its local-only baseline was interrupted, for example by a restart, so that figure is missing or from an earlier "
+    "its local-only baseline was interrupted, for example by an error, so that figure is missing or from an earlier "
     "round; train a new task to get it"
 )
 
@@ -60,6 +60,8 @@ class TrainingTask(PublishedTask):
 
     def wait(self, timeout: float | None = None) -> "TrainingResults":
         """Report each round until all pay is settled, and return the results. An interrupt does not stop the task.
+
+        A long local-only baseline goes on afterwards. The calls that need it wait for it.
 
         Raises:
             StudyError: the task ended without a model, or too few sites of a testnet can train.
@@ -80,6 +82,9 @@ class TrainingTask(PublishedTask):
         for warning in filter(None, (*site_warnings(sites), common_next_step(sites, in_python=True))):
             self._report(printable(warning))
         scores = final_text(sites, len(self._sites.homes)) or self._score_text(task["round"])
+        if any(map(awaits_baseline, sites.values())):
+            scores += "; the local-only baseline is still training"
+        self._sites.returned_tasks.add(self.id)
         self._report(printable(f"{self.name}: {task['status']}{scores}"))
         return TrainingResults(self._sites, task, self._report, self.code)
 
@@ -155,10 +160,12 @@ def _evaluation_failure(reader: Reader) -> str:
 
 
 def _has_measured(reader: Reader, identifier: str, trains_baseline: bool) -> bool:
-    """Whether no more metrics will come. Final scores follow all queued baselines, and a restart empties that queue."""
+    """Whether no more metrics will come, except those of a baseline that the node's final scores have not awaited."""
     task = reader.task(reference=identifier)
-    if task["status"] not in ENDED or is_scoring(site := reader.model(task=identifier).get("site")):
+    if task["status"] not in ENDED:
         return False
+    if is_scoring(site := reader.model(task=identifier).get("site")):
+        return awaits_baseline(site) and reader.is_running
     if _is_compared(task):
         entry = _last_entry(reader, task)
         return entry is None or entry["comparison"] is not None
@@ -168,6 +175,8 @@ def _has_measured(reader: Reader, identifier: str, trains_baseline: bool) -> boo
 def _lacks_baseline(reader: Reader, identifier: str) -> bool:
     task = reader.task(reference=identifier)
     if _is_compared(task) or not task_profile(*task_records(task)).trains_baseline:
+        return False
+    if "baseline_rounds_left" in reader.model(task=identifier).get("site", ()):
         return False
     entry = _last_entry(reader, task)
     return entry is not None and bool(entry["metrics"].get("post")) and not entry["metrics"].get("control")
@@ -192,7 +201,7 @@ class TrainingResults:
     """
 
     def __init__(self, sites: Sites, task: Task, report: Report, code: Path | None) -> None:
-        self._sites, self._task = sites, task
+        self._sites, self._task, self._report = sites, task, report
         self._delivery = Delivery(sites, task, report, code)
         self.name = task["name"]
 
@@ -243,7 +252,10 @@ class TrainingResults:
         return path
 
     def accuracy(self, metric: str = "") -> ResultTable:
-        """Each site's test accuracy, or another metric, of the final models, with the call that gives each."""
+        """Each site's test accuracy, or another metric, of the final models, with the call that gives each.
+
+        This waits for unfinished local-only baselines, as do `history()` and `which="local-only"` or "best".
+        """
         entries = self._entries()
         trained = [(site, entry) for site, entry in entries if "personalised" in scores_of(entry)]
         last = dict(trained or entries)
@@ -273,6 +285,8 @@ class TrainingResults:
             return build(reader, self._task["id"], known_names(self._sites.home))
 
     def _entries(self) -> list[tuple[str, JournalEntry]]:
+        with translated():
+            await_baselines(self._sites, self._task["id"], self._report)
         entries = []
         for name, home in self._sites.homes.items():
             with translated(), open_reader(home) as reader:

@@ -9,6 +9,7 @@ from bflnode.consensus.codec.types import TOKEN
 from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE
 from bflnode.node.api.learning_types import JournalEntry, Timeline
 from bflnode.node.api.named_metrics import format_metric
+from bflnode.node.api.site_model_text import baseline_text
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
 from bflnode.node.api.site_scores import (
     common_next_step,
@@ -86,7 +87,9 @@ def final_table(
         records.append({"site": name, "round": number, **dict.fromkeys(calls), **earlier, **own, "served": served})
         rows.append([name, str(number), *(format_metric(metric, own.get(column)) for column in calls), served or "-"])
     headings = ["site", "round", *calls, "served"]
-    notes = [*calls.values(), *site_warnings(sites), *filter(None, [common_next_step(sites, in_python=True)])]
+    unfinished = [f"{name}: {text}" for name, site in sites.items() if (text := baseline_text(site))]
+    advice = filter(None, [common_next_step(sites, in_python=True)])
+    notes = [*calls.values(), *unfinished, *site_warnings(sites), *advice]
     return ResultTable(f"Test {metric} on each site's own data", headings, rows, "metrics", records, notes)
 
 

@@ -5,6 +5,7 @@ What belongs here: the order of these steps and their deadlines. Each step is so
 """
 
 import json
+import math
 import signal
 import threading
 import time
@@ -19,10 +20,12 @@ from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.api.named_metrics import has_baseline_metrics, stage_metrics
 from bflnode.node.api.site_scores import is_scoring
-from bflnode.node.config.home import HomeError
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
 from bflnode.node.task_profile import TaskProfile, profile_of
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
+from bflnode.storage.home_lock import running_pid
 
 from . import processes
 from .folder import Testnet, TestnetOptions, require_unused
@@ -39,7 +42,7 @@ STALL_DEADLINE_S = 1_200.0
 """Without a new block for this long nothing will come: a phase lasts ten minutes at most, and is extended once."""
 
 MEASURING_DEADLINE_S = 120.0
-"""The last round's control models are trained after the last block; the report goes without them if it takes longer."""
+"""The last metrics are computed after the last block; the report goes without them if it takes longer."""
 
 REPORT_ENTRY = "bflnode.node.testnets.report:main"
 
@@ -99,6 +102,7 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
         timings.lap("learning")
         if _profile(testnet).has_baseline:
             view.step("evaluating the last local-only baselines")
+            _wait_for_baselines(testnet)
             _wait_for_measurements(testnet)
         if _profile(testnet).has_model:
             view.step("scoring the final models")
@@ -224,6 +228,15 @@ def _has_scored(found: NodeStatus) -> bool:
         return False
     except RpcError:
         return True
+
+
+def _wait_for_baselines(testnet: Testnet) -> None:
+    """Wait without a deadline, because a large model's baseline begins only after the task."""
+
+    def is_training(home: Home) -> bool:
+        return bool(pending_rounds(home)) and running_pid(home.root) is not None
+
+    processes.poll(lambda: not any(map(is_training, testnet.homes)) or None, math.inf)
 
 
 def _wait_for_measurements(testnet: Testnet) -> None:

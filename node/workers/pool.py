@@ -2,19 +2,15 @@
 
 Each lane has its own limit, so neither training nor a requester's recipe can occupy the workers that validation needs.
 The processes themselves are shared: a node that does one thing at a time has one.
-
-A task's training and its baseline take turns where they compete for memory: on a single GPU, and with frozen weights,
-which one recipe process holds for both.
+A task's frozen weights stay in one recipe process.
 """
 
-import logging
 import math
-from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import Callable
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from pathlib import Path
-from typing import cast
 
 import trio
 
@@ -32,7 +28,6 @@ from .worker_protocol import (
     SiteScoreJob,
     StatisticJob,
     TrainJob,
-    TrainResult,
     WarmUpJob,
 )
 
@@ -45,22 +40,11 @@ WARM_UP_S = 60.0
 IDLE_S = 300.0
 """An additional process is stopped after this long without a job, which frees its memory."""
 
-BASELINE_PATIENCE = 1.5
-"""Training waits for a baseline so many times as long as it took last. The chain waits `task.PATIENCE`, 3 times."""
-
-MIN_PATIENCE_S = 2.0
-"""Less than a round's usual grace period."""
-
-RESERVED_S = 10.0
-"""A round's label check and report come before its training, so no baseline starts for this long after them."""
-
 RELOAD_S = 10.0
 """About the time in which a new recipe process imports its libraries and loads a pretrained model."""
 
 MAX_TASKS = 256
-"""The tasks whose turns are remembered, far more than train at once."""
-
-_log = logging.getLogger(__name__)
+"""The tasks whose frozen weights are remembered, far more than train at once."""
 
 
 class Lane(Enum):
@@ -70,7 +54,7 @@ class Lane(Enum):
     STATISTICS = auto()
     VALUATION = auto()
     VALIDATION = auto()
-    BASELINE = auto()
+    BASELINE = auto()  # released, but no job uses it
 
 
 _LANES: dict[type, Lane] = {
@@ -99,64 +83,11 @@ class _Member:
         return self.trainer.status().process_id is not None
 
 
-class _Turns:
-    """Alternates a task's own jobs with its baseline. Rather than miss a round, a job runs beside the baseline.
+@dataclass(slots=True)
+class _FrozenWeights:
+    """`holder` is the worker whose recipe process has a task's frozen weights."""
 
-    Attributes:
-        holder: the worker whose recipe process has the task's frozen weights.
-    """
-
-    def __init__(self) -> None:
-        self.holder: _Member | None = None
-        self._jobs = 0
-        self._training_s = 0.0
-        self._reserved_until_s = -math.inf
-        self._patience_s: float | None = None
-        """How much longer jobs wait for the running baseline; None if there is none."""
-        self._changed = trio.Event()
-
-    @asynccontextmanager
-    async def job(self, job: Job) -> AsyncIterator[None]:
-        """The turn of a job that a round needs."""
-        self._jobs += 1
-        try:
-            await self._wait_for_baseline()
-            started_s = trio.current_time()
-            yield
-            if isinstance(job, TrainJob):
-                self._training_s = trio.current_time() - started_s
-        finally:
-            self._jobs -= 1
-            self._reserved_until_s = trio.current_time() + (RESERVED_S if isinstance(job, LabelJob | ScoreJob) else 0)
-            self._notify()
-
-    @asynccontextmanager
-    async def baseline(self, deadline_s: float) -> AsyncIterator[None]:
-        """The baseline's turn, which may cost the next round half the time that its deadline leaves."""
-        while self._jobs or trio.current_time() < self._reserved_until_s:
-            with trio.move_on_at(math.inf if self._jobs else self._reserved_until_s):
-                await self._changed.wait()
-        spare_s = max(0.0, deadline_s - self._training_s)
-        self._patience_s = min(max(MIN_PATIENCE_S, BASELINE_PATIENCE * self._training_s), spare_s / 2)
-        try:
-            yield
-        finally:
-            self._patience_s = None
-            self._notify()
-
-    async def _wait_for_baseline(self) -> None:
-        if not self._patience_s:
-            return
-        with trio.move_on_after(self._patience_s):
-            while self._patience_s is not None:
-                await self._changed.wait()
-        if self._patience_s:
-            self._patience_s = 0.0
-            _log.info("the baseline outlasts its turn, so training runs beside it, with a second copy of the model")
-
-    def _notify(self) -> None:
-        self._changed.set()
-        self._changed = trio.Event()
+    holder: _Member | None = None
 
 
 class TrainerPool(JobRunner):
@@ -186,7 +117,7 @@ class TrainerPool(JobRunner):
         self._lanes = {lane: trio.Semaphore(parallel_jobs) for lane in Lane}
         self._released = trio.Event()
         self._jobs = 0
-        self._turns: dict[bytes, _Turns] = {}
+        self._frozen: dict[bytes, _FrozenWeights] = {}
 
     def status(self) -> TrainerStatus:
         """The job that has run longest, and the number of jobs that have not begun."""
@@ -217,40 +148,25 @@ class TrainerPool(JobRunner):
                 if member.job is None and trio.current_time() >= member.since_s + IDLE_S:
                     await member.trainer.stop()
 
-    async def run_baseline(self, job: TrainJob, background: JobRunner, deadline_s: float) -> TrainResult:
-        """With frozen weights, the baseline runs in the task's own recipe process."""
-        if not (_has_frozen_weights(job) or self.gpus.has_one_card):
-            return await background.run(job)
-        async with self._turns_of(job).baseline(deadline_s):
-            if _has_frozen_weights(job):
-                return cast(TrainResult, await self._run_in_lane(Lane.BASELINE, job, None))
-            return await background.run(job)
+    def _weights_of(self, job: Job) -> _FrozenWeights:
+        task = _task_of(job)
+        weights = self._frozen[task] = self._frozen.pop(task, _FrozenWeights())  # the least recently used come first
+        if len(self._frozen) > MAX_TASKS:
+            del self._frozen[next(iter(self._frozen))]
+        return weights
 
     async def _execute(self, job: Job, on_progress: OnProgress | None) -> Result:
         lane = _LANES.get(type(job), Lane.VALIDATION)
-        if lane is not Lane.TRAINING:
-            return await self._run_in_lane(lane, job, on_progress)
-        async with self._turns_of(job).job(job):
-            return await self._run_in_lane(lane, job, on_progress)
-
-    def _turns_of(self, job: Job) -> _Turns:
-        task = _task_of(job)
-        turns = self._turns[task] = self._turns.pop(task, _Turns())  # the least recently used come first
-        if len(self._turns) > MAX_TASKS:
-            del self._turns[next(iter(self._turns))]
-        return turns
-
-    async def _run_in_lane(self, lane: Lane, job: Job, on_progress: OnProgress | None) -> Result:
-        turns = self._turns_of(job) if _has_frozen_weights(job) else None
+        weights = self._weights_of(job) if _has_frozen_weights(job) else None
         self._jobs += 1
         try:
             async with self._lanes[lane]:
-                member = await self._idle_holder(turns) or await self._idle_member()
+                member = await self._idle_holder(weights) or await self._idle_member()
                 member.job, member.since_s = job, trio.current_time()
                 try:
-                    if turns is None:
+                    if weights is None:
                         return await member.trainer.run(job, on_progress)
-                    return await self._run_as_holder(member, turns, job, on_progress)
+                    return await self._run_as_holder(member, weights, job, on_progress)
                 finally:
                     member.job, member.since_s = None, trio.current_time()
                     self._released.set()
@@ -258,22 +174,24 @@ class TrainerPool(JobRunner):
         finally:
             self._jobs -= 1
 
-    async def _idle_holder(self, turns: _Turns | None) -> _Member | None:
+    async def _idle_holder(self, weights: _FrozenWeights | None) -> _Member | None:
         """The worker with the frozen weights. Loading them again takes longer than most jobs without training."""
-        if turns is None or (holder := turns.holder) is None:
+        if weights is None or (holder := weights.holder) is None:
             return None
         with trio.move_on_after(RELOAD_S):
             while holder.job is not None and not isinstance(holder.job, TrainJob | CoalitionsJob):
                 await self._released.wait()
         return holder if holder.job is None and holder.has_process else None
 
-    async def _run_as_holder(self, member: _Member, turns: _Turns, job: Job, on_progress: OnProgress | None) -> Result:
+    async def _run_as_holder(
+        self, member: _Member, weights: _FrozenWeights, job: Job, on_progress: OnProgress | None
+    ) -> Result:
         """Run a job with frozen weights, and end any other process that has them as soon as it is idle."""
-        previous, turns.holder = turns.holder, member
+        previous, weights.holder = weights.holder, member
         if previous is not None and previous is not member:
             await previous.trainer.stop_recipes(lambda task: task == _task_of(job))
         result = await member.trainer.run(job, on_progress)
-        if turns.holder is not member:
+        if weights.holder is not member:
             await member.trainer.stop_recipes(lambda task: task == _task_of(job))
         return result
 

@@ -22,6 +22,9 @@ from .trainer import StartWorker, WorkerProcess
 
 _log = logging.getLogger(__name__)
 
+IDLE_NICENESS = 19
+"""The lowest priority of a session: it gets 1.5 % of a CPU that another session wants."""
+
 
 @dataclass(slots=True)
 class SpawnedWorker:
@@ -102,6 +105,40 @@ def worker_starter(threads: int = 1, niceness: int = 0) -> StartWorker:
         return await _spawn(arguments, log_path)
 
     return start
+
+
+def set_idle_priority(worker: int, *, is_idle: bool) -> bool:
+    """Give a worker and its descendants only idle CPU time, or their fair share again.
+
+    With autogroups, Linux divides the CPU between sessions, and a thread's priority counts only within its session.
+    So both are set. Without privileges a thread cannot leave `SCHED_IDLE`, but a session's niceness can return to 0.
+
+    Returns:
+        False if the call must be repeated: the kernel accepts ten changes of autogroups per second.
+    """
+    policy, niceness = (os.SCHED_IDLE, IDLE_NICENESS) if is_idle else (os.SCHED_OTHER, 0)
+    is_set, processes = True, [worker]
+    for process in processes:
+        with contextlib.suppress(OSError):  # it has ended
+            for thread in Path(f"/proc/{process}/task").iterdir():
+                with contextlib.suppress(OSError):
+                    processes += map(int, (thread / "children").read_text().split())
+                with contextlib.suppress(OSError):
+                    if (os.sched_getscheduler(int(thread.name)) == os.SCHED_IDLE) != is_idle:
+                        os.sched_setscheduler(int(thread.name), policy, os.sched_param(0))
+        is_set &= _set_session_niceness(process, niceness)
+    return is_set
+
+
+def _set_session_niceness(process: int, niceness: int) -> bool:
+    """Only a session that the process leads is changed; False if the kernel is busy."""
+    path = Path(f"/proc/{process}/autogroup")
+    try:
+        if os.getsid(process) == process and path.read_text().split()[-1:] not in ([], [str(niceness)]):
+            path.write_text(str(niceness))
+    except OSError as error:  # it has ended, or the kernel has no autogroups
+        return not isinstance(error, BlockingIOError)
+    return True
 
 
 async def _spawn(arguments: tuple[str, ...], log_path: Path) -> SpawnedWorker:

@@ -318,6 +318,7 @@ RETIRED = {
     },
     "node.duties.local_baseline": {
         "LARGE_MODEL_BYTES": "fl.train.settings",
+        "MAX_WAITING": "_compat.names.duties.baseline_turns",
         "MIN_RESNET_STEPS": "fl.train.settings:RESNET_WARM_UP_STEPS",
         "MIN_STEPS": "fl.train.settings:WARM_UP_STEPS",
         "first_job": "_compat.names.node.site_training",
@@ -518,6 +519,11 @@ RETIRED = {
         "WORKER_ENTRY": "node.workers.launcher_messages",
         "begin_launcher": "node.workers.launcher_client",
         "start_launcher": "node.workers.launcher_client",
+    },
+    "node.workers.pool": {
+        "BASELINE_PATIENCE": "_compat.names.duties.baseline_turns",
+        "MIN_PATIENCE_S": "_compat.names.duties.baseline_turns",
+        "RESERVED_S": "_compat.names.duties.baseline_turns",
     },
     "node.workers.worker_jobs": {
         "DEVICES": "node.workers.learners",

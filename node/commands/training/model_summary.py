@@ -27,6 +27,8 @@ def print_summary(found: "Model", curve: "Sequence[JournalEntry]") -> None:
             command = next(score["command"] for score in site["scores"] if score["kind"] == site["served"])
             paragraph(with_home(f"Next step: use it with `{command}`."))
     else:
+        if site is not None and site["scores"]:
+            _print_scores(site)
         absent = "" if found["is_stored"] else "; the task's model is not on this disk"
         paragraph(f"In service: {_unscored_model(found)}{absent}.")
         for text in filter(None, (worth(curve), site and site_model_text.status_text(site))):

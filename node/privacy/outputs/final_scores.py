@@ -5,7 +5,7 @@ The file names the models and the dataset version that were scored, and counts o
 
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Literal
 
@@ -35,6 +35,7 @@ from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
+from .pending_baselines import pending_rounds
 from .personal_models import StoredModel, copy_model, latest_model
 
 
@@ -105,6 +106,8 @@ class SiteFiles:
     version: str
     personal: StoredModel | None
     local: StoredModel | None
+    """None while the baseline has rounds left, so that an early round is never scored as the final one."""
+    baseline_rounds_left: int = field(default=0, compare=False)
 
     @property
     def default(self) -> str:
@@ -131,8 +134,9 @@ def site_files(store: DatasetStore, part: SiteTask) -> SiteFiles:
     if dataset:
         with suppress(DatasetError):
             version = store.recipe_version(dataset)
-    personal, local = (latest_model(store.home, kind, key) for kind in (PERSONALISED, LOCAL_ONLY))
-    return SiteFiles(part, dataset, version, personal, local)
+    rounds_left = len(pending_rounds(store.home, key))
+    local = None if rounds_left else latest_model(store.home, LOCAL_ONLY, key)
+    return SiteFiles(part, dataset, version, latest_model(store.home, PERSONALISED, key), local, rounds_left)
 
 
 Outcome = Literal["scored", "failed", "none"]

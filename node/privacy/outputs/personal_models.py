@@ -9,6 +9,7 @@ The rename that stores a model also stores its identity. Round 0 means that the 
 all these files, and pruning none.
 """
 
+import os
 import re
 import shutil
 from collections import Counter
@@ -140,19 +141,33 @@ def keep_baseline(store: DatasetStore, slot: Slot, source: Path) -> None:
     """Store a round's local-only model, unless a withdrawal has just deleted `source`."""
     with store.ledger.locked():
         if source.is_file():
-            copy_model(store.home, LOCAL_ONLY, slot.task.hex(), slot.number, source)
+            copy_model(store.home, LOCAL_ONLY, slot.task.hex(), slot.number, source, may_link=True)
 
 
-def copy_model(home: Home, kind: str, task: str, number: int, source: Path) -> None:
-    """Replace a task's model of one kind by a copy of a file. The caller holds the ledger's lock."""
+def copy_model(home: Home, kind: str, task: str, number: int, source: Path, *, may_link: bool = False) -> None:
+    """Replace a task's model of one kind by a copy of a file, or a hard link. The caller holds the ledger's lock."""
     ensure_folder(home.own_models)
     with disk_errors(home.own_models, f"storing the {kind} model"):
         target = _model_path(home, kind, task, number, source)
-        with source.open("rb") as original, atomic_file(target, mode=KEY_MODE) as copy:
-            shutil.copyfileobj(original, copy)
+        if not (may_link and _link(source, target)):
+            with source.open("rb") as original, atomic_file(target, mode=KEY_MODE) as copy:
+                shutil.copyfileobj(original, copy)
         for stored in stored_models(home, kind, task):
             if stored.path != target:
                 stored.path.unlink(missing_ok=True)
+
+
+def _link(source: Path, target: Path) -> bool:
+    """Give a file a second, durable name; False if the name exists or the file system refuses."""
+    try:
+        source.chmod(KEY_MODE)
+        with source.open("rb") as file:
+            os.fsync(file.fileno())
+        target.hardlink_to(source)
+    except OSError:
+        return False
+    sync_folder(target.parent)
+    return True
 
 
 def discard_averages(home: Home, context: Context) -> None:

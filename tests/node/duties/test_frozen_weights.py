@@ -1,22 +1,24 @@
 """A running node holds frozen weights once, and applies the site's settings."""
 
+from itertools import groupby
+
 import pytest
 
 from bflnode.node.config.settings import change_settings
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.workers import pool
+from tests.node.duties.test_final_scoring import scored
 from tests.node.duties.test_own_models import publish, write_recipe
-from tests.node.networks import eventually
 from tests.node.nodes import running, small_network, until_done
 
 RECIPE = """
-import os, torch
+import os, time, torch
 from torch import nn
 
 class Net(nn.Sequential):
     def forward(self, inputs):
         outputs = super().forward(inputs)
-        print("<pass>", os.getpid(), len(inputs), outputs.dtype)
+        print("<pass>", time.monotonic_ns(), os.getpid(), len(inputs), outputs.dtype)
         return outputs
 
 def build_model():
@@ -27,9 +29,8 @@ INPUT_SHAPE = (1, 8, 8)
 
 
 @pytest.mark.slow
-async def test_training_baseline_and_final_scores_share_one_process(tmp_path, monkeypatch):
-    for name in ("MIN_PATIENCE_S", "RELOAD_S"):
-        monkeypatch.setattr(pool, name, 600)
+async def test_the_baseline_loads_frozen_weights_only_after_the_task_is_done_with_them(tmp_path, monkeypatch):
+    monkeypatch.setattr(pool, "RELOAD_S", 600)
     homes, folder = small_network(tmp_path, validators=2, control=True).homes, write_recipe(tmp_path / "own", RECIPE)
     change_settings(homes[0], {"training": {"precision": "bfloat16"}})
     for home in homes:
@@ -38,9 +39,10 @@ async def test_training_baseline_and_final_scores_share_one_process(tmp_path, mo
         await until_done(nodes)
         task = await publish(nodes[0], tmp_path, "rounds = 2\ntraining.batch_size = 24\ntraining.epochs = 1")
         await until_done(nodes)
-        await eventually((homes[0].own_models / f"{task.hex()}.scores").exists)
+        await scored(nodes[0], "own")
         assert [entry.control is not None for entry in nodes[0].journal.entries(task=task)] == [True, True]
     lines = [line for log in homes[0].root.rglob(f"{task.hex()[:32]}*.log") for line in log.read_text().splitlines()]
-    _, processes, sizes, types = zip(*(line.split() for line in lines if line.startswith("<pass>")), strict=True)
-    assert (len(set(processes)), max(map(int, sizes))) == (1, 24)
+    passes = sorted((line.split() for line in lines if line.startswith("<pass>")), key=lambda words: int(words[1]))
+    _, _, processes, sizes, types = zip(*passes, strict=True)
+    assert (len([*groupby(processes)]), max(map(int, sizes))) == (2, 24), "one process after the other"
     assert ("torch.bfloat16" in types, types[-1]) == (True, "torch.float32")

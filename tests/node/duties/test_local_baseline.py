@@ -1,6 +1,12 @@
 """Training alone as a control: measured beside the protocol, never in its way."""
 
+import os
+import shutil
+import subprocess
+import sys
+from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -8,14 +14,22 @@ import trio
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.store.tables import all_tasks
-from bflnode.node.duties.local_baseline import MAX_WAITING, Controls, Trained
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import change_settings
+from bflnode.node.duties import baseline_schedule, local_baseline
+from bflnode.node.duties.local_baseline import Controls, Trained
+from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
+from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.runtime.node import Node
+from bflnode.node.testnets.processes import poll
+from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.trainer import Trainer
 from bflnode.node.workers.worker_protocol import TrainJob
-from tests.node.command_line import run
+from bflnode.node.workers.worker_start import set_idle_priority
+from tests.node.command_line import read, run
 from tests.node.duties.test_final_scoring import scored
 from tests.node.networks import eventually
-from tests.node.nodes import opened, running, small_network, until_done
+from tests.node.nodes import DEADLINE_S, opened, running, small_network, until_done
 
 
 def trained(node: Node, number: int, base: BlobId | None = None) -> Trained:
@@ -46,23 +60,86 @@ async def test_each_round_has_the_control_and_the_global_accuracy_beside_its_own
             assert entry.control_accuracy > 0.6
 
 
+async def never_finishes(*_):
+    await trio.sleep_forever()
+
+
+def local_model(home):
+    [stored] = stored_models(home, "local-only")
+    return stored.round, stored.id
+
+
 @pytest.mark.slow
-async def test_a_node_that_was_stopped_before_its_baseline_says_so(tmp_path, monkeypatch):
-    homes = small_network(tmp_path, validators=1, rounds=1, control=True, agreed={"wait_for_all": True}).homes
-
-    async def never_finishes(*_):
-        await trio.sleep_forever()
-
-    monkeypatch.setattr(Controls, "_measure", never_finishes)
-    async with running(homes) as nodes:
-        await until_done(nodes)
-    async with running(homes) as [node]:
+async def test_a_baseline_that_is_deferred_and_restarted_equals_a_prompt_one(tmp_path, monkeypatch):
+    options = {"validators": 1, "rounds": 3, "control": True, "agreed": {"wait_for_all": True}}
+    [prompt] = small_network(tmp_path, **options).homes
+    late = Home(shutil.copytree(prompt.root.parent, tmp_path / "late") / prompt.root.name)
+    async with running([prompt]) as [node]:
+        await until_done([node])
         await scored(node)
+        accuracies = [entry.control_accuracy for entry in node.journal.entries()]
 
-    for command in (("list",), ("eval", "--which", "local-only")):
-        said = " ".join(run("model", *command, "--home", homes[0].root).output.split())
-        assert "the node was stopped before its baseline had finished" in said
-        assert "withdrawal" not in said
+    measure = Controls._measure
+
+    async def stopped_in_the_second_round(controls, trained):
+        assert not controls.schedule.is_site_training()
+        if trained.slot.number == 2:
+            await controls._train(await controls._job(trained))  # its files are written, but it is not recorded
+            interrupted.set()
+            await trio.sleep_forever()
+        await measure(controls, trained)
+
+    monkeypatch.setattr(baseline_schedule, "MAX_CONCURRENT_BYTES", 0)
+    with monkeypatch.context() as patch, trio.fail_after(DEADLINE_S):
+        patch.setattr(Controls, "_measure", stopped_in_the_second_round)
+        interrupted = trio.Event()
+        async with running([late]):
+            await interrupted.wait()
+    site = read("model", "list", "--scores", "--home", late.root)
+    assert (site["status"], site["baseline_rounds_left"]) == ("pending", 2)
+    assert {score["kind"] for score in site["scores"]} == {"global", "personalised"}
+    for command in ((), ("list",), ("eval", "--which", "local-only")):
+        said = " ".join(run("model", *command, "--home", late.root).output.split())
+        assert "baseline is still training (2 rounds left)" in said
+
+    async with running([late]) as [node]:
+        assert "local-only" in {score["kind"] for score in (await scored(node))["scores"]}
+        assert [entry.control_accuracy for entry in node.journal.entries()] == accuracies
+    assert local_model(late) == local_model(prompt)
+    assert [*late.rounds.glob("control-*"), *pending_rounds(late)] == []
+
+
+@pytest.mark.slow
+async def test_a_baseline_is_given_up_when_the_owner_turns_it_off(tmp_path, monkeypatch):
+    [home] = small_network(tmp_path, validators=1, control=True, agreed={"wait_for_all": True}).homes
+    monkeypatch.setattr(Controls, "_measure", never_finishes)
+    async with running([home]) as nodes:
+        await until_done(nodes)
+    assert pending_rounds(home)
+    change_settings(home, {"training": {"control": False}})
+    async with running([home]) as [node]:
+        assert (await scored(node))["no_baseline_reason"] == "`training.control` is off"
+
+
+@pytest.mark.slow
+async def test_a_withdrawal_during_a_round_repeats_it_without_those_people(tmp_path, monkeypatch):
+    [home], jobs, train = small_network(tmp_path, validators=1, rounds=2, control=True).homes, [], Controls._train
+
+    async def train_during_withdrawal(controls, job):
+        jobs.append(job)
+        result = await train(controls, job)
+        if len(jobs) == 2:
+            monkeypatch.setattr(local_baseline, "load_withdrawals", lambda _: withdrawn)
+            remove_results(home.rounds.glob("control-*"))
+        return result
+
+    withdrawn = SimpleNamespace(people={"someone"}, forbids=lambda _: False)
+    monkeypatch.setattr(Controls, "_train", train_during_withdrawal)
+    async with running([home]) as [node]:
+        await until_done([node])
+        await scored(node)
+    assert [job.training.warms_up for job in jobs] == [True, False, True]
+    assert local_model(home)[0] == 2
 
 
 async def test_the_control_has_a_process_of_its_own_with_lower_priority(tmp_path: Path) -> None:
@@ -80,30 +157,72 @@ async def test_the_control_has_a_process_of_its_own_with_lower_priority(tmp_path
         assert Path(f"/proc/{process}/stat").read_text().rsplit(") ", 1)[1].split()[16] == "10"
 
 
-async def test_a_round_whose_base_is_gone_is_left_out_and_the_next_is_measured(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_no_round_is_left_out_on_a_slow_machine_or_for_a_pruned_model(tmp_path: Path) -> None:
     net = small_network(tmp_path, control=True)
     async with opened(net.homes[:1]) as [node]:
         controls = controls_of(node)
+        for number in range(1, 8):
+            controls.note(trained(node, number, BlobId(bytes(32)) if number == 1 else None))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(controls.run)
-            controls.note(trained(node, 1, BlobId(bytes(32))))
-            controls.note(trained(node, 2))
-            slot = trained(node, 2).slot
-            await eventually(lambda: node.journal.entry(slot).control_accuracy is not None)
+            await eventually(lambda: not controls.schedule)
             nursery.cancel_scope.cancel()
-        assert "learning round 1 is not evaluated" in caplog.text
+        entries = node.journal.entries()
+    assert [entry.number for entry in entries if entry.control_accuracy is not None] == [*range(1, 8)]
+    assert [entry.number for entry in entries if entry.global_accuracy is None] == [1]
 
 
-async def test_a_slow_machine_leaves_rounds_out_instead_of_piling_them_up(tmp_path: Path) -> None:
-    net = small_network(tmp_path, control=True)
-    async with opened(net.homes[:1]) as [node]:
-        controls = controls_of(node)
-        for number in range(1, MAX_WAITING + 4):
-            controls.note(trained(node, number))
-        assert controls._receive.statistics().current_buffer_used == MAX_WAITING
-        assert controls._receive.receive_nowait().slot.number == 4, "the oldest rounds are skipped"
+@pytest.mark.slow
+@pytest.mark.parametrize("is_overdue", [False, True])
+async def test_a_large_baseline_ends_for_the_next_task_unless_it_is_overdue(tmp_path, monkeypatch, is_overdue):
+    [home] = small_network(tmp_path, validators=1, control=True, agreed={"wait_for_all": True}).homes
+    monkeypatch.setattr(baseline_schedule, "MAX_CONCURRENT_BYTES", 0)
+    is_training, train = [False], Controls._train
+
+    async def long_training(controls, job):
+        return await train(controls, replace(job, epochs=10**6))
+
+    async with running([home]) as [node]:
+        controls, worker = controls_of(node), controls_of(node)._trainer
+        with monkeypatch.context() as patch:
+            patch.setattr(Controls, "_train", long_training)
+            await eventually(lambda: worker.status().job == "TrainJob" and worker.status().process_id)
+        [task], process = all_tasks(node.chain.tree), worker.status().process_id
+        monkeypatch.setattr(controls.schedule, "is_site_training", lambda: is_training[0])
+        is_training[0] = True
+        await eventually(lambda: worker.status().process_id is None and not Path(f"/proc/{process}").exists())
+        assert (controls.is_busy(task.id), controls.schedule.next_task()) == (True, None)
+        if is_overdue:
+            monkeypatch.setattr(baseline_schedule, "DEFERRED_OVERDUE_S", 0)
+        is_training[0] = is_overdue
+        assert "local-only" in {score["kind"] for score in (await scored(node))["scores"]}
+
+
+def priority(process):
+    autogroup = Path(f"/proc/{process}/autogroup")
+    return os.sched_getscheduler(process), autogroup.read_text().split()[-1] if autogroup.exists() else None
+
+
+def test_idle_priority_reaches_a_recipe_in_its_own_session():
+    child = "import subprocess; child = subprocess.Popen('cat', start_new_session=True); print(child.pid); child.wait()"
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen([sys.executable, "-uc", child], start_new_session=True, **pipes) as worker:
+        processes, own = (worker.pid, int(worker.stdout.readline())), priority(os.getpid())
+        assert poll(lambda: set_idle_priority(worker.pid, is_idle=True) or None, DEADLINE_S)
+        assert set(map(priority, processes)) == {(os.SCHED_IDLE, own[1] and "19")}
+        assert priority(os.getpid()) == own
+        assert poll(lambda: set_idle_priority(worker.pid, is_idle=False) or None, DEADLINE_S)
+        assert {priority(process)[1] for process in processes} == {own[1] and "0"}
+
+
+@pytest.mark.slow
+async def test_a_small_baseline_has_idle_priority_while_a_task_runs(tmp_path, monkeypatch):
+    [home], train = small_network(tmp_path, validators=1, rounds=1000, control=True).homes, Controls._train
+    monkeypatch.setattr(Controls, "_train", lambda controls, job: train(controls, replace(job, epochs=10**6)))
+    async with running([home]) as [node]:
+        worker = controls_of(node)._trainer
+        await eventually(lambda: (process := worker.status().process_id) and priority(process)[0] == os.SCHED_IDLE)
+        assert priority(node.trainer.status().process_id)[0] == os.SCHED_OTHER
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""The messages of `wait()` about a site that was stopped at the end of a task."""
+"""The messages of `wait()` about a site that was stopped at the end of a task, or whose baseline is late."""
 
 import json
 
@@ -6,6 +6,7 @@ import pytest
 
 from bflnode.studies import start_testnet
 from tests.node.command_line import run
+from tests.node.duties.test_own_models import write_recipe
 from tests.node.studies.test_delivery import patients
 
 
@@ -33,3 +34,45 @@ def test_an_interrupted_site_is_named_and_not_awaited():
         _, first, second = said[-1].split("; ")
         assert ("local-only" in first, "local-only" in second) == (True, False)
         assert (first[-6:], second[-6:]) == ("(at a)", "(at b)")
+
+
+FROZEN_AND_HELD = """
+import os, pathlib, time
+from torch import nn
+
+class Net(nn.Sequential):
+    def forward(self, inputs):
+        while os.environ["RECIPE_STATE"].endswith("@baseline") and pathlib.Path(os.environ["RECIPE_HOLD"]).exists():
+            time.sleep(0.05)
+        return super().forward(inputs)
+
+def build_model():
+    return Net(nn.Flatten(), nn.Linear(2, 8).requires_grad_(False), nn.Linear(8, 2))
+
+INPUT_SHAPE, CLASSES = (1, 1, 2), ["ill", "well"]
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_closed_first", [False, True])
+def test_only_the_figures_of_a_deferred_baseline_wait_for_it(tmp_path, monkeypatch, is_closed_first):
+    said, hold = [], tmp_path / "hold"
+    hold.touch()
+    monkeypatch.setenv("RECIPE_HOLD", str(hold))
+
+    def report(line):
+        said.append(line)
+        if line == "waiting for the local-only baseline of a, b (2 rounds left)":
+            hold.unlink()
+
+    sites = {"a": patients(100, 0.5, 0), "b": patients(100, 0.5, 1)}
+    with start_testnet(sites=sites, report=report) as net:
+        results = net.train(recipe=write_recipe(tmp_path / "own", FROZEN_AND_HELD), rounds=2).wait(300)
+        assert said[-1].endswith("; the local-only baseline is still training")
+        assert ("personalised" in said[-1], "incomplete" in "".join(said)) == (True, False)
+        results.model()
+        assert hold.exists()
+        if is_closed_first:
+            net.close()
+        assert all(row["local_only"] > 0.5 for row in results.accuracy().records)
+        assert "of round 2" in results.model("a", which="local-only").origin

@@ -1,0 +1,130 @@
+"""Decides when a local-only baseline trains, and at which priority, so that it delays no round.
+
+While any task runs, a baseline gets only idle CPU time. One that would also take memory from training is deferred: it
+runs after its task's result is scored, and only while the site trains in no task. A baseline that is overdue gives
+way no longer, because tasks may follow each other for ever.
+"""
+
+import math
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+
+import trio
+
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.codec.types import Hash
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.node.data.task_models import model_of
+from bflnode.node.privacy.context import TaskView
+from bflnode.storage.errors import MissingError
+
+from .context import Tools
+
+MAX_CONCURRENT_BYTES = 2**24
+"""The largest model whose baseline trains beside the task. Its ten or so copies need less memory than torch itself."""
+
+OVERDUE_S = 60.0
+"""A concurrent baseline is overdue this long after its task's last round. The final scores wait as long for it."""
+
+DEFERRED_OVERDUE_S = 3600.0
+"""The same for a deferred baseline, which the final scores never wait for."""
+
+
+@dataclass(slots=True)
+class _Baseline:
+    """A task's unfinished baseline. `ended_s` is when the task was first seen to have stopped training."""
+
+    noted: TaskView | None = None
+    is_deferred: bool | None = None
+    ended_s: float = math.inf
+    is_scored: bool = False
+
+
+class BaselineSchedule:
+    """The tasks with unfinished baselines. `has_one_gpu` tells whether training uses the machine's only GPU."""
+
+    def __init__(self, tools: Tools, has_one_gpu: Callable[[], bool]) -> None:
+        self._tools, self._has_one_gpu = tools, has_one_gpu
+        self._baselines: dict[Hash, _Baseline] = {}
+
+    def __contains__(self, task: object) -> bool:
+        return task in self._baselines
+
+    def __len__(self) -> int:
+        return len(self._baselines)
+
+    def add(self, task: Hash, noted: TaskView | None = None) -> None:
+        """Note that a task's baseline has a round to train. `noted` describes a task that the chain may not have."""
+        self._baselines.setdefault(task, _Baseline(noted))
+
+    def remove(self, task: Hash) -> None:
+        """Note that a task's baseline has caught up."""
+        self._baselines.pop(task, None)
+
+    def note_scored(self, task: Hash) -> None:
+        """Note that the task's own processes have scored its result, and no longer need their memory."""
+        if task in self._baselines:
+            self._baselines[task].is_scored = True
+
+    def next_task(self) -> TaskView | None:
+        """The oldest task whose baseline may train now. Deferred ones come last, because they take longest."""
+        tasks = filter(None, map(self._view, self._baselines))
+        return min([task for task in tasks if self.may_train(task.id)], key=self.is_deferred, default=None)
+
+    def may_train(self, task: Hash) -> bool:
+        """Whether the baseline may start, or continue."""
+        if (view := self._view(task)) is None:
+            return False
+        if self._is_overdue(view) or not self.is_deferred(view):
+            return True
+        return self._baselines[task].is_scored and not self.is_site_training()
+
+    def gives_way(self, task: Hash) -> bool:
+        """Whether the baseline gets only idle CPU time. Any task counts: validators and other local nodes need it."""
+        view = self._view(task)
+        return view is not None and bool(self._running_tasks()) and not self._is_overdue(view)
+
+    def is_awaited(self, task: Hash) -> bool:
+        """Whether an ended task's final scores should wait for its baseline."""
+        view = self._view(task)
+        return view is not None and not (self._is_overdue(view) or self.is_deferred(view))
+
+    def is_site_training(self) -> bool:
+        """Whether this site trains a model in a running task."""
+        return any(
+            task.profile.trains_locally and task.participant is not None and not task.participant.is_leaving
+            for task in self._running_tasks()
+        )
+
+    def is_deferred(self, task: TaskView) -> bool:
+        """Whether the baseline would compete with training for memory."""
+        baseline = self._baselines.get(task.id) or _Baseline()
+        if baseline.is_deferred is None:
+            baseline.is_deferred = task.specification.model_bytes > MAX_CONCURRENT_BYTES or self._has_frozen(task)
+        return baseline.is_deferred or (task.profile.needs_code_approval and self._has_one_gpu())
+
+    def avoids_gpu(self, task: TaskView) -> bool:
+        """Whether a small built-in model leaves the only GPU to training. A recipe may not work on the CPU."""
+        return self._has_one_gpu() and not self.is_deferred(task) and self.is_site_training()
+
+    def _has_frozen(self, task: TaskView) -> bool:
+        """Frozen weights count as large: they are usually a pretrained model, and a task does not state their size."""
+        if task.profile.trains_module:
+            with suppress(UnknownArchitecture, MissingError):  # the baseline's job reports these
+                module = model_of(task.specification, task.terms, self._tools.blobs.get).manifest.module
+                return module is not None and bool(module.frozen)
+        return False
+
+    def _is_overdue(self, task: TaskView) -> bool:
+        baseline, now_s = self._baselines[task.id], trio.current_time()
+        if task.status not in (TaskStatus.REGISTRATION, TaskStatus.RUNNING):
+            baseline.ended_s = min(baseline.ended_s, now_s)
+        return now_s >= baseline.ended_s + (DEFERRED_OVERDUE_S if self.is_deferred(task) else OVERDUE_S)
+
+    def _view(self, task: Hash) -> TaskView | None:
+        baseline = self._baselines.get(task)
+        return None if baseline is None else self._tools.context().task(task.hex()) or baseline.noted
+
+    def _running_tasks(self) -> list[TaskView]:
+        return [task for task in self._tools.context().open_tasks if task.status is TaskStatus.RUNNING]

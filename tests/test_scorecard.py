@@ -12,7 +12,7 @@ from sklearn.datasets import load_diabetes, load_digits
 
 import bflnode
 from benchmarks.scorecard import __main__ as command
-from benchmarks.scorecard import cases, nodes, references, report, scores
+from benchmarks.scorecard import cases, nodes, picture, references, report, scores
 from benchmarks.scorecard.cases import CASES, Case, Dataset
 from bflnode.datasets import load_shard
 from tests.ready_python import ready_python
@@ -192,6 +192,7 @@ def test_command_resumes_after_an_interrupt_or_a_failure_and_repeats_other_commi
         return invoke(tmp_path, "--case", "chile", *words).exit_code, list(measured)
 
     monkeypatch.setattr(command, "measure", measure)
+    monkeypatch.setattr(picture, "draw", lambda *_: None)
     assert run("01") == (130, [("default", 0), ("0", 0)])
     assert run("01") == (1, [("default", 1), ("default", 2), ("0", 2)])
     assert run("02") == (0, [("0", 1)])
@@ -206,6 +207,26 @@ def test_confirmation_cases_run_only_on_request_and_missing_data_names_its_comma
     assert f"benchmarks.prepare_data SOURCES {tmp_path} scorecard banking77" in default
     added = [name for name, case in CASES.items() if case.file in everything and case.file not in default]
     assert added == ["clothing", "solar", "insurance", "wages"]
+
+
+def test_picture_shows_the_default_runs_with_losses_ties_and_confirmation_cases(tmp_path, monkeypatch):
+    figures = []
+    monkeypatch.setattr(picture.Figure, "savefig", lambda figure, *_, **__: figures.append(figure))
+    runs = [invented_run("signs", served=55), invented_run("solar", served=45), invented_run("chile")]
+    for run in (*runs, invented_run("chile", epsilon="0", served=99)):
+        report.store_run(tmp_path / "scores.csv", run.assign(commit="abc"))
+
+    assert CliRunner().invoke(report.main, [str(tmp_path / "scores.csv")]).exit_code == 0
+
+    numbers, bars = figures[0].axes
+    served = [(text.get_text(), text.get_color()) for text in numbers.texts if text.get_weight() == "bold"]
+    assert [pair for pair in served if pair[0][0].isdigit()] == [
+        ("55.0", picture.GAIN),
+        ("45.0", picture.LOSS),
+        ("50.0", picture.INK),
+    ]
+    assert [one.patches[0].get_width() for one in bars.containers if hasattr(one, "patches")] == [5, -5, 0]
+    assert len(numbers.patches) == 1  # the shade of solar
 
 
 def test_stored_summary_is_that_of_the_complete_stored_runs():

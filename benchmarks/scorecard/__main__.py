@@ -109,7 +109,7 @@ def stored_runs(output: Path) -> dict[tuple[str, str, int], str]:
     "--output",
     type=click.Path(dir_okay=False, path_type=Path),
     default=TABLES / "scorecard.csv",
-    help="CSV file for the scores; the summary is written beside it. Default: benchmarks/stored/scorecard.csv.",
+    help="CSV file for the scores; summary and picture go beside it. Default: benchmarks/stored/scorecard.csv.",
 )
 @click.option("--keep", type=click.Path(file_okay=False, path_type=Path), help="Folder in which to keep the homes.")
 def main(
@@ -152,9 +152,7 @@ def main(
         else:
             report.store_run(output, rows.assign(commit=commit))
     if output.exists():
-        text = report.summary(report.read_rows(output))
-        output.with_suffix(".md").write_text(text, encoding="utf-8")
-        click.echo(text, nl=False)
+        click.echo(report.publish(output), nl=False)
     if failed:
         raise click.ClickException(f"these runs failed, and the same command tries them again: {'; '.join(failed)}")
 

@@ -1,14 +1,19 @@
-"""Stores the scorecard's rows, and summarises them by case and by target."""
+"""Stores the scorecard's rows, and summarises them by case and by target.
+
+`python -m benchmarks.scorecard.report [CSV]` writes the summary and the picture again, without running anything.
+"""
 
 from dataclasses import dataclass
 from pathlib import Path
 
+import click
 import numpy as np
 import pandas as pd
 
-from benchmarks.result_tables import table
+from benchmarks.result_tables import TABLES, table
 from bflnode.storage.durable import atomic_file
 
+from . import picture
 from .cases import CASES, DEFAULT, NO_NOISE, SPLITS
 
 RUN = ["case", "epsilon", "split"]
@@ -153,6 +158,15 @@ def summary(rows: pd.DataFrame) -> str:
     return "\n\n".join([_case_table(rows, means), _target_table(means), *_cautions(rows)]) + "\n"
 
 
+def publish(path: Path) -> str:
+    """Write the summary and the picture beside the stored rows, and return the summary."""
+    rows = read_rows(path)
+    text = summary(rows)
+    path.with_suffix(".md").write_text(text, encoding="utf-8")
+    picture.draw(path.with_suffix(".png"), run_means(rows), rows.groupby("case")["metric"].first().to_dict())
+    return text
+
+
 def _case_table(rows: pd.DataFrame, means: pd.DataFrame) -> str:
     lines = []
     for name, case in CASES.items():
@@ -187,3 +201,18 @@ def _cautions(rows: pd.DataFrame) -> list[str]:
         cautions.append(f"Some sites' updates were not aggregated in: {', '.join(incomplete)}.")
     commits = ", ".join(sorted(set(runs["commit"])))
     return [*cautions, f"Measured at commit {commits}, in {runs['cpu_s'].sum() / 60:.0f} CPU minutes."]
+
+
+@click.command()
+@click.argument("path", type=click.Path(exists=True, dir_okay=False, path_type=Path), default=TABLES / "scorecard.csv")
+def main(path: Path) -> None:
+    """Write the summary (.md) and the picture (.png) beside PATH, by default benchmarks/stored/scorecard.csv."""
+    try:
+        read_rows(path)
+    except ValueError as error:
+        raise click.UsageError(f"{path} is not a scorecard ({error})") from error
+    click.echo(publish(path), nl=False)
+
+
+if __name__ == "__main__":
+    main()

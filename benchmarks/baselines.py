@@ -9,8 +9,7 @@ run `python benchmarks/results.py write`.
 
 Methods   The default is a task on a ledger, once at a tuned and once at its preset learning rate. FedRoD and IFCA had
           the highest mean POST of the published methods that ran in all seven settings of a comparison with bflnode
-          0.1.0 (`results.py show fashion cifar10 fashion-40`); FedProto tied with them in the six that it ran in.
-          PAA and IFCA have five clusters.
+          0.1.0; FedProto tied with them in the six that it ran in. PAA and IFCA have five clusters.
 Training  Ten rounds. Each site takes the steps and image shifts that a default task gives it. Local-only is a node's
           baseline, and so has a longer first round. Pooled training takes the sum of the sites' steps, rounded up to
           whole epochs, and shifts images if any site does. Label smoothing belongs to the default and local-only.

@@ -1,6 +1,5 @@
 """Compare a default task with its variants, and measure its screen with faulty and honest sites.
 
-    python -m benchmarks.default_method editions OUTPUT --cifar10 FOLDER
     python -m benchmarks.default_method small OUTPUT --cifar10 FOLDER
     python -m benchmarks.default_method faults OUTPUT --fashion-mnist FOLDER
     python -m benchmarks.default_method honest OUTPUT --fashion-mnist FOLDER
@@ -9,8 +8,6 @@ Each run is an experiment of ten rounds with `mlp` and the default training sett
 (digits: unchanged). Tasks run on a ledger. Finished runs in OUTPUT are reused. Cells are percentage points: the mean
 and standard deviation of differences that are paired by seed. Faulty sites never count in an accuracy.
 
-editions  Against a default task of edition 6. Ten sites have label skew (alpha 0.1), IID data, four rotations or four
-          permutations of the labels (both at alpha 0.5).
 small     Against `min_steps = 0`. Five sites have 50 or 200 images on average (alpha 1), also of Debian's
           Fashion-MNIST.
 faults    Two of ten sites, or one of four, are faulty (alpha 0.5, 250 images per site on average). Ten sites are
@@ -24,7 +21,7 @@ import json
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from itertools import product
 from pathlib import Path
 from statistics import fmean, stdev
@@ -83,8 +80,6 @@ class Setting:
     samples: int
     sites: int = 10
     alpha: float = 0.5
-    shift: Mapping[str, str] = field(default_factory=dict)
-    permutes_labels: bool = False
     has_unequal_sizes: bool = False
     absent: int = 0
 
@@ -270,15 +265,12 @@ class Runner:
             "seeds": [seed],
             "alphas": [setting.alpha],
             "data": {"samples": setting.samples},
-            "shift": setting.shift,
             **method,
         }
 
         def partition(options: PopulationOptions) -> Population:
             population = make_population(setting.data, replace(options, clients=setting.sites))
             population = replace(population, options=options, assignments=population.assignments[:present])
-            if setting.permutes_labels:
-                population = with_permuted_labels(population)
             return with_unequal_sizes(population) if setting.has_unequal_sizes else population
 
         return finished_run(self.output / setting.name / name / str(seed), document, partition, Schedule())
@@ -290,31 +282,9 @@ def difference(ours: Sequence[Result], theirs: Sequence[Result], metric: str, si
     return f"{fmean(gains):+.1f} ± {stdev(gains):.1f}"
 
 
-def twelve_settings(cifar10: Shard) -> Iterator[Setting]:
-    datasets = {
-        "digits": (load_data("digits", None), 0),
-        "CIFAR-10, 2,500": (cifar10, 2_500),
-        "CIFAR-10, 10,000": (cifar10, 10_000),
-    }
-    partitions: dict[str, dict[str, Any]] = {
-        "label skew": {"alpha": 0.1},
-        "IID": {"alpha": 0.0},
-        "feature shift": {"shift": {"name": "rotation"}},
-        "concept shift": {"permutes_labels": True},
-    }
-    for (dataset, (data, samples)), (partition, options) in product(datasets.items(), partitions.items()):
-        yield Setting(name=f"{dataset}: {partition}", data=data, samples=samples, **options)
-
-
-def editions_table(runner: Runner, cifar10: Shard) -> str:
-    rows = []
-    for setting in twelve_settings(cifar10):
-        found = runner.results(setting, "default", DEFAULT)
-        before = runner.results(setting, "edition 6", {**DEFAULT, "edition": 6})
-        changes = (difference(found, before, metric, setting.sites) for metric in ("post", "result"))
-        omitted = fmean(one.omitted(setting.sites) for one in found) / (ROUNDS * setting.sites)
-        rows.append((setting.name, *changes, f"{100 * omitted:.1f} %"))
-    return table(("against edition 6", "POST", "result", "updates left out"), rows)
+def result_accuracy(runs: Sequence[Result]) -> str:
+    scores = [one.score for one in runs]
+    return f"{fmean(scores):.1f} ± {stdev(scores):.1f}"
 
 
 def small_sites_table(runner: Runner, cifar10: Shard) -> str:
@@ -337,12 +307,13 @@ def faults_table(runner: Runner, fashion: Shard) -> str:
     for sites, faulty, absent in ((10, 2, 0), (4, 1, 1)):
         setting, honest = Setting(name=f"{sites} sites", data=fashion, samples=250 * sites, sites=sites), sites - faulty
         reference = runner.results(replace(setting, absent=absent), "reference", DEFAULT)
+        rows.append((f"0 of {sites - absent}", "none", result_accuracy(reference), "", "", "", ""))
         for name, (attack, task) in FAULTS.items():
             found = runner.results(setting, name, {**task, "attack": {**attack, "share": faulty / sites}})
             pay = fmean(one.pay(range(honest, sites)) / one.pay(range(honest)) for one in found)
-            changes = (difference(found, reference, metric, honest) for metric in ("post", "global", "result"))
-            rows.append((f"{faulty} of {sites}", name, *changes, f"{pay:.2f}"))
-    return table(("sites", "fault", "POST", "GLOBAL", "result", "pay"), rows)
+            changes = (difference(found, reference, metric, honest) for metric in ("result", "post", "global"))
+            rows.append((f"{faulty} of {sites}", name, result_accuracy(found), *changes, f"{pay:.2f}"))
+    return table(("sites", "fault", "result, %", "change", "POST", "GLOBAL", "pay"), rows)
 
 
 def honest_table(runner: Runner, fashion: Shard) -> str:
@@ -365,7 +336,6 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     commands = parser.add_subparsers(required=True)
     for name, flag, kind, make_table in (
-        ("editions", "--cifar10", "imagefolder", editions_table),
         ("small", "--cifar10", "imagefolder", small_sites_table),
         ("faults", "--fashion-mnist", "fashion-mnist", faults_table),
         ("honest", "--fashion-mnist", "fashion-mnist", honest_table),

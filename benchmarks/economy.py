@@ -6,7 +6,7 @@ Ten clients train with the chain's aggregation strategies, and their rounds are 
 `values` compares the result with exact Shapley values over all 1,024 coalitions, on digits, digits with feature shift,
 and a table. `cost` measures the time, and `cheats` compares rewards. Together they take some minutes on one core.
 
-Recorded results beyond those in docs/results.md: evaluating one round of 64 clients on 200 samples takes one core 0.2 s
+Results that stored/summaries lacks: evaluating one round of 64 clients on 200 samples takes one core 0.2 s
 for an MLP, 1.8 s for a small CNN, and 43 s for ResNet-18. Under `paa`, a client without data was credited with 0.79 of
 an honest client's contribution.
 """

@@ -343,7 +343,7 @@ def _right_by_row(ratios: NDArray[np.float64], is_member: NDArray[np.bool_]) -> 
 @click.option("--edition", default=4, show_default=True, help="Consensus edition whose noise and delta are used.")
 @click.option("--private-only", is_flag=True, help="Skip ordinary training, whose attacks take longest.")
 def main(data: Path, repetitions: int, attacks: int, edition: int, private_only: bool) -> None:
-    """Print the table of docs/results.md."""
+    """Print the table of stored/summaries/membership-inference.csv."""
     hospitals, started = read_hospitals(data), process_time()
     splits = [[split(own, np.random.default_rng(seed)) for own in hospitals] for seed in range(repetitions)]
     sizes = [len(shard.train) for shard in splits[0]]

@@ -12,28 +12,35 @@ from .result_tables import (
     FULL_DATA,
     METHODS,
     PAPER_ROWS,
-    TABLES,
     TOKEN,
     published,
     read_payouts,
     read_runs,
 )
 
+WANG_PANELS = {"wang-figure-2-resnet": "ResNet-18, CIFAR-10", "wang-figure-2-cnn": "small CNN, Fashion-MNIST"}
+WANG_METHODS = {"fedavg": "federated", "centralised": "centralised"}
 
-def draw_all() -> None:
-    """Write the page's plots to benchmarks/stored."""
+
+def draw_all(folder: Path) -> None:
+    """Draw each plot beside the tables of its experiments, if the folder has them."""
     pyplot.switch_backend("Agg")
-    draw_beside_paper(TABLES / "bfln-full-data.png")
-    draw_rewards(TABLES / "bfln-rewards.png", "bfln-rewards")
-    draw_losses(TABLES / "wang-loss.png", ("wang-loss-cnn", "wang-loss-resnet"))
+    stored = {path.stem for path in folder.glob("*.csv")}
+    if "bfln-paper" in stored:
+        draw_beside_paper(folder / "bfln-full-data.png")
+    if "bfln-figure-2" in stored:
+        draw_rewards(folder / "bfln-figure-2.png", "bfln-figure-2")
+    if names := [name for name in WANG_PANELS if name in stored]:
+        draw_losses(folder / "wang-figure-2.png", names)
 
 
 def draw_beside_paper(path: Path) -> None:
-    """One column per dataset and model with all images: POST and GLOBAL by round, and the paper's figures as lines."""
+    """One column per setting with all images: POST and GLOBAL by round, and the paper's figures as lines."""
     settings = defaultdict(list)
     for name, (setting, _) in FULL_DATA.items():
-        if (TABLES / f"{name}.csv").exists():
-            settings[setting] += [(name, method, seeds) for (method, _), seeds in read_runs(name).items()]
+        if (path.parent / f"{name}.csv").exists():
+            for (method, alpha), seeds in read_runs(name, path.parent).items():
+                settings[f"{setting}, alpha {alpha:g}"].append((name, method, seeds))
     figure, panels = pyplot.subplots(2, len(settings), figsize=(4.5 * len(settings), 7), sharex="col")
     for (setting, runs), column in zip(settings.items(), panels.T, strict=True):
         for name, method, seeds in runs:
@@ -56,31 +63,36 @@ def draw_beside_paper(path: Path) -> None:
 
 
 def draw_losses(path: Path, names: Sequence[str]) -> None:
-    """Mean loss over seeds by round, with one panel per experiment."""
+    """Wang et al.'s figure 2: the mean loss over seeds by round, with one panel per experiment."""
     figure, panels = pyplot.subplots(1, len(names), figsize=(6 * len(names), 4), squeeze=False)
     for name, axes in zip(names, panels[0], strict=True):
-        for (method, _), seeds in read_runs(name).items():
+        for (method, _), seeds in read_runs(name, path.parent).items():
             rounds = [int(row["round"]) for row in next(iter(seeds.values()))]
             means = [fmean(float(rows[place]["loss"]) for rows in seeds.values()) for place in range(len(rounds))]
-            axes.plot(rounds, means, marker=".", label=method)
+            axes.plot(rounds, means, marker=".", label=WANG_METHODS[method])
         axes.xaxis.get_major_locator().set_params(integer=True)
-        axes.set(xlabel="learning round", ylabel="training loss (nats)", title=name)
+        axes.set(xlabel="learning round", ylabel="training loss (nats)", title=WANG_PANELS[name])
         axes.legend()
     save(figure, path)
 
 
 def draw_rewards(path: Path, name: str) -> None:
     """BFLN's figure 2: rewards over rounds, and the sum of the sizes of a client's clusters; one row per method."""
-    payouts = read_payouts(name)
-    figure, panels = pyplot.subplots(len(payouts), 2, figsize=(12, 4 * len(payouts)), squeeze=False)
+    payouts = read_payouts(name, path.parent)
+    figure, panels = pyplot.subplots(
+        len(payouts), 2, figsize=(12, 4 * len(payouts)), squeeze=False, layout="constrained"
+    )
     for (method, clients), (trend, sums) in zip(payouts.items(), panels, strict=True):
+        title, colours = f"{method.removeprefix('paa-')} clusters", pyplot.get_cmap("tab20")
         for client, rounds in sorted(clients.items()):
             earned = [sum(net for net, _ in rounds[: last + 1]) / TOKEN for last in range(len(rounds))]
-            trend.plot(range(1, len(rounds) + 1), earned, linewidth=1, label=str(client))
+            trend.plot(range(1, len(rounds) + 1), earned, linewidth=1, color=colours(client))
+            sums.bar(client, sum(size for _, size in rounds), color=colours(client))
         trend.xaxis.get_major_locator().set_params(integer=True)
-        trend.set(xlabel="learning round", ylabel="tokens earned", title=f"{method}: reward")
-        sums.bar(sorted(clients), [sum(size for _, size in clients[client]) for client in sorted(clients)])
-        sums.set(xlabel="client", ylabel="sum of cluster sizes", title=f"{method}: cluster")
+        trend.set(xlabel="learning round", ylabel="tokens earned", title=f"{title}: each client's reward")
+        sums.set(
+            xlabel="client", ylabel="sum of cluster sizes", title=f"{title}: cluster sizes", xticks=sorted(clients)
+        )
     save(figure, path)
 
 

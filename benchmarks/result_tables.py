@@ -2,9 +2,8 @@
 
 A table in docs/results.md stands between `<!-- KIND ARGUMENTS -->` and `<!-- end -->`:
 
-    baselines PART...                 the served model's and the result's accuracy in parts of `benchmarks.baselines`
-    scorecard                         the table of cases in stored/scorecard.md, from `benchmarks.scorecard`
-    paper NAME...                     the last stored round of each run of `FULL_DATA`, beside BFLN's table 2
+    rivals PART...   the default, its best rival and training alone, in parts of `benchmarks.baselines`
+    paper            the last stored round of each run of `FULL_DATA`, beside BFLN's table 2
 """
 
 import csv
@@ -20,30 +19,9 @@ from sklearn.metrics import adjusted_rand_score
 
 TABLES = Path(__file__).resolve().parent / "stored"
 
-BLOCK = re.compile(r"(<!-- (baselines|paper|scorecard) ?([^\n]*) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
+BLOCK = re.compile(r"(<!-- (rivals|paper) ?([^\n]*) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
 
 COMPARISONS: Mapping[str, Sequence[str]] = {
-    "fashion": (
-        "default-fashion",
-        "label-skew-fashion-rate-3",
-        "label-skew-fashion-rate-3-seeds",
-        "label-skew-fashion-rate-10",
-        "label-skew-fashion-rate-10-more",
-        "label-skew-fashion-rate-10-seeds",
-        "label-skew-fashion-rate-10-others",
-        "label-skew-fashion-rate-20",
-        "label-skew-fashion-rate-20-seeds",
-    ),
-    "cifar10": (
-        "default-cifar10",
-        "label-skew-cifar10-rate-3",
-        "label-skew-cifar10-rate-3-others",
-    ),
-    "fashion-40": (
-        "default-fashion-long",
-        "label-skew-fashion-long",
-        "label-skew-fashion-long-rate-10",
-    ),
     "fashion-0.001": (
         "label-skew-fashion",
         "label-skew-fashion-seeds",
@@ -64,18 +42,15 @@ COMPARISONS: Mapping[str, Sequence[str]] = {
 }
 """Experiments whose methods belong together. The first method is the one that the others are compared with."""
 
-METHODS: Mapping[str, str] = {
-    "prior-rows": "default",
-    "local": "local-only",
-    "fedavg": "FedAvg",
-    "paa-5": "PAA (BFLN), 5 clusters",
-}
+METHODS: Mapping[str, str] = {"paa-5": "PAA", "fedavg": "FedAvg", "prior-rows": "default", "local": "alone"}
 """The titles of the methods that ran with all images."""
 
 FULL_DATA: Mapping[str, tuple[str, str]] = {
     "full-cifar10-resnet": ("CIFAR-10, ResNet-18", "CIFAR10-0.1"),
     "full-cifar10-convnet": ("CIFAR-10, convnet", "CIFAR10-0.1"),
     "full-cifar10-default": ("CIFAR-10, convnet", "CIFAR10-0.1"),
+    "full-cifar10-alpha-3": ("CIFAR-10, convnet", "CIFAR10-0.3"),
+    "full-cifar10-alpha-5": ("CIFAR-10, convnet", "CIFAR10-0.5"),
     "full-cifar100-convnet": ("CIFAR-100, convnet", "CIFAR100-0.1"),
     "full-cifar100-default": ("CIFAR-100, convnet", "CIFAR100-0.1"),
 }
@@ -110,11 +85,11 @@ Runs = Mapping[tuple[str, float], Mapping[int, Sequence[Mapping[str, str]]]]
 """Rows by round, of each seed, of each method and alpha."""
 
 
-def read_runs(name: str) -> Runs:
+def read_runs(name: str, folder: Path | None = None) -> Runs:
     """The runs of a comparison, or of one experiment, in order of appearance."""
     runs: dict[tuple[str, float], dict[int, list[Mapping[str, str]]]] = defaultdict(lambda: defaultdict(list))
     for experiment in COMPARISONS.get(name, (name,)):
-        with (TABLES / f"{experiment}.csv").open(newline="", encoding="utf-8") as file:
+        with ((folder or TABLES) / f"{experiment}.csv").open(newline="", encoding="utf-8") as file:
             for row in csv.DictReader(file):
                 runs[row["method"], float(row["alpha"])][int(row["seed"])].append(row)
     return runs
@@ -257,20 +232,21 @@ def published(name: str, method: str) -> list[float]:
         ]
 
 
-def beside_paper(*names: str) -> str:
-    """The last round of each run, with the standard error that its clients' finite test sets give POST."""
-    rows = []
-    for name in names:
+def beside_paper() -> str:
+    """POST in the last round of each stored run, with the standard error that the clients' finite test sets give it."""
+    found: dict[tuple[str, ...], dict[str, str]] = defaultdict(dict)
+    for name in (name for name in FULL_DATA if (TABLES / f"{name}.csv").exists()):
         with (TABLES / f"{name}-clients.csv").open(newline="", encoding="utf-8") as file:
             clients = list(csv.DictReader(file))
-        for (method, _), seeds in read_runs(name).items():
+        for (method, alpha), seeds in read_runs(name).items():
             ((*_, last),) = seeds.values()
             own = [(float(row["post"]), int(row["test_samples"])) for row in clients if row["method"] == method]
             error = sqrt(sum(post * (1 - post) / size for post, size in own)) / len(own)
-            post, received, general = (spread([float(last[one])] if last[one] else []) for one in METRICS)
-            place = (FULL_DATA[name][0], METHODS[method], last["round"])
-            rows.append((*place, f"{post} ({spread([error])})", spread(published(name, method)), received, general))
-    return table(("data, model", "method", "rounds", "POST (error)", "paper", "RECEIVED", "GLOBAL"), rows)
+            cells = found[FULL_DATA[name][0], f"{alpha:g}", last["round"]]
+            cells[method] = f"{100 * float(last['post']):.1f} ± {100 * error:.1f}"
+            cells["paper"] = ", ".join(f"{100 * value:.1f}" for one in PAPER_ROWS for value in published(name, one))
+    rows = [(*place, *(cells.get(one, "-") for one in (*METHODS, "paper"))) for place, cells in found.items()]
+    return table(("data, model", "alpha", "rounds", *METHODS.values(), "paper: PAA, FedAvg"), rows)
 
 
 @dataclass(frozen=True)
@@ -322,6 +298,17 @@ def baselines(*parts: str, folder: Path = TABLES) -> str:
     return table(("served (result), %", *BASELINE_COLUMNS.values(), "lead, served", "lead, result"), rows)
 
 
+def rivals(*parts: str, folder: Path = TABLES) -> str:
+    """One row per case: the served models of the default, the best other federated method and training alone."""
+    rows = []
+    for case in baseline_cases(parts, folder):
+        served = {method: case.mean(method, "served") for method in ("default", *RIVALS)}
+        best = max((method for method in RIVALS if method != "local"), key=served.__getitem__)
+        scores = (f"{served['default']:.1f}", f"{served[best]:.1f} {RIVALS[best]}", f"{served['local']:.1f}")
+        rows.append((case.title, *scores, case.lead("served"), case.lead("result")))
+    return table(("accuracy, %", "default", "best rival", "alone", "lead", "lead of the result"), rows)
+
+
 def baseline_rates(*parts: str, folder: Path = TABLES) -> str:
     """The chosen learning rates."""
     rows = [
@@ -331,16 +318,7 @@ def baseline_rates(*parts: str, folder: Path = TABLES) -> str:
     return table(("learning rate", *BASELINE_COLUMNS.values()), rows)
 
 
-def scorecard() -> str:
-    """The table of cases, with which the scorecard's summary begins."""
-    return (TABLES / "scorecard.md").read_text(encoding="utf-8").split("\n\n")[0]
-
-
-KINDS: Mapping[str, Callable[..., str]] = {
-    "baselines": baselines,
-    "paper": beside_paper,
-    "scorecard": scorecard,
-}
+KINDS: Mapping[str, Callable[..., str]] = {"rivals": rivals, "paper": beside_paper}
 
 
 def written(page: str) -> str:

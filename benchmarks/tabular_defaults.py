@@ -2,7 +2,7 @@
 
     OMP_NUM_THREADS=1 python -m benchmarks.tabular_defaults FOLDER
 
-`tabular_data` lists the files in FOLDER, and docs/results.md has the results. All tables take about 30 CPU minutes;
+`tabular_data` lists the files in FOLDER, and stored/summaries has the results. All tables take about 30 CPU minutes;
 `--table` selects some. The benchmark runs the node's drafting, encoding, accounting, noise, solver and fine-tuning in
 one process. The privacy budget includes the published count. Shared noise tolerates one colluder, and needs three
 sites.

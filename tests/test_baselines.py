@@ -77,6 +77,9 @@ def test_the_table_leaves_out_tuning_runs_and_names_a_rate_at_the_edge(tmp_path)
         "| a | 50.0 (20.0) | 70.0 (40.0) | 50.0 (20.0), rate at the grid's edge | 50.0 (20.0) | 50.0 (20.0) "
         "| 50.0 (20.0) | 72.0 (10.0) | 90.0 (90.0) | -2.0 ± 1.4 | +20.0 ± 0.0 |"
     )
+    assert result_tables.rivals("made", folder=tmp_path).splitlines()[2] == (
+        "| a | 70.0 | 50.0 PAA | 72.0 | -2.0 ± 1.4 | +20.0 ± 0.0 |"
+    )
 
 
 @pytest.mark.slow

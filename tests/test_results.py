@@ -1,13 +1,16 @@
 """docs/results.md is what its committed tables say."""
 
+import re
 import tomllib
 from csv import DictReader
 from itertools import islice, product
 from pathlib import Path
 
 import pytest
+import tomli_w
 
 from benchmarks import result_tables, results
+from bflnode.node.experiments.file import ExperimentError
 
 ROOT = Path(__file__).parent.parent
 
@@ -63,10 +66,52 @@ def test_a_run_stands_beside_the_papers_figure_with_its_round_and_sampling_error
 
     results.collect_last_round(tmp_path, tmp_path / f"{name}-clients.csv")
 
-    assert result_tables.beside_paper(name).splitlines()[2:] == [
-        "| CIFAR-10, convnet | PAA (BFLN), 5 clusters | 2 | .700 (.052) | .877 | .400 | - |",
-        "| CIFAR-10, convnet | local-only | 1 | 1.000 (.000) | - | .100 | .200 |",
+    assert result_tables.beside_paper().splitlines()[2:] == [
+        "| CIFAR-10, convnet | 0.1 | 2 | 70.0 ± 5.2 | - | - | - | 87.7, 85.8 |",
+        "| CIFAR-10, convnet | 0.1 | 1 | - | - | - | 100.0 ± 0.0 | 87.7, 85.8 |",
     ]
+
+
+@pytest.mark.slow
+def test_running_an_experiment_writes_its_tables_and_figure_and_trains_only_once(tmp_path, monkeypatch, capsys):
+    experiment = tomllib.loads((EXPERIMENTS / "bfln-figure-2.toml").read_text())
+    experiment |= {"architecture": "mlp", "rounds": 2, "clients": 8, "alphas": [0.5], "data": {"kind": "digits"}}
+    (tmp_path / "bfln-figure-2.toml").write_text(tomli_w.dumps(experiment))
+    monkeypatch.setattr(results, "EXPERIMENTS", tmp_path)
+    command, stored = ["run", str(tmp_path / "runs"), "bfln-figure-2"], tmp_path / "runs" / "stored"
+
+    results.main(command)
+    assert "round 2 of 2" in capsys.readouterr().err
+    (stored / "bfln-figure-2.png").unlink()
+    results.main(command)
+
+    assert "round" not in capsys.readouterr().err
+    assert (stored / "bfln-figure-2.png").read_bytes().startswith(b"\x89PNG")
+    payouts = result_tables.read_payouts("bfln-figure-2", stored)
+    assert {method: len(clients) for method, clients in payouts.items()} == {"paa-2": 8, "paa-7": 8}
+
+
+def test_missing_images_are_named_before_any_run(tmp_path):
+    with pytest.raises(ExperimentError, match="wang-figure-2-resnet needs --cifar10 FOLDER"):
+        results.main(["run", str(tmp_path), "wang-figure-2-cnn", "wang-figure-2-resnet"])
+
+    assert list(tmp_path.rglob("state.json")) == []
+
+
+def test_the_readme_lists_every_benchmark_once():
+    folder = ROOT / "benchmarks"
+    rows = (folder / "README.md").read_text(encoding="utf-8").partition("## All benchmarks")[2].splitlines()
+    listed = [name for row in rows if row.startswith("| `") for name in re.findall(r"`(\w+)`", row.split("|")[1])]
+    present = {path.relative_to(folder).parts[0].removesuffix(".py") for path in folder.rglob("*.py")}
+
+    assert sorted(listed) == sorted(present - {"__init__"})
+
+
+def test_every_stored_summary_is_described():
+    folder = TABLES / "summaries"
+    linked = re.findall(r"\]\(([\w-]+\.csv)\)", (folder / "README.md").read_text(encoding="utf-8"))
+
+    assert sorted(linked) == sorted(path.name for path in folder.glob("*.csv"))
 
 
 def test_methods_are_compared_with_the_first_one_on_the_same_alpha_and_seed(

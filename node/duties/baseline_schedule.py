@@ -1,8 +1,8 @@
 """Decides when a local-only baseline trains, and at which priority, so that it delays no round.
 
 While any task runs, a baseline gets only idle CPU time. One that would also take memory from training is deferred: it
-runs after its task's result is scored, and only while the site trains in no task. A baseline that is overdue gives
-way no longer, because tasks may follow each other for ever.
+runs after its task's result is scored, and only while the site trains in no task. A baseline that is overdue or far
+behind gives way no longer, because tasks may follow each other for ever.
 """
 
 import math
@@ -24,6 +24,9 @@ from .context import Tools
 MAX_CONCURRENT_BYTES = 2**24
 """The largest model whose baseline trains beside the task. Its ten or so copies need less memory than torch itself."""
 
+MAX_ROUNDS_BEHIND = 4
+"""Concurrent baselines with more pending rounds get their fair share of the CPU: a machine may never be idle."""
+
 OVERDUE_S = 60.0
 """A concurrent baseline is overdue this long after its task's last round. The final scores wait as long for it."""
 
@@ -36,6 +39,7 @@ class _Baseline:
     """A task's unfinished baseline. `ended_s` is when the task was first seen to have stopped training."""
 
     noted: TaskView | None = None
+    rounds_left: int = 0
     is_deferred: bool | None = None
     ended_s: float = math.inf
     is_scored: bool = False
@@ -54,13 +58,12 @@ class BaselineSchedule:
     def __len__(self) -> int:
         return len(self._baselines)
 
-    def add(self, task: Hash, noted: TaskView | None = None) -> None:
-        """Note that a task's baseline has a round to train. `noted` describes a task that the chain may not have."""
-        self._baselines.setdefault(task, _Baseline(noted))
-
-    def remove(self, task: Hash) -> None:
-        """Note that a task's baseline has caught up."""
-        self._baselines.pop(task, None)
+    def set_rounds_left(self, task: Hash, rounds: int, noted: TaskView | None = None) -> None:
+        """Note how many rounds a baseline has to train. `noted` describes a task that the chain may not have."""
+        if rounds:
+            self._baselines.setdefault(task, _Baseline(noted)).rounds_left = rounds
+        else:
+            self._baselines.pop(task, None)
 
     def note_scored(self, task: Hash) -> None:
         """Note that the task's own processes have scored its result, and no longer need their memory."""
@@ -83,7 +86,13 @@ class BaselineSchedule:
     def gives_way(self, task: Hash) -> bool:
         """Whether the baseline gets only idle CPU time. Any task counts: validators and other local nodes need it."""
         view = self._view(task)
-        return view is not None and bool(self._running_tasks()) and not self._is_overdue(view)
+        if view is None or not self._running_tasks() or self._is_overdue(view):
+            return False
+        return self.is_deferred(view) or self._concurrent_rounds() <= MAX_ROUNDS_BEHIND
+
+    def _concurrent_rounds(self) -> int:
+        tasks = filter(None, map(self._view, self._baselines))
+        return sum(self._baselines[task.id].rounds_left for task in tasks if not self.is_deferred(task))
 
     def is_awaited(self, task: Hash) -> bool:
         """Whether an ended task's final scores should wait for its baseline."""

@@ -8,6 +8,7 @@ data/rounds/control-TASK.ROUND.ATTEMPT.*   the model and the moving average afte
 
 import logging
 import math
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -99,8 +100,8 @@ class Controls:
         self._current: tuple[Hash, trio.CancelScope] | None = None
         self._holds_large_model = False
         self._with_files = {path.name.partition(".")[0] for path in tools.journal.directory.glob("control-*")}
-        for pending in pending_rounds(self._store.home):
-            self.schedule.add(pending.slot.task)
+        for task, rounds in Counter(one.slot.task for one in pending_rounds(self._store.home)).items():
+            self.schedule.set_rounds_left(task, rounds)
 
     def is_busy(self, task: Hash) -> bool:
         """Whether a round of the task is waiting or being measured."""
@@ -111,7 +112,8 @@ class Controls:
         if not task_profile(trained.specification, trained.terms).trains_baseline:
             return
         add_pending(self._store.home, PendingRound(trained.slot, trained.base))
-        self.schedule.add(trained.slot.task, TaskView(trained.slot.task, trained.specification, trained.terms))
+        task = TaskView(trained.slot.task, trained.specification, trained.terms)
+        self.schedule.set_rounds_left(task.id, len(pending_rounds(self._store.home, task.key)), task)
         self._shards[trained.slot.task] = trained.shard
         self._noted.set()
         self._noted = trio.Event()
@@ -178,8 +180,8 @@ class Controls:
                 if await self._try_round(task, pending):
                     remove_pending(home, pending)
             self._current = None
-        if not pending_rounds(home, task.key):
-            self.schedule.remove(task.id)
+        self.schedule.set_rounds_left(task.id, len(pending_rounds(home, task.key)))
+        if not self.is_busy(task.id):
             self._shards.pop(task.id, None)
 
     async def _try_round(self, task: TaskView, pending: PendingRound) -> bool:

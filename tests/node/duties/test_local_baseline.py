@@ -216,13 +216,18 @@ def test_idle_priority_reaches_a_recipe_in_its_own_session():
 
 
 @pytest.mark.slow
-async def test_a_small_baseline_has_idle_priority_while_a_task_runs(tmp_path, monkeypatch):
+async def test_a_small_baseline_has_idle_priority_while_a_task_runs_until_it_is_far_behind(tmp_path, monkeypatch):
     [home], train = small_network(tmp_path, validators=1, rounds=1000, control=True).homes, Controls._train
     monkeypatch.setattr(Controls, "_train", lambda controls, job: train(controls, replace(job, epochs=10**6)))
+    monkeypatch.setattr(baseline_schedule, "MAX_ROUNDS_BEHIND", 1000)
     async with running([home]) as [node]:
-        worker = controls_of(node)._trainer
+        worker, schedule = controls_of(node)._trainer, controls_of(node).schedule
         await eventually(lambda: (process := worker.status().process_id) and priority(process)[0] == os.SCHED_IDLE)
         assert priority(node.trainer.status().process_id)[0] == os.SCHED_OTHER
+        monkeypatch.setattr(baseline_schedule, "MAX_ROUNDS_BEHIND", 1)
+        await eventually(lambda: not schedule.gives_way(all_tasks(node.chain.tree)[0].id))
+        await eventually(lambda: priority(worker.status().process_id)[1] != "19")
+        assert schedule.is_site_training()
 
 
 @pytest.mark.slow

@@ -259,6 +259,9 @@ class Rules:
     records_elections: bool = False
     """A round keeps its aggregators' order, stakes and reputation scores. Else only a replay of the chain has them."""
 
+    doubles_retry_deadlines: bool = False
+    """Each void attempt doubles the round's time to aggregate and attest. Else a slow committee can fail all four."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -355,6 +358,7 @@ _EIGHTH = replace(
     rotates_queue=True,
     skips_removed_members=True,
     records_elections=True,
+    doubles_retry_deadlines=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType(

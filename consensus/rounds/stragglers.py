@@ -47,13 +47,16 @@ def extend(work: Workspace, current: LearningRound) -> None:
 
 def _whole_ms(work: Workspace, current: LearningRound) -> int:
     """How long the phase lasts if nothing ends it sooner."""
-    deadlines = work.task(current.slot.task).specification.deadlines
+    task = work.task(current.slot.task)
+    deadlines = task.specification.deadlines
+    # The failover delay does not grow, so a dead aggregator is replaced as quickly as in the first attempt.
+    factor = 2**task.attempt if work.rules.doubles_retry_deadlines else 1
     return {
         Phase.COMMIT: deadlines.commit_ms,
         Phase.REVEAL: deadlines.reveal_ms,
         Phase.AVAILABLE: deadlines.available_ms,
-        Phase.AGGREGATE: deadlines.aggregate_ms,
-        Phase.ATTEST: deadlines.attest_ms,
+        Phase.AGGREGATE: factor * deadlines.aggregate_ms,
+        Phase.ATTEST: factor * deadlines.attest_ms,
     }[current.phase]
 
 

@@ -78,11 +78,12 @@ def setting_facts(specification: Mapping[str, Any], *, trains_locally: bool = Tr
 
 def _deadline_facts(deadlines: Mapping[str, int]) -> Facts:
     seconds = {name.removesuffix("_ms"): f"{_number(value, 1000)} s" for name, value in deadlines.items()}
-    phases = ", ".join(f"{phase} {seconds[phase]}" for phase in ("reveal", "available", "aggregate", "attest"))
+    phases = ", ".join(f"{phase} {seconds[phase]}" for phase in ("reveal", "available", "attest"))
     grace = _number(deadlines["grace_permille"], 10)
     return [
         ("times.registration", seconds["registration"]),
         ("times.training", seconds["commit"]),
+        ("times.aggregation", seconds["aggregate"]),
         ("other deadlines", phases),
         ("straggler grace", f"{grace} %, at least {seconds['grace_floor']}"),
     ]

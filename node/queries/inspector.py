@@ -439,7 +439,7 @@ class Inspector:
         """The records behind `result`; raises `InspectionError`."""
         owner = self.result_task(task)
         name, last = owner.specification.name, last_successful_round(self._state, owner)
-        if reason := status_reason(self._state, owner):
+        if last == 0 and (reason := status_reason(self._state, owner)):
             raise InspectionError(f"task {name} has no result: {reason}")
         if last == 0:
             remedy = f"see `bflnode task show {owner.number}`"

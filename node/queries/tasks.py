@@ -10,7 +10,7 @@ from functools import cache, lru_cache, partial
 from typing import cast
 
 from bflnode.consensus.chain.genesis import Genesis
-from bflnode.consensus.chain.task import Participant, Task, TaskStatus
+from bflnode.consensus.chain.task import MAX_ATTEMPTS, Participant, Task, TaskStatus
 from bflnode.consensus.chain.terms import Election, screen_of
 from bflnode.consensus.chain.transaction import ActionKind
 from bflnode.consensus.codec.keys import account_text
@@ -53,7 +53,7 @@ from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
 from bflnode.node.runtime.last_seen import load_sightings
 from bflnode.node.runtime.member_names import founders_of
 from bflnode.node.state.journal import RoundEntry
-from bflnode.node.state.participation import JOINABLE, awaited_sites, registration_refusal
+from bflnode.node.state.participation import JOINABLE, awaited_sites, registration_refusal, void_round_cause
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 
@@ -165,7 +165,11 @@ def queue_role(task: Task | None) -> str:
 
 
 def status_reason(state: StateReader, task: Task) -> str:
-    """Why a task waits for validators or has expired without their acceptance; empty in all other cases."""
+    """Why a task waits for validators, has expired without their acceptance, or has failed in a round; else empty."""
+    last = SETTLED.get(state, settled_key(task.id, task.round)) if task.status is TaskStatus.CANCELLED else None
+    if last is not None and last.aggregation is None and task.attempt + 1 == MAX_ATTEMPTS:
+        cause, remedy = void_round_cause(task, last)
+        return f"every attempt at learning round {task.round} was void, because {cause}; {remedy}"
     if task.terms is None:
         return ""
     profile = profile_of(task)

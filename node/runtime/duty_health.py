@@ -35,7 +35,7 @@ from bflnode.node.duties.runner import late_training_remedy
 from bflnode.node.formatting import duration, moment
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.label_warnings import LabelWarning, remedy_text
-from bflnode.node.state.participation import awaited_sites, expulsion_text, has_expelled, task_label
+from bflnode.node.state.participation import awaited_sites, expulsion_text, has_expelled, task_label, void_round_cause
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.task_profile import profile_of
@@ -289,15 +289,8 @@ def cancellation_cause(state: StateReader, task: Task, last: SettledRound | None
     if any(action.kind is ActionKind.STOP_TASK and action.task == task.id for action in actions):
         return "by a decision", "see `bflnode decision list`"
     if last is not None and last.aggregation is None:
-        committed = sum(client.committed is not None for client in last.clients)
-        reason = f"after learning round {task.round} was void"
-        if committed < task.fewest_clients:
-            reason += f": {committed} of {len(last.clients)} clients finished training before the deadline"
-            return (
-                reason,
-                "check the clients' logs, and publish it again, with a longer times.training if they are slow",
-            )
-        return reason, "check the logs of its clients and of the validators, and publish it again"
+        cause, remedy = void_round_cause(task, last)
+        return f"after learning round {task.round} was void: {cause}", remedy
     if last is not None and last.aggregation is not None and last.aggregation.outcome is SumOutcome.SPOILT:
         return "because the sum of the clients' vectors was invalid", "check the clients' logs, and publish it again"
     remedy = "`bflnode task show` at a node says why it declines an open task; publish it again"

@@ -83,7 +83,9 @@ class RoundLog:
     def _log_cancellation(self, state: StateReader, task: Task) -> None:
         last = SETTLED.get(state, settled_key(task.id, task.round))
         if (task.header_ms if last is None else last.settled_header_ms) >= self._started_ms:
-            reason, _ = cancellation_cause(state, task, last)
+            reason, remedy = cancellation_cause(state, task, last)
+            if last is not None and last.aggregation is None:
+                reason += f"; {remedy}"
             ROUND_LOGGER.info("%s was cancelled %s", printable(task_label(task)), reason)
 
     def _log_progress(self, state: StateReader, task: Task, settled: SettledRound) -> None:

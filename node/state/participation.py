@@ -1,6 +1,6 @@
 """Who cannot join a task, and for which sites a task waits, read from the state for commands and health checks."""
 
-from bflnode.consensus.chain.task import Exclusion, Phase, Task, TaskStatus
+from bflnode.consensus.chain.task import Exclusion, Phase, SettledRound, Task, TaskStatus
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.reputation import is_barred
 from bflnode.consensus.economy.scheduling import open_tasks
@@ -101,3 +101,25 @@ def awaited_sites(state: StateReader, task: Task) -> tuple[AccountId, ...]:
         elif current.phase is Phase.REVEAL and profile_of(task).needs_all_updates:
             awaited.update(client.account for client in clients if client.committed and client.revealed is None)
     return tuple(sorted(awaited))
+
+
+def void_round_cause(task: Task, last: SettledRound) -> tuple[str, str]:
+    """Why a round ended without an aggregation, and the remedy. Its record shows how far the last attempt came."""
+    committed = sum(client.committed is not None for client in last.clients)
+    if committed < task.fewest_clients:
+        return (
+            f"{committed} of {len(last.clients)} clients finished training before the deadline",
+            "check the clients' logs, and publish it again, with a longer times.training if they are slow",
+        )
+    if last.included:
+        deadline_s = task.specification.deadlines.aggregate_ms / 1000
+        return (
+            "the validators did not finish and approve an aggregation in time",
+            "run `bflnode health` at the validators, and publish it again, with a longer times.aggregation "
+            f"(now {deadline_s:g} s) if they are slow",
+        )
+    return (
+        "too few valid updates reached the validators in time",
+        "check the logs of its clients and validators, and publish it again, with lower rates in [links] if "
+        "transfers are slow",
+    )

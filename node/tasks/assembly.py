@@ -232,4 +232,6 @@ def _terms(settings: TaskSettings, inputs: TaskInputs, venue: Venue, specificati
         return None
     if venue.sizes_deadlines:
         terms = with_valuation_time(terms, specification)
+    if (valuation_s := settings.times.valuation) is not None:
+        terms = replace(terms, value_ms=1000 * valuation_s, judge_ms=1000 * valuation_s)
     return with_sum_terms(settings, specification, terms, dict(inputs.files).__getitem__, inputs.plan)

@@ -294,6 +294,7 @@ def task_deadlines(
         most=_most_participants(settings),
         keeps_commit="training" in times,
         links=LinkRates(links.client_mbit, links.validator_mbit or links.client_mbit, validators),
+        aggregation_ms=MILLI * (settings.times.aggregation or 0),
     )
     return replace(deadlines, **chosen)
 

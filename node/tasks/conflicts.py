@@ -548,7 +548,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "updates are compared without probe samples: leave out {setting}, or use {other}",
         ),
         Conflict(
-            (*used("validation"), *given("centres", "split", "valued")),
+            (*used("validation", "times.valuation"), *given("centres", "split", "valued")),
             (without(_SHAPLEY),),
             "",
             "{setting} is for {other}: leave it out, or set <pay>",

@@ -50,8 +50,9 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
     """Warnings about settings that keep nodes away from a published task, or weaken its result."""
     for reason in costs_against(Tasks(), specification, terms):
         yield (
-            f"Warning: nodes with default settings refuse this task, because {reason}. Lower times.training, state "
-            "faster [links] if the sites have them, or ask validators and participants to raise their limit."
+            f"Warning: nodes with default settings refuse this task, because {reason}. Lower times.training or "
+            "times.aggregation, state faster [links] if the sites have them, or ask validators and participants to "
+            "raise their limit."
         )
     if terms.sums is not None and terms.sums.is_analysis and terms.sums.version == FIRST_VERSION:
         curves = "its Kaplan-Meier curves can be wrong, and are marked or omitted, and "
@@ -90,7 +91,7 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
         yield (
             f"Each computing centre gets {duration(terms.value_ms)} for contribution evaluation, so one that is "
             "offline delays payment by that long. This deadline grows with valued, participants and max_participants, "
-            "and with a recipe's times.training."
+            "and with a recipe's times.training; times.valuation sets it."
         )
 
 

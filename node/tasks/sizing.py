@@ -17,7 +17,12 @@ from bflnode.node.task_profile import task_profile
 from .policy import BYTES_PER_MS_PER_MBIT, longest_round_ms, transfer_time_ms
 
 AGGREGATED_BYTES_PER_MS = 50_000
-"""Bytes of clients' models that a slow validator compares and aggregates; a core with cached files does 500,000."""
+"""Bytes of clients' decoded models that a slow validator screens, compares and aggregates.
+
+With four models of about 250 MB, one core was measured at 240,000 on an EPYC and at 85,000 on a busy Xeon. With
+`MARGIN`, that Xeon needs 30 % of the first attempt's deadline. Slower validators continue in the next attempts, which
+have 15 times that deadline in all (4 times before edition 8).
+"""
 
 VALUED_BYTES_PER_MS = 200_000
 """Bytes of clients' models that a slow computing centre combines for one coalition; a busy core does 400,000."""
@@ -66,11 +71,13 @@ def sized_deadlines(
     most: int,
     keeps_commit: bool,
     links: LinkRates = DEFAULT_LINKS,
+    aggregation_ms: int = 0,
 ) -> Deadlines:
     """Deadlines that suffice on the given links; for small models they are `least` itself.
 
     Nodes refuse rounds that may take over an hour. To stay below that, the deadlines are sized for the `expected`
     clients instead of the `most`, and then take time from a long COMMIT, unless the user has set it (`keeps_commit`).
+    The user's `aggregation_ms` replaces the deadline of AGGREGATE, and can only extend that of ATTEST.
     """
     limit_ms = 1000 * Tasks().longest_round
     for clients in (most, expected):
@@ -83,8 +90,8 @@ def sized_deadlines(
             least,
             registration_ms=max(least.registration_ms, MARGIN * max(clients, links.validators) * download_ms),
             available_ms=max(least.available_ms, transfer_ms),
-            aggregate_ms=max(least.aggregate_ms, compute_ms),
-            attest_ms=max(least.attest_ms, compute_ms),
+            aggregate_ms=aggregation_ms or max(least.aggregate_ms, compute_ms),
+            attest_ms=max(least.attest_ms, compute_ms, aggregation_ms),
             grace_floor_ms=max(least.grace_floor_ms, links.base_model_ms(expected, model_bytes)),
         )
         if longest_round_ms(sized) <= max(limit_ms, longest_round_ms(least)):

@@ -172,6 +172,11 @@ class Times(Section):
     """For one learning round's training."""
     approval: Seconds | None = None
     """For the minimum of participants, before the task is cancelled; seven days by default. Needs edition 4."""
+    aggregation: Seconds | None = None
+    """For the first attempt at a round's aggregation, and at least as long to verify it; by default it grows with the
+    model."""
+    valuation: Seconds | None = None
+    """For each computing centre's contribution evaluation, and to verify it; by default it grows with the model."""
 
     @model_validator(mode="after")
     def _ordered(self) -> Self:

@@ -200,8 +200,10 @@ def learning_ms(validators: int, rounds: int) -> int:
     """Within how much calm a task ends: each attempt of each learning round uses up every deadline, twice or thrice."""
     block_ms = height_ms(validators, 0)
     attempt_ms = DEADLINES.commit_ms + DEADLINES.reveal_ms + 2 * DEADLINES.available_ms
-    attempt_ms += 3 * (DEADLINES.aggregate_ms + 2 * DEADLINES.attest_ms) + 13 * block_ms
-    return 2 * (DEADLINES.registration_ms + block_ms) + rounds * MAX_ATTEMPTS * attempt_ms
+    attempt_ms += 13 * block_ms
+    doubling_ms = 3 * (DEADLINES.aggregate_ms + 2 * DEADLINES.attest_ms)
+    learning_round_ms = MAX_ATTEMPTS * attempt_ms + (2**MAX_ATTEMPTS - 1) * doubling_ms
+    return 2 * (DEADLINES.registration_ms + block_ms) + rounds * learning_round_ms
 
 
 class Schedule:

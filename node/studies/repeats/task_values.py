@@ -21,7 +21,8 @@ from bflnode.consensus.chain.terms import (
 from bflnode.node.task_profile import task_profile
 
 NETWORK_KEYS = frozenset(
-    {"participants", "min_participants", "max_participants", "times.registration", "times.training", "links"}
+    {"participants", "min_participants", "max_participants", "links"}
+    | {"times.registration", "times.training", "times.aggregation", "times.valuation"}
 )
 """Settings whose defaults follow the network's members, so that a task does not show whether they were chosen."""
 
@@ -68,6 +69,8 @@ def task_values(specification: TaskSpecification, terms: Terms) -> dict[str, obj
         "max_participants": specification.clients_max,
         "times.registration": deadlines.registration_ms,
         "times.training": deadlines.commit_ms,
+        "times.aggregation": deadlines.aggregate_ms,
+        "times.valuation": terms.value_ms,
         "times.approval": terms.approval_ms,
         "links": deadlines.available_ms,
         "wait_for_all": terms.waits_for_all,

@@ -2,9 +2,11 @@
 
 from dataclasses import replace
 
+import pytest
+
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.quorum import ValidatorSet
-from bflnode.consensus.chain.task import MAX_PLACES, Candidate, Phase
+from bflnode.consensus.chain.task import MAX_PLACES, Candidate, Phase, TaskStatus
 from bflnode.consensus.chain.terms import Election
 from bflnode.consensus.chain.transaction import Fault
 from bflnode.consensus.codec.types import TOKEN
@@ -12,7 +14,7 @@ from bflnode.consensus.rounds.aggregators import race_weight
 from bflnode.consensus.rounds.duties import Aggregate
 from bflnode.consensus.validators.leaders import HEAD_STARTS, aggregator_line
 from tests.consensus.economy.contract_harness import TERMS, ordered
-from tests.consensus.harness import Harness, at_phase
+from tests.consensus.harness import Harness, at_phase, opened
 from tests.consensus.setups import DEADLINES
 
 HEAD_START_MS = DEADLINES.aggregate_ms // HEAD_STARTS
@@ -46,6 +48,32 @@ def test_an_attempt_that_nobody_aggregates_is_void_and_takes_all_of_them_out_of_
     harness = at_phase(Phase.AGGREGATE, queue=(2, 3, 1))
     harness.wait_until_due()
     assert (harness.phase, harness.slot.attempt, harness.queue) == (Phase.COMMIT, 1, ())
+
+
+@pytest.mark.parametrize("phase", [Phase.AGGREGATE, Phase.ATTEST])
+@pytest.mark.parametrize(("edition", "factors"), [(7, [1, 1, 1, 1]), (8, [1, 2, 4, 8])])
+@pytest.mark.parametrize("begin", [opened, ordered])
+def test_each_void_attempt_doubles_the_time_to_compute_and_the_task_still_ends(begin, edition, factors, phase) -> None:
+    harness, found_ms = begin(edition=edition), []
+    for attempt in range(4):
+        harness.play_to(phase)
+        found_ms.append(harness.round.deadline_ms - harness.round.clock_ms)
+        while harness.phase is phase and harness.slot.attempt == attempt:
+            harness.wait_until_due()
+    first_ms = DEADLINES.aggregate_ms if phase is Phase.AGGREGATE else DEADLINES.attest_ms
+    assert (found_ms, harness.task.status) == ([factor * first_ms for factor in factors], TaskStatus.CANCELLED)
+
+
+def test_a_retry_keeps_the_failover_delay_and_the_next_round_has_the_first_deadline() -> None:
+    harness = at_phase(Phase.AGGREGATE)
+    harness.wait_until_due()
+    harness.play_to(Phase.AGGREGATE)
+    harness.wait(HEAD_START_MS)
+    assert (harness.slot.attempt, len(aggregating(harness))) == (1, 2)
+    harness.block(harness.aggregate())
+    harness.play_round()
+    harness.play_to(Phase.AGGREGATE)
+    assert harness.round.deadline_ms - harness.round.clock_ms == DEADLINES.aggregate_ms
 
 
 def test_a_round_keeps_its_election_also_after_a_candidate_has_failed() -> None:

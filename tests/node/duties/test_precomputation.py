@@ -159,12 +159,17 @@ async def miss_the_deadline(nodes, monkeypatch, attempt):
     await let_pass(nodes, monkeypatch, lambda: not is_aggregating(nodes[0], attempt))
 
 
+def patient_network(directory, monkeypatch, **options):
+    """A network whose aggregation is late only when a test advances the clock, also on a busy machine."""
+    deadlines = replace(homes._local_deadlines(3), aggregate_ms=120_000)
+    monkeypatch.setattr(homes, "_local_deadlines", lambda _: deadlines)
+    return small_network(directory, **{"validators": 3} | options)
+
+
 @asynccontextmanager
 async def slow_validators(directory, monkeypatch, **options):
     """Running nodes that have begun to compute outputs, their job counts, and the event that lets them finish."""
-    deadlines = replace(homes._local_deadlines(3), aggregate_ms=120_000)
-    monkeypatch.setattr(homes, "_local_deadlines", lambda _: deadlines)
-    async with opened(small_network(directory, **{"validators": 3} | options).homes) as nodes:
+    async with opened(patient_network(directory, monkeypatch, **options).homes) as nodes:
         may_finish = trio.Event()
         counts = [count_jobs(node, monkeypatch, may_finish.wait) for node in nodes]
         async with going(nodes):
@@ -225,7 +230,7 @@ async def test_a_replacement_does_not_hold_its_result_back_until_it_is_late(tmp_
 
 @pytest.mark.slow
 async def test_the_retry_after_a_crash_also_outlasts_its_attempt(tmp_path, monkeypatch):
-    async with opened(small_network(tmp_path, validators=1, clusters=1).homes) as [node]:
+    async with opened(patient_network(tmp_path, monkeypatch, validators=1, clusters=1).homes) as [node]:
 
         async def crash_then_be_late():
             if count[AggregateJob] == 1:

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 import trio
 
-from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING
+from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING, Phase, TaskStatus
 from bflnode.consensus.chain.transaction import Action, ActionKind
 from bflnode.consensus.rounds.duties import Aggregate
 from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
@@ -24,7 +24,9 @@ from bflnode.node.workers.worker_protocol import TrainJob
 from tests.consensus.deciding import decision
 from tests.consensus.economy.contract_harness import REQUESTER, accept, cancel, network, ordered, publish
 from tests.consensus.harness import Harness
+from tests.node.command_line import read, run
 from tests.node.duties.test_runner import fail_first
+from tests.node.manifest_homes import requester_home
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, going, let_pass, opened, settled_rounds, small_network, until_done
 from tests.reliability.alerts import get
@@ -119,6 +121,34 @@ def test_wrong_labels_are_reported_once_per_dataset():
     assert scans.text.endswith("scans are confused (`bflnode data labels` also shows the findings of 1 other task)")
     assert "`bflnode data labels scans --confirm`" in scans.remedy
     assert photos.text.endswith("photos are confused")
+
+
+@pytest.mark.parametrize(
+    ("phase", "setting"),
+    [
+        (Phase.COMMIT, "times.training"),
+        (Phase.AVAILABLE, "[links]"),
+        (Phase.AGGREGATE, "times.aggregation (now 40 s)"),
+        (Phase.ATTEST, "times.aggregation (now 40 s)"),
+    ],
+)
+def test_a_task_that_is_cancelled_for_lateness_names_the_setting_that_helps(tmp_path, caplog, phase, setting):
+    caplog.set_level("INFO", ROUND_LOGGER.name)
+    harness = ordered()
+    harness.play_round()
+    log = RoundLog(harness.account(0), Journal(tmp_path), dict, 0)
+    log.follow(harness.tree)
+    while harness.task.status is not TaskStatus.CANCELLED:
+        harness.play_to(phase)
+        if phase is Phase.COMMIT:  # no client misses so many attempts that it leaves
+            harness.block(harness.commit(harness.slot.attempt % 3))
+        harness.wait_until_due()
+    log.follow(harness.tree)
+    [found] = task_findings(harness.genesis, harness.tree, harness.account(REQUESTER), started_ms=0, time_ms=0)
+    place = ("order", "--home", requester_home(tmp_path / "home", harness).root)
+    for text in (found.finding.remedy, caplog.messages[-1], read("task", "show", *place)["status_reason"]):
+        assert setting in text
+    assert "has no result" not in run("task", "result", *place).output, "the first round has one"
 
 
 def test_a_client_that_is_expelled_for_broken_commitments_is_told():

@@ -118,6 +118,7 @@ CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
     "times": {
         "times.registration": (30, "specification.deadlines.registration_ms", 30_000),
         "times.training": (40, "specification.deadlines.commit_ms", 40_000),
+        "times.aggregation": (700, "specification.deadlines.aggregate_ms", 700_000),
         "times.approval": (50, "terms.approval_ms", 50_000),
         "wait_for_all": (True, "terms.waits_for_all", True),
     },
@@ -247,7 +248,7 @@ REFUSED: Mapping[tuple[str, object], str] = {
 def test_the_cases_cover_the_model() -> None:
     in_test_models = {"encoder", "text", "target", "recipe"}
     in_test_models |= {"settings"}  # in test_recipe_sweeps
-    in_test_models |= {"links.client_mbit", "links.validator_mbit"}  # in test_sizing
+    in_test_models |= {"links.client_mbit", "links.validator_mbit", "times.valuation"}  # in test_sizing
     in_test_sums = {"solver", "secure_aggregation", "colluders", "shared_noise"}
     in_test_sums |= {"analysis", "columns", "site_effects", "report_times", "evaluate"}
     in_test_sums |= {*PLAN_KEYS, "analyses"}  # in test_plans
@@ -367,6 +368,7 @@ def test_a_private_testnet_has_private_defaults_and_enough_budget(tmp_path: Path
         ("--set colour=red", "write KEY=VALUE with one of the keys name, "),
         ("--set schema=3", "^bflnode: schema: give a table"),
         ("--set schema={}", "^bflnode: schema: (?!schema:)"),
+        ("--set times.valuation=100", "times.valuation is for"),
         ("--set times.approval=100", "includes the 120 s of registration"),
         ("--encoder resnet18 --edition 3", "edition 3 does not support encoder: .*chain upgrade"),
         ("--python python3", "give --recipe"),

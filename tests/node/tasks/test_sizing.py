@@ -10,12 +10,14 @@ from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, SHAPLEY_TERMS, Co
 from bflnode.node.config.settings import Tasks
 from bflnode.node.duties.acceptance import check_model
 from bflnode.node.founding.genesis import found
+from bflnode.node.tasks.assembly import assemble
 from bflnode.node.tasks.builder import OrderError, TaskInputs, build_specification, unsupported_setting
 from bflnode.node.tasks.notes import publishing_notes
 from bflnode.node.tasks.policy import costs_against
 from bflnode.node.tasks.publish import draft
 from bflnode.node.tasks.sizing import Footprint, footprint, with_valuation_time
 from bflnode.node.tasks.task_file import parse_settings
+from bflnode.node.tasks.venues import PUBLISHED
 from tests.node.founding.founders import NETWORK, agreement, member
 
 MB = 10**6
@@ -112,6 +114,24 @@ def test_a_founding_task_takes_the_link_rates(tmp_path):
     members = [member(agreed.hash, name) for name in ("north", "south", "east")]
     task = found(agreed, members).genesis.tasks[0].specification
     assert task.deadlines.available_ms == 2 * task.clients_max * task.model_bytes // 1000
+
+
+@pytest.mark.parametrize(
+    ("given", "aggregation_s", "expected_s"),
+    [({}, 30, (600, 30, 300)), ({}, 900, (600, 900, 900)), ({"recipe": "folder"}, 900, (1440, 900, 900))],
+)
+def test_a_given_aggregation_time_extends_attestation_and_stays_within_the_limit(given, aggregation_s, expected_s):
+    task = specification(MB, times={"aggregation": aggregation_s}, **given)
+    times = task.deadlines
+    assert (times.commit_ms / 1000, times.aggregate_ms / 1000, times.attest_ms / 1000) == expected_s
+    assert not list(costs_against(Tasks(), task))
+
+
+def test_a_given_valuation_time_replaces_the_sized_one():
+    given = settings(pay="shapley", validation="held.npz", times={"valuation": 70})
+    inputs = TaskInputs("mlp/1x8x8/10", 10, 100 * MB, NO_BLOB, validation_set=b"v" * 32, key=b"k" * 32)
+    _, terms = assemble(given, inputs, PUBLISHED)
+    assert (terms.value_ms, terms.judge_ms) == (70_000, 70_000)
 
 
 def test_a_given_training_time_is_kept():

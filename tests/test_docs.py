@@ -26,6 +26,11 @@ PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
 COLUMNS = 100
 """Most of a line of prose."""
 
+MAX_USER_WORDS = 60_000
+
+UNCOUNTED = ("internals/", "reference/cli.md", "security-advisories.md", "older-releases.md", "how-to/upgrading.md")
+"""Pages for developers, the generated reference, and the advisories and upgrade steps, which can only grow."""
+
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 RECORD_LINK = re.compile(r"\[ADR (\d+)\]\((?:[\w./]*adr/)?(\d+)-")
 INLINE = re.compile(r"(?<!`)`(bflnode [^`]+)`(?!`)")
@@ -199,6 +204,13 @@ def test_command_lines_are_ones_of_the_command_line(page: Path) -> None:
 )
 def test_a_wrong_command_line_is_noticed(text: str, fault: str | None) -> None:
     assert _command_fault(CommandLine(DOCS, text, is_whole=True)) == fault
+
+
+def test_user_pages_stay_under_their_word_limit() -> None:
+    pages = [page for page in DOCS.rglob("*.md") if not page.relative_to(DOCS).as_posix().startswith(UNCOUNTED)]
+    words = sum(len(page.read_text(encoding="utf-8").split()) for page in (ROOT / "README.md", *pages))
+
+    assert words < MAX_USER_WORDS, "remove repetition, or move details to docs/internals"
 
 
 def test_cli_reference_is_current() -> None:

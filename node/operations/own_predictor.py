@@ -262,6 +262,9 @@ def shared_evaluations() -> Iterator[None]:
 
     Each home's approval still applies. A recipe in a sandbox, or one that reads the data itself, is not shared.
     """
+    if _shared_logs.get() is not None:
+        yield
+        return
     logs: list[str] = []
     token = _shared_logs.set(logs)
     try:

@@ -16,18 +16,19 @@ from bflnode.node.api.selection_types import BEST
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
-from bflnode.node.formatting import printable
+from bflnode.node.formatting import printable, size_text
 from bflnode.node.operations.local_models import chosen_kind, column_mapping, current_model, stored_path, task_records
 from bflnode.node.operations.own_predictor import (
     exported_kind,
     open_predictor,
     open_recipe,
+    shared_evaluations,
     site_model_file,
     training_counts,
 )
 from bflnode.node.operations.results import fetch_result
 from bflnode.node.operations.site_models import record_export
-from bflnode.node.operations.waiting import ignore
+from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, ignore
 from bflnode.node.queries.reader import open_reader
 from bflnode.storage.home_lock import running_pid
 
@@ -127,7 +128,10 @@ class Delivery:
             offer = f'class_rates="{known.source}" or ' if known else ""
             self._report(equal_rates_notice(f"give {offer}class_rates={{CLASS: RATE, ...}}"))
             wanted = description.class_rates
-        return load_model(self._described(found), "", code, self._sites.home, wanted)
+        self._report_cautions(found)
+        if (size_bytes := self._task["specification"]["model_bytes"]) >= LARGE_MODEL_BYTES:
+            self._report(f"verifying and loading the model ({size_text(size_bytes)})")
+        return load_model(Path(stored_path(found)), "", code, self._sites.home, wanted, description=description)
 
     def _with_local_tensors(self, model: "LoadedModel", home: Home, which: str) -> "LoadedModel":
         """A site's model with the tensors that its own loop trains but does not exchange."""
@@ -181,19 +185,27 @@ class Delivery:
         if self._applies_rates and len(self._sites.homes) == 1:
             return scores
         for name, site in final_scores(self._sites, self._task["id"]).items():
-            plain = [one for one in site["scores"] if (one["kind"], one["class_rates"]) == (GLOBAL, EQUAL)]
-            if not plain:
-                continue
-            if not self._applies_rates:
+            if plain := [one for one in site["scores"] if (one["kind"], one["class_rates"]) == (GLOBAL, EQUAL)]:
                 scores[name] = {**plain[0], "class_rates": None}
-                continue
-            home = self._sites.homes[name]
-            found = self._result(home, best=False)
-            rates = self._data_rates(found, None)
-            with open_predictor(home, found, False, False, ignore) as predictor:
-                metrics, _ = predictor.with_rates(rates).test_metrics()
-            scores[name] = {**plain[0], "class_rates": POOLED, "metrics": dict(metrics)}
-        return scores
+        if not (self._applies_rates and scores):
+            return scores
+        self._announce("scoring the global model with pooled class rates on each site's test data")
+        with shared_evaluations():
+            return {
+                name: {**score, "class_rates": POOLED, "metrics": self._pooled_metrics(self._sites.homes[name])}
+                for name, score in scores.items()
+            }
+
+    def _pooled_metrics(self, home: Home) -> dict[str, float]:
+        found = self._result(home, best=False)
+        rates = self._data_rates(found, None)
+        with open_predictor(home, found, False, False, ignore) as predictor:
+            return dict(predictor.with_rates(rates).test_metrics()[0])
+
+    def _announce(self, step: str) -> None:
+        """Report a step that applies the model, if that takes seconds: a recipe's process has to start."""
+        if self._task["needs_code_approval"] or self._task["specification"]["model_bytes"] >= LARGE_MODEL_BYTES:
+            self._report(step)
 
     def _await_choice(self, site: str | None, which: str, best: bool) -> None:
         if which in (LOCAL_ONLY, BEST_MODEL):
@@ -240,8 +252,11 @@ class Delivery:
     def _data_rates(self, found: Model, site: str | None) -> ClassRates | None:
         """The rates of one site's training data, or of all that this program can read; None without data."""
         homes = [home for name, home in self._sites.homes.items() if site in (None, name)]
-        for home in homes:
-            if home.root not in self._counts:
+        uncounted = [home for home in homes if home.root not in self._counts]
+        if uncounted and (module := own_module(found)) and module.loads_data:
+            self._announce("counting the classes of the training data with `load_data`")
+        with shared_evaluations():
+            for home in uncounted:
                 with suppress(QuestionError):  # a site that was stopped does not know the task
                     self._counts[home.root] = training_counts(home, found)
         counts = [own for home in homes if (own := self._counts.get(home.root))]
@@ -249,6 +264,7 @@ class Delivery:
         return ClassRates.of_counts(totals, POOLED if len(homes) > 1 else SITE) if totals else None
 
     def _site_file(self, home: Home, which: str) -> bytes:
+        self._announce("preparing the site's model")
         content = self._site_model(home, which)
         record_export(home, self._task["id"], content, self._warn)
         return content
@@ -279,9 +295,12 @@ class Delivery:
             return fetch_result(reader, self._task["id"], BEST if best else "", self._report)
 
     def _described(self, found: Model) -> bytes:
+        self._report_cautions(found)
+        return with_description(Path(stored_path(found)).read_bytes(), complete_description(found, ()))
+
+    def _report_cautions(self, found: Model) -> None:
         for caution in found.get("cautions", ()):
             self._report(printable(caution))
-        return with_description(Path(stored_path(found)).read_bytes(), complete_description(found, ()))
 
     def _warn(self, text: str) -> None:
         self._report(printable(f"Warning: {text.removesuffix('.')}."))

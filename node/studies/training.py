@@ -16,11 +16,14 @@ from bflnode.node.api.learning_types import ENDED, JournalEntry, Task, TaskLine
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.site_scores import awaits_baseline, common_next_step, is_scoring, site_warnings
 from bflnode.node.api.task_names import namesakes_of
+from bflnode.node.api.wait_types import FINAL_SCORING
 from bflnode.node.config.account_names import known_names, with_names
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.formatting import printable
 from bflnode.node.operations.local_models import current_model, recipe_cautions, task_records
+from bflnode.node.operations.results import download_progress
+from bflnode.node.operations.waiting import PhaseLines
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.reports.result_table import ResultTable
 from bflnode.node.runtime.health import Cause
@@ -57,6 +60,7 @@ class TrainingTask(PublishedTask):
         self._reported: set[str] = set()
         self._checked = time.monotonic()
         self._scored = 0, ""
+        self._last_phases = PhaseLines(lambda line: report(f"{self.name}: {line}"))
 
     def wait(self, timeout: float | None = None) -> "TrainingResults":
         """Report each round until all pay is settled, and return the results. An interrupt does not stop the task.
@@ -95,7 +99,8 @@ class TrainingTask(PublishedTask):
             reason = printable(task["status_reason"]) or f"see `bflnode task show {self.number}`"
             advice = shared.advice("training({})") if (shared := namesakes_of(reader, task)) else ""
             raise StudyError(f"task {self.name} is {task['status']} without a trained model: {reason}{advice}")
-        if task["terms"] is not None and reader.is_running and not reader.result(task=self.id)["is_stored"]:
+        if task["terms"] is not None and reader.is_running and not (model := reader.result(task=self.id))["is_stored"]:
+            self._last_phases.update(model["id"], lambda: download_progress(reader, model["id"]))
             return "fetching the model"
         return task
 
@@ -111,12 +116,18 @@ class TrainingTask(PublishedTask):
             while not problem and not _has_measured(reader, self.id, trains_baseline):
                 overdue = "it is still evaluating, so call wait() again" if time.monotonic() > deadline else ""
                 problem = _evaluation_failure(reader) or overdue
+                self._last_phases.update(FINAL_SCORING, self._scoring_text)
                 time.sleep(0 if problem else POLL_S)
             if not problem and trains_baseline and _lacks_baseline(reader, self.id):
                 problem = _evaluation_failure(reader) or _BASELINE_LOST
             if reader.journal(1, self.id):
                 current_model(reader, task=self.id)
         return problem
+
+    def _scoring_text(self) -> str:
+        sites = len(self._sites.homes)
+        finished = f", {len(final_scores(self._sites, self.id))} of {sites} sites finished" if sites > 1 else ""
+        return FINAL_SCORING + finished
 
     def _check(self, task: Task) -> None:
         if time.monotonic() < self._checked + FAILURE_POLL_S:

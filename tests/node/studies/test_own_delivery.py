@@ -12,6 +12,8 @@ from torch import nn
 
 import bflnode
 from bflnode.datasets import load_shard
+from bflnode.fl.recipes import calls
+from bflnode.node.operations import own_predictor
 from bflnode.studies import StudyError, connect, start_testnet
 from tests.node.command_line import complaint, read, run
 
@@ -83,6 +85,19 @@ def test_each_delivery_of_a_classifier_has_the_reported_loss(trained, test):
         nn.functional.cross_entropy(one(inputs), torch.tensor(test.labels)) for one in (pooled, pooled.classifier)
     ]
     assert [one.item() for one in losses] == pytest.approx([rows[0]["global"], rows[0]["global_equal"]], rel=1e-4)
+
+
+def test_one_process_gives_each_site_the_score_of_its_own_process(trained, monkeypatch):
+    net, task, _ = trained
+    start, started, earlier = calls.RecipeProcess, [], set(calls._processes)
+    monkeypatch.setattr(calls, "RecipeProcess", lambda *arguments: started.append(arguments) or start(*arguments))
+
+    shared = task.wait(0).accuracy("loss").rows
+    assert (len(started), set(calls._processes) - earlier) == (1, set())
+
+    monkeypatch.setattr(own_predictor, "_can_share", lambda *_: False)
+    assert task.wait(0).accuracy("loss").rows == shared
+    assert len(started) == 1 + len(net.nodes)
 
 
 def test_a_model_with_its_own_loss_predicts_arrays_with_the_reported_loss(trained, test):

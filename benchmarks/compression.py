@@ -3,7 +3,9 @@
 Run with `python -m benchmarks.compression`. The last round's base model gives the global accuracy, and its model after
 local training the personalised accuracy. The control has no compression, and a server learning rate that is higher by
 0.001: it shows how far an unrelated small change moves the result. With differential privacy, all runs of a seed get
-the same noise, unless you ask for `--fresh-noise`.
+the same noise, unless you ask for `--fresh-noise`. `--feedback` adds a run in which each client adds its rounding error
+to its next update (error feedback), and compares it with the run without. The SGD cases have unscaled inputs, so that
+one large gradient can round the rest of its block to zero.
 
 Global accuracy is measured on 157 held-out digits, or up to 2,000 images of Fashion-MNIST. Alpha is 0.5, and the format
 was not tuned on these seeds. Reusing noise would be unsafe on a node, where any change of the weights draws new noise.
@@ -25,9 +27,14 @@ from typing import Any
 from unittest.mock import patch
 
 import click
+import numpy as np
 import tomli_w
 from scipy.stats import t as student
+from sklearn.datasets import load_digits
 
+from bflnode.fl.methods.method import Sent
+from bflnode.fl.tensors.compression import UpdateFormat, compress
+from bflnode.fl.tensors.weights import Tensors
 from bflnode.node.commands.training.experiment import run
 
 FASHION = {"kind": "fashion-mnist", "samples": 4000, "test_samples": 4000}
@@ -35,6 +42,8 @@ FASHION_ALL_TESTS = FASHION | {"test_samples": 10_000}
 PRIVATE = {"architecture": "linear", "clients": 4, "rounds": 15, "task": {"epsilon": 2}}
 RESNET = {"architecture": "resnet18", "clients": 4, "rounds": 16, "training": {"epochs": 1}}
 FASHION_RESNET = RESNET | {"rounds": 12, "data": FASHION_ALL_TESTS}
+OUTLIERS = {"kind": "npz", "path": "outliers.npz"}
+SGD = {"clients": 4, "rounds": 10, "data": OUTLIERS, "training": {"optimiser": "sgd", "learning_rate": 0.1}}
 
 CASES: dict[str, dict[str, Any]] = {
     "digits, mlp": {"architecture": "mlp", "clients": 8, "rounds": 20},
@@ -47,6 +56,8 @@ CASES: dict[str, dict[str, Any]] = {
         "data": FASHION | {"samples": 1000},
     },
     "digits, linear, epsilon 2": PRIVATE,
+    "digits with outliers, linear, SGD": SGD | {"architecture": "linear"},
+    "digits with outliers, mlp, SGD": SGD | {"architecture": "mlp"},
     "Fashion-MNIST, mlp": {"architecture": "mlp", "clients": 20, "rounds": 20, "data": FASHION},
     "Fashion-MNIST, linear, epsilon 2": PRIVATE | {"data": FASHION_ALL_TESTS},
     "Fashion-MNIST, cnn": {
@@ -77,6 +88,25 @@ def same_noise() -> AbstractContextManager[object]:
     return patch("bflnode.fl.dp.dp_sgd._secret_of", lambda _model, _data, _config, privacy: privacy.secret)
 
 
+def error_feedback() -> AbstractContextManager[object]:
+    """Let the clients of one run add each update's rounding error to their next update."""
+    residuals: dict[int, Tensors] = {}
+
+    def encoded_update(layout: UpdateFormat, sent: Sent) -> bytes:
+        update, residuals[sent.client] = compress(layout, sent.tensors, sent.received, residuals.get(sent.client))
+        return bytes(update)
+
+    return patch("bflnode.node.experiments.round.encoded_update", encoded_update)
+
+
+def write_outliers(path: Path) -> None:
+    """Save the digits with pixels from 0 to 1, except that the first pixel is 1,000 in one of 100 images."""
+    pixels, labels = load_digits(return_X_y=True)
+    inputs = (pixels / 16).astype(np.float32)
+    inputs[:, 0] = 1000 * (np.random.default_rng(0).random(len(inputs)) < 0.01)
+    np.savez(path, x=inputs.reshape(-1, 1, 8, 8), y=labels)
+
+
 def accuracies(case: dict[str, Any], task: dict[str, Any], seeds: list[int], last: int) -> dict[str, list[float]]:
     """Each metric's mean over the last rounds, by seed."""
     every = case["rounds"] if last == 1 else 1
@@ -84,6 +114,8 @@ def accuracies(case: dict[str, Any], task: dict[str, Any], seeds: list[int], las
     with tempfile.TemporaryDirectory(prefix="bflnode-bench-") as folder:
         file, output = Path(folder, "experiment.toml"), Path(folder, "output")
         file.write_text(tomli_w.dumps(document | {"task": case.get("task", {}) | task}))
+        if case.get("data") == OUTLIERS:
+            write_outliers(Path(folder, OUTLIERS["path"]))
         with redirect_stdout(io.StringIO()):
             run([str(file), "-o", str(output)], standalone_mode=False)
         with (output / "rounds.csv").open() as table:
@@ -92,6 +124,15 @@ def accuracies(case: dict[str, Any], task: dict[str, Any], seeds: list[int], las
         name: [statistics.mean(float(row[column]) for row in rows if int(row["seed"]) == seed) for seed in seeds]
         for name, column in METRICS.items()
     }
+
+
+def feedback_accuracies(case: dict[str, Any], seeds: list[int], last: int) -> dict[str, list[float]]:
+    """`accuracies` with compression and error feedback."""
+    runs = []
+    for seed in seeds:
+        with error_feedback():
+            runs.append(accuracies(case, {"compression": "int8"}, [seed], last))
+    return {name: [one[name][0] for one in runs] for name in METRICS}
 
 
 def change_text(before: list[float], after: list[float]) -> str:
@@ -107,16 +148,21 @@ def change_text(before: list[float], after: list[float]) -> str:
 @click.option("--last", default=1, type=click.IntRange(1), help="Average the accuracy over so many last rounds.")
 @click.option("--control/--no-control", default=True, help="Also run the control.")
 @click.option("--fresh-noise", is_flag=True, help="Let each run draw its own privacy noise, as nodes do.")
-def main(names: tuple[str, ...], seeds: int, last: int, control: bool, fresh_noise: bool) -> None:
-    click.echo("| case | accuracy | uncompressed | change with int8 |" + control * " change in the control |")
+@click.option("--feedback", is_flag=True, help="Also run with error feedback.")
+def main(names: tuple[str, ...], seeds: int, last: int, *, control: bool, fresh_noise: bool, feedback: bool) -> None:
+    further = control * " change in the control |" + feedback * " error feedback against int8 |"
+    click.echo("| case | accuracy | uncompressed | change with int8 |" + further)
     for name in names or CASES:
         nudged = {"server_step": 1.001 if "task" in CASES[name] else 1.251}  # the default is 1 with an epsilon
-        exact = {"compression": "none"}
+        exact, numbers = {"compression": "none"}, list(range(1, seeds + 1))
         tasks = (exact, {"compression": "int8"}, exact | nudged)[: 2 + control]
         with nullcontext() if fresh_noise else same_noise():
-            plain, *others = (accuracies(CASES[name], task, list(range(1, seeds + 1)), last) for task in tasks)
+            plain, *others = (accuracies(CASES[name], task, numbers, last) for task in tasks)
+            pairs = [(plain, other) for other in others]
+            if feedback:
+                pairs.append((others[0], feedback_accuracies(CASES[name], numbers, last)))
         for metric in METRICS:
-            changes = " | ".join(change_text(plain[metric], other[metric]) for other in others)
+            changes = " | ".join(change_text(before[metric], after[metric]) for before, after in pairs)
             click.echo(f"| {name} | {metric} | {statistics.mean(plain[metric]):.3f} | {changes} |")
 
 

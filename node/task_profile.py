@@ -151,6 +151,8 @@ class TaskProfile:
     """The specification's classes are those of the labels. Otherwise one class stands for all of a site's samples."""
     takes_imported_data: bool = True
     """bflnode reads the site's dataset. Otherwise the recipe does."""
+    has_error_feedback: bool = False
+    """A site adds the rounding error of a compressed update to its next update, as tasks did before edition 8."""
 
     @property
     def omits_class_rates(self) -> bool:
@@ -227,6 +229,7 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         trains_module=trains_module(terms),
         has_classes=has_classes,
         takes_imported_data=not has_recipe or training is RecipeTraining.MODULE_ON_IMPORTS,
+        has_error_feedback=compresses(terms) and not is_second_version,
     )
 
 

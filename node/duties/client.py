@@ -43,7 +43,12 @@ from bflnode.node.privacy.disclosure.objections import record_objections, site_r
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.held import ensure_folder, own_model_path
-from bflnode.node.privacy.outputs.personal_models import discard_averages, keep_personal_model, latest_average
+from bflnode.node.privacy.outputs.personal_models import (
+    discard_averages,
+    discard_averages_before,
+    keep_personal_model,
+    latest_average,
+)
 from bflnode.node.privacy.owner.enrolment import register_by_node, registered_dataset
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.model_sources import may_have_trained
@@ -90,7 +95,7 @@ class ClientWork(Work):
         self._labels = LabelChecking(replace(tools, gate=self._gate))
         self._pipelines: dict[UpdateFormat, tuple[_Source, tuple[Step, ...]]] = {
             UpdateFormat.MODEL: (self._trained_model, ()),
-            UpdateFormat.COMPRESSED: (self._trained_model, (steps.compression,)),
+            UpdateFormat.COMPRESSED: (self._trained_model, (steps.zero_check,)),
             UpdateFormat.VECTOR: (self._site_vector, (steps.noise,)),
             UpdateFormat.MASKED_VECTOR: (self._site_vector, (steps.masking,)),
         }
@@ -166,7 +171,10 @@ class ClientWork(Work):
             last: the part in the settled learning round before, for momentum and memory.
         """
         await self.data_of(duty)
-        source, steps = self._pipelines[task_profile(duty.specification, duty.terms).update_format]
+        profile = task_profile(duty.specification, duty.terms)
+        source, steps = self._pipelines[profile.update_format]
+        if profile.has_error_feedback:
+            steps = (self._steps.compression,)
         report = await self._reporting.report(duty)
         if self._steps.masking not in steps:
             if duty.only_evaluates:
@@ -174,6 +182,8 @@ class ClientWork(Work):
             async with self._labels.prefetching(duty):
                 model = await self._released_before(duty) or await self._steps.send(await source(duty, last), steps)
                 assert model is not None, "only masking holds an update"
+                if _is_last_round(duty):  # a further attempt sends the same update
+                    await self._discard_averages(duty.slot, before=duty.slot.number + 1)
                 await self._labels.check(duty)
             return Commit(duty.slot, await self._commitment(duty.slot, model, report))
         if await self._steps.is_held(duty):
@@ -331,7 +341,9 @@ class ClientWork(Work):
         base, ahead = await self._path(duty.base), await self._ahead(duty, last)
         plan = await self._plan(duty)
         job = training_job(duty.specification, tools, base=base, output=output, slot=slot, data=plan.path)
-        job = replace(job, ahead=ahead, noise=plan.noise, update_scale=tools.update_scale)
+        profile = task_profile(duty.specification, duty.terms)
+        compresses = profile.update_format is UpdateFormat.COMPRESSED and not profile.has_error_feedback
+        job = replace(job, ahead=ahead, noise=plan.noise, update_scale=tools.update_scale, compresses=compresses)
         if tools.update_scale != 1:
             _log.warning("training.update_scale multiplies this node's update by %g", tools.update_scale)
         if plan.noise is None:
@@ -378,9 +390,13 @@ class ClientWork(Work):
         before = slot.number - 1 if was_rejected else slot.number
         find = partial(latest_average, self._gate.store.home, slot.task, plan.entry.version, before)
         number, previous = await trio.to_thread.run_sync(find)
+        await self._discard_averages(slot, before=number)
         model, average = (str(self._tools.scratch_file(purpose, slot)) for purpose in ("personal", "average"))
         files = PersonalFiles(model, average, previous, age=slot.number - number)
         return replace(job, personal=files)
+
+    async def _discard_averages(self, slot: Slot, *, before: int) -> None:
+        await trio.to_thread.run_sync(discard_averages_before, self._gate.store.home, slot.task, before)
 
     async def _keep_personal_model(self, duty: Train, plan: Plan, files: PersonalFiles, update: Path) -> None:
         """Store a job's personalised model. If that is refused, delete all that the job has written."""
@@ -434,6 +450,10 @@ class ClientWork(Work):
         await self._tools.exchange.bundles.offer(model)
         labels = await self._labels.report(duty.slot)
         return reveal_body(duty.slot, model, self._tools.blobs.size(model), salt, report, label_report=labels)
+
+
+def _is_last_round(duty: Train) -> bool:
+    return duty.slot.number >= duty.specification.rounds
 
 
 def training_job(

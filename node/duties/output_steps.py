@@ -1,7 +1,8 @@
 """The way of a client's output from the worker to the blob store: an ordered list of steps, then the privacy gate.
 
     model           training -> gate
-    compressed      training -> compression -> gate
+    compressed      training, which encodes the update -> zero check -> gate
+                    before edition 8: training -> compression with error feedback -> zero check -> gate
     vector          site's sums -> noise -> gate
     masked vector   site's sums -> masking (charge, hold, later add noise and masks) -> gate
 
@@ -105,11 +106,10 @@ class OutputSteps(Work):
 
     @asynccontextmanager
     async def compression(self, output: Output) -> AsyncIterator[Output]:
-        """Compress a model that already has its noise.
+        """Compress a model that already has its noise, with error feedback.
 
         The rounding error goes into the next round's update. It is kept only once the gate has charged this model:
-        otherwise a model that the gate refused would leak through it. The base model replaces an update that changes
-        no weight, because the chain recognises an unchanged model only by its id.
+        otherwise a model that the gate refused would leak through it.
         """
         tools, duty, trained = self._tools, output.duty, _file(output)
         slot, held = duty.slot, self.held
@@ -126,13 +126,25 @@ class OutputSteps(Work):
         )
         try:
             await tools.trainer.run(job)
-            if tools.context().accepts_unchanged_models:
-                await trio.to_thread.run_sync(_replace_zero_update, update, Path(job.base_path), model)
-            yield replace(output, path=update)
+            async with self.zero_check(replace(output, path=update)) as checked:
+                yield checked
             await trio.to_thread.run_sync(held.move, pending, held.path(slot.task, slot.number + 1, "residual"))
         finally:
             with trio.CancelScope(shield=True):
                 await trio.to_thread.run_sync(remove_results, [trained, update, pending])
+
+    @asynccontextmanager
+    async def zero_check(self, output: Output) -> AsyncIterator[Output]:
+        """Replace a compressed update that changes no weight by the base model, which the chain recognises by id."""
+        duty, update = output.duty, _file(output)
+        try:
+            if self._tools.context().accepts_unchanged_models:
+                model = await fetch_task_model(self._tools, duty.specification, duty.terms)
+                await trio.to_thread.run_sync(_replace_zero_update, update, await self._path(duty.base), model)
+            yield output
+        finally:
+            with trio.CancelScope(shield=True):
+                await trio.to_thread.run_sync(remove_results, [update])
 
     @asynccontextmanager
     async def masking(self, output: Output) -> AsyncIterator[Output]:

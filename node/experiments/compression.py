@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from bflnode.fl.tensors.compression import DecodedModel, UpdateFormat, compress, residual_table
+from bflnode.fl.tensors.compression import DecodedModel, UpdateFormat, compress, encoded, residual_table
 from bflnode.fl.tensors.weights import parse, serialize
 
 from .store import RunFolder
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Residuals:
-    """The clients' rounding errors. They are checkpointed like what clients keep, under the numbers after theirs.
+    """The clients' rounding errors, before edition 8. They are checkpointed under the numbers after the clients'.
 
     Attributes:
         folder: has the files.
@@ -30,12 +30,10 @@ class Residuals:
     number: int
 
 
-def encoded_updates(layout: UpdateFormat, sent: "Mapping[int, Sent]", residuals: Residuals) -> dict[int, bytes]:
-    """The clients' files after compression with error feedback. As on a node, the base model replaces a zero update."""
-    return {
-        client: serialize(dict(sent[client].received)) if layout.is_zero(update) else bytes(update)
-        for client, update in _compressed(layout, sent, residuals)
-    }
+def encoded_update(layout: UpdateFormat, sent: "Sent") -> bytes:
+    """A client's file after compression. As on a node, the base model replaces a zero update."""
+    update = encoded(layout, sent.tensors, sent.received)
+    return serialize(dict(sent.received)) if layout.is_zero(update) else update
 
 
 def compressed_updates(layout: UpdateFormat, sent: "Mapping[int, Sent]", residuals: Residuals) -> "dict[int, Sent]":

@@ -36,7 +36,7 @@ from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
 from bflnode.node.workers.worker_protocol import RecipeRun
 
 from .chain import NO_BLOB, ChainSetup, FinalPayout, Offer, Registration, VirtualChain
-from .compression import Residuals, compressed_updates, encoded_updates
+from .compression import Residuals, compressed_updates, encoded_update
 from .file import CENTRALISED, Experiment, ExperimentError, RunPlan, Training
 from .label_check import LabelChecks
 from .pool import Pool
@@ -332,8 +332,7 @@ class Simulation(ABC):
     def _reveal(self, sent: "Mapping[int, Sent]", residuals: Residuals) -> dict[int, BlobId]:
         """Store the file that each client reveals, and return its id."""
         if self._format is not None and rules_of(self._experiment.edition).has_second_training_version:
-            files = encoded_updates(self._format, sent, residuals)
-            return {client: self._put_file(content) for client, content in files.items()}
+            return {client: self._put_file(encoded_update(self._format, entry)) for client, entry in sent.items()}
         if self._format is not None:  # older runs keep their heads, which depend on the ids of decoded models
             sent = compressed_updates(self._format, sent, residuals)
         return {client: BlobId(bytes.fromhex(self._put(entry.tensors))) for client, entry in sent.items()}

@@ -1,7 +1,7 @@
 """The files of running rounds that no peer may fetch: outside the blob store, and outside what operators back up.
 
 data/held/TASK-ROUND-NAME   updates without masks, masking keys, masked updates before their release,
-                            and the rounding error of a compressed update
+                            and, in a task with error feedback, the rounding error of a compressed update
 data/own/TASK.safetensors   the last model trained in a masked task, which stays for its owner
 """
 

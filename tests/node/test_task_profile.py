@@ -52,6 +52,7 @@ GRADIENT = {
     "trains_module": False,
     "has_classes": True,
     "takes_imported_data": True,
+    "has_error_feedback": False,
 }
 PROTECTED = {"publishes_class_counts": False, "needs_current_chain": True, "allows_memory": False}
 MASKED = PROTECTED | {
@@ -101,7 +102,14 @@ KINDS = {
     "compressed": (
         PLAIN,
         replace(PAID, compression=Compression.INT8),
-        {"update_format": "compressed", "label": "local gradient steps, with 8-bit compressed updates"},
+        {"update_format": "compressed", "label": "local gradient steps, with 8-bit compressed updates"}
+        | {"has_error_feedback": True},
+    ),
+    "compressed, from edition 8": (
+        PLAIN,
+        replace(PAID, compression=Compression.INT8, training_version=2),
+        {"update_format": "compressed", "label": "local gradient steps, with 8-bit compressed updates"}
+        | {"smooths_rates": True, "boosts_small_sites": True},
     ),
     "DP-SGD": (
         replace(PLAIN, rule=Rule.PRIOR_ROWS),

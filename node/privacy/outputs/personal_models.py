@@ -111,6 +111,14 @@ def latest_average(home: Home, task: Hash, version: str, before: int) -> tuple[i
     return max(earlier, default=(0, ""))
 
 
+def discard_averages_before(home: Home, task: Hash, number: int) -> None:
+    """Delete a task's moving averages of earlier rounds, which no training will continue."""
+    with disk_errors(home.own_models, "removing moving averages"):
+        for path in home.own_models.glob(f"{task.hex()}.*.average"):
+            if (found := path.name.split(".")[1]).isdecimal() and int(found) < number:
+                path.unlink(missing_ok=True)
+
+
 def keep_personal_model(store: DatasetStore, slot: Slot, entry: Entry, files: PersonalFiles) -> None:
     """Move a training job's files into place. The average that it continued stays, for a repeated attempt.
 

@@ -1,9 +1,11 @@
 """Compressed updates on real nodes, beside the other features; and the disk use that is predicted."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.task import Exclusion
 from bflnode.consensus.chain.transaction import Fault
 from bflnode.fl.models.task_model import compressed_format, task_model
@@ -13,7 +15,8 @@ from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Event, Ledger
 from bflnode.node.tasks.sizing import footprint
-from bflnode.node.workers.worker_protocol import CompressJob
+from bflnode.node.workers.job_files import write_trained
+from bflnode.node.workers.worker_protocol import TrainJob
 from bflnode.storage.blob_store import Pins
 from tests.node.command_line import read, run
 from tests.node.duties.test_dishonest import Cheat
@@ -30,32 +33,35 @@ def verified(home):
     return answer["is_valid"], [task["reexecuted"] for task in answer["reexecution"]]
 
 
-def watch_compression(node, monkeypatch):
-    """The trained model of each of a node's compressions, and whether it had a residual."""
+def watch_training(node, monkeypatch):
+    """Each of a node's trained models, which a second run of the job gives uncompressed, and its held files."""
     seen, execute = [], node.trainer._execute
 
     async def watched(job, on_progress):
-        if isinstance(job, CompressJob):
-            seen.append((parse(Path(job.trained_path).read_bytes(), MODEL.table), Path(job.residual_path).exists()))
+        if isinstance(job, TrainJob):
+            await execute(replace(job, compresses=False), on_progress)
+            seen.append((parse(Path(job.output_path).read_bytes(), MODEL.table), list(node.home.held.glob("*"))))
         return await execute(job, on_progress)
 
     monkeypatch.setattr(node.trainer, "_execute", watched)
     return seen
 
 
+@pytest.mark.parametrize("edition", [7, LATEST_EDITION])
 @pytest.mark.slow
-async def test_updates_carry_the_last_rounding_error_and_every_command_decodes_them(tmp_path, monkeypatch):
-    homes = small_network(tmp_path, validators=3, rounds=3, agreed=INT8).homes
+async def test_only_older_tasks_have_error_feedback_and_every_command_decodes_updates(tmp_path, monkeypatch, edition):
+    homes = small_network(tmp_path, validators=3, rounds=3, agreed=INT8, edition=edition).homes
     async with opened(homes) as nodes:
-        node, trained = nodes[0], watch_compression(nodes[0], monkeypatch)
+        node, trained = nodes[0], watch_training(nodes[0], monkeypatch)
         async with going(nodes):
             await until_done(nodes)
-            await eventually(lambda: not list(node.home.held.iterdir()) and not list(node.home.scratch.iterdir()))
+            await eventually(lambda: not list(node.home.held.glob("*")) and not list(node.home.scratch.iterdir()))
+        assert any(held for _, held in trained) == (edition == 7)
         rounds, residual = settled_rounds(node), None
         for settled, (tensors, _) in zip(rounds, trained, strict=True):
             own = client_of(settled, node.key.account)
             base = parse(node.blobs.get(own.base), MODEL.table)
-            update, residual = compress(LAYOUT, tensors, base, residual)
+            update, residual = compress(LAYOUT, tensors, base, residual if edition == 7 else None)
             assert node.blobs.get(own.revealed.model) == update
             assert {vote.fault for vote in settled.attestations} == {Fault.NONE}
     assert verified(homes[0]) == (True, [3])
@@ -95,7 +101,8 @@ async def test_compression_works_with(tmp_path, options):
     assert verified(homes[0]) == (True, [2])
 
 
-async def test_a_model_that_the_gate_refuses_leaves_no_residual(tmp_path, monkeypatch):
+@pytest.mark.parametrize("edition", [7, LATEST_EDITION])
+async def test_a_model_that_the_gate_refuses_leaves_no_update_or_residual(tmp_path, monkeypatch, edition):
     refused = []
 
     def refuse(self, context, task, entry, release=Gate.release):
@@ -105,9 +112,9 @@ async def test_a_model_that_the_gate_refuses_leaves_no_residual(tmp_path, monkey
         release(self, context, task, entry)
 
     monkeypatch.setattr(Gate, "release", refuse)
-    async with running(small_network(tmp_path, validators=1, rounds=2, agreed=INT8).homes) as [node]:
+    async with running(small_network(tmp_path, validators=1, rounds=2, agreed=INT8, edition=edition).homes) as [node]:
         await eventually(lambda: refused and node.participant.failures.all())
-        assert not list(node.home.held.iterdir())
+        await eventually(lambda: not [*node.home.held.glob("*"), *node.home.scratch.iterdir()])
 
 
 class FreeRider(Cheat):
@@ -147,9 +154,10 @@ async def test_sites_that_learn_nothing_reveal_their_base_model_and_the_task_con
         for node in nodes:
 
             async def lazy(job, on_progress, execute=node.trainer._execute):
-                if isinstance(job, CompressJob):
-                    Path(job.trained_path).write_bytes(Path(job.base_path).read_bytes())
-                return await execute(job, on_progress)
+                result = await execute(job, on_progress)
+                if isinstance(job, TrainJob):
+                    write_trained(job, MODEL, parse(Path(job.base_path).read_bytes(), MODEL.table))
+                return result
 
             monkeypatch.setattr(node.trainer, "_execute", lazy)
         async with going(nodes):

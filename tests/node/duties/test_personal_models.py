@@ -157,20 +157,26 @@ async def test_compression_and_a_final_evaluation_round_do_not_change_the_served
 
 async def test_rejected_training_leaves_the_average_and_is_served_only_with_a_warning(tmp_path, monkeypatch):
     async with opened(network(tmp_path, validators=3, rounds=4, alpha=0)) as nodes:
-        continued, execute = [], nodes[0].trainer._execute
+        continued, stored, execute = [], [], nodes[0].trainer._execute
+
+        def averages():
+            return sorted(path.suffixes[0] for path in nodes[0].home.own_models.glob("*.average"))
 
         async def diverging(job, on_progress):
             if isinstance(job, TrainJob):
                 continued.append(Path(job.personal.previous_path).suffixes[:1])
+                stored.append(averages())
                 job = replace(job, learning_rate=1.0) if len(continued) % 2 == 0 else job
             return await execute(job, on_progress)
 
         monkeypatch.setattr(nodes[0].trainer, "_execute", diverging)
+        monkeypatch.setattr("bflnode.node.duties.client.discard_averages", lambda *_: None)  # at the task's end
         async with going(nodes):
             await until_done(nodes)
         exclusions = [client_of(settled, nodes[0].key.account).exclusion for settled in settled_rounds(nodes[0])]
     assert exclusions == [Exclusion.NONE, Exclusion.OVERSIZED] * 2
     assert continued == [[], [".1"], [".1"], [".3"]]
+    assert (stored, averages()) == ([[], [".1"], [".1", ".2"], [".3"]], [])
     warned = ["was rejected" in run("model", "eval", "--prior", "--home", node.home.root).stderr for node in nodes]
     assert warned == [True, False, False]
 

@@ -12,10 +12,10 @@ from bflnode.consensus.store.tables import all_tasks, stake_of
 from bflnode.consensus.store.task_tables import WORTH
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.tensors.arithmetic import moved
-from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.fl.tensors.weights import parse
 from bflnode.node.audit.reexecution import AggregationAudit, FaultError
 from bflnode.node.testnets.homes import STAKE
-from bflnode.node.workers.job_files import lazily_combined
+from bflnode.node.workers.job_files import lazily_combined, write_trained
 from bflnode.node.workers.round_schemes import round_scheme
 from bflnode.node.workers.worker_protocol import TrainJob
 from tests.node.command_line import read
@@ -38,11 +38,12 @@ def scale_updates(node, monkeypatch, *factors):
     execute = node.trainer._execute
 
     async def scaled(job, on_progress):
-        result = await execute(job, on_progress)
-        if isinstance(job, TrainJob):
-            path, start = Path(job.output_path), lazily_combined(job.base_path, job.ahead, MODEL)
-            factor = factors[len(settled_rounds(node))]
-            path.write_bytes(serialize(moved(start, parse(path.read_bytes(), MODEL.table), factor)))
+        if not isinstance(job, TrainJob):
+            return await execute(job, on_progress)
+        result = await execute(replace(job, compresses=False), on_progress)
+        trained = parse(Path(job.output_path).read_bytes(), MODEL.table)
+        start = lazily_combined(job.base_path, job.ahead, MODEL)
+        write_trained(job, MODEL, moved(start, trained, factors[len(settled_rounds(node))]))
         return result
 
     monkeypatch.setattr(node.trainer, "_execute", scaled)

@@ -14,6 +14,9 @@ and trains for one epoch on 64 digits.
 A round lasts from the moment at which the first site receives its model to that moment of the next round. So the first
 round, which warms up, and the last are not timed. The sides take turns, and each repeat gives one ratio of medians.
 
+Both sides must give their sites the same model in round 2, up to rounding, or the benchmark fails. Later models differ
+more, because ResNet-18's training amplifies rounding errors.
+
 With --mbit, each site and NVFlare's server is a network namespace with a link of that rate in each direction. Rounds
 are then long, and --rounds 2 saves time by timing the first one, with its warm-up. With --delay-ms too, the links are
 those of `wide_area`. Both sides then have the same congestion control, unless it is `cubic`, which bflnode replaces.
@@ -37,6 +40,7 @@ import click
 
 from tests.partitions.namespaces import Machine, is_inside
 
+from .deployment.aggregates import compare_aggregates
 from .deployment.bflnode_side import prepare_testnet, run_bflnode, run_on_hosts
 from .deployment.links import CONGESTION, Links, distant_hosts, limited_hosts
 from .deployment.nvflare_side import run_nvflare
@@ -79,6 +83,8 @@ def compare(
     for side in sides:
         _copy_job(root / side, {"model": model, "rounds": rounds, "shards": shards, "interval_s": INTERVALS_S[side]})
         run_nvflare(root / side, environment, SITES, partial(is_done, side), hosts)
+        for line in compare_aggregates(root / "bflnode" / "aggregate.npz", root / side / "aggregate.npz"):
+            click.echo(f"{model}, first aggregate against {side}: {line}", err=True)
     return [_summary(model, side, read_lines(root / side / "calls.jsonl"), rounds) for side in ("bflnode", *sides)]
 
 

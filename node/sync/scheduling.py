@@ -31,6 +31,16 @@ MIN_WINDOW = 2
 MAX_WINDOW = 64
 """16 MiB, which fill a link of 900 Mbit/s with a round trip of 150 ms."""
 
+BULK_WINDOW = 16
+"""A large shared download may keep this many chunks in flight. When all validators send to each other, answers are late
+because of TCP's own queues, chunks in the other direction and busy processors. A smaller window only idles the link."""
+
+BULK_QUEUE_S = 2.0
+"""That window has at most the chunks that the link delivers in this time."""
+
+BULK_RANGE_S = 0.15
+"""The same for one range in that window, because votes wait behind it."""
+
 JITTER_S = 0.05
 """Latency that is not taken for a queue on the link: either node's event loop may be busy."""
 
@@ -138,6 +148,7 @@ class Permit:
     Attributes:
         position: the chunks in flight when it was granted, with its own.
         chunks: the number that the request may ask for.
+        bulk_window: the chunks that its download may keep in flight although answers are late.
     """
 
     task: Hashable
@@ -145,6 +156,7 @@ class Permit:
     granted_s: float = 0.0
     position: int = 0
     chunks: int = 1
+    bulk_window: int = 0
 
 
 class Window:
@@ -166,9 +178,9 @@ class Window:
         """Whether the link has proved fast."""
         return self.size > INITIAL_WINDOW
 
-    async def acquire(self, chunks: int = 1) -> Permit:
+    async def acquire(self, chunks: int = 1, *, bulk_window: int = 0) -> Permit:
         """Wait for room for up to this many chunks; the permit must be released."""
-        permit = Permit(DOWNLOAD_TASK.get(), chunks=chunks)
+        permit = Permit(DOWNLOAD_TASK.get(), chunks=chunks, bulk_window=bulk_window)
         self._waiting.append(permit)
         self._grant()
         if not permit.granted.is_set():
@@ -190,17 +202,16 @@ class Window:
             del self._in_flight[permit.task]
         self._grant()
 
-    def _range_chunks(self) -> int:
-        """Ranges are for links that have proved fast, and leave room for a second request."""
-        if not self.serves_ranges or not self.is_wide:
-            return 1
-        return min(MAX_RANGE_CHUNKS, int(self.size / 2))
+    def _limits(self, permit: Permit) -> tuple[float, int]:  # noqa: ARG002 - for subclasses
+        """The chunks in flight, and in one request. Ranges need a wide window, and leave room for a second request."""
+        return self.size, int(self.size / 2) if self.is_wide else 1
 
     def _grant(self) -> None:
         while self._waiting:
             permit = min(self._waiting, key=lambda waiting: self._in_flight[waiting.task])
-            chunks = min(permit.chunks, self._range_chunks())
-            has_room = self._in_flight.total() + chunks <= self.size
+            size, range_chunks = self._limits(permit)
+            chunks = min(permit.chunks, range_chunks, MAX_RANGE_CHUNKS if self.serves_ranges else 1)
+            has_room = self._in_flight.total() + chunks <= size
             if self._in_flight[permit.task] and not has_room:
                 return
             permit.chunks = chunks if has_room else 1
@@ -216,11 +227,15 @@ class AdaptiveWindow(Window):
     Each answer gives a rate: the chunks that were in flight, divided by its latency. The window moves towards twice
     that rate times the shortest latency seen. It doubles per round trip until the link is full, and consensus messages
     on the same connection then wait about one more round trip.
+
+    Other traffic delays answers too, so a large shared download may exceed `size`: see `BULK_WINDOW`. Consensus
+    messages do not wait behind that whole window, because the sender queues one answer at a time.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self._shortest_s = math.inf
+        self._chunks_per_s = 0.0
         self._used_s = trio.current_time()
 
     @property
@@ -238,6 +253,7 @@ class AdaptiveWindow(Window):
         latency_s = max(self._used_s - permit.granted_s, 1e-6)
         if has_chunk:
             self.note_latency(latency_s)
+            self._chunks_per_s = permit.position / latency_s
         wanted_s = 2 * self._shortest_s + JITTER_S
         target = permit.position * wanted_s / latency_s
         if latency_s > wanted_s + JITTER_S:
@@ -245,3 +261,9 @@ class AdaptiveWindow(Window):
         elif has_chunk and target > self.size:
             self.size = min(MAX_WINDOW, self.size + 2 * permit.chunks, target)
         super().release(permit)
+
+    def _limits(self, permit: Permit) -> tuple[float, int]:
+        size, range_chunks = super()._limits(permit)
+        bulk_size = min(permit.bulk_window, self._chunks_per_s * BULK_QUEUE_S)
+        bulk_range = int(min(bulk_size / 2, self._chunks_per_s * BULK_RANGE_S))
+        return max(size, bulk_size), max(range_chunks, bulk_range)

@@ -23,7 +23,7 @@ from bflnode.node.p2p.network import PeerId, TransportError
 from bflnode.storage.blob_files import Download, chunks_in
 from bflnode.storage.errors import StorageError
 
-from .scheduling import Permit, Progress, Window
+from .scheduling import BULK_WINDOW, Permit, Progress, Window
 from .sharing import FAILURE_REST_S, IDLE_POLL_S, POLL_S, Holdings, Partner, Swarm
 
 _log = logging.getLogger(__name__)
@@ -43,6 +43,9 @@ PATIENCE_S = 10.0
 SLOWEST_CHUNK_S = 0.5
 """A peer that takes longer for a chunk, on average, gives way to one that hasn't been asked yet: 500 kB/s. The holder
 is kept at any rate, and others are asked as well."""
+
+BULK_WINDOWS_PER_STRIPE = 3
+"""With more in flight, validators would request the same chunks from an author before they hear from each other."""
 
 STEAL_AFTER_S = 1.0
 """When nothing else is left, a chunk is asked for a second time if its peer has sent nothing for this long."""
@@ -122,6 +125,7 @@ class Transfer:
         self._slots = 0
         self._arrived_s = trio.current_time()
         self._unclaimed = list(reversed(download.missing()))
+        self._bulk_window = min(BULK_WINDOW, len(self._swarm.stripe) // BULK_WINDOWS_PER_STRIPE) if self._swarm else 0
         self._claims: dict[int, _Claim] = {}
         self._heard_s: dict[PeerId, float] = {}
         self._changed = trio.Event()
@@ -264,7 +268,8 @@ class Transfer:
                 continue
             window = self._outlets.window(source.id) if self._outlets.window else source.window
             uses_ranges = has_blob and self._outlets.request_range is not None
-            permit = await window.acquire(max(1, len(self._unclaimed)) if uses_ranges else 1)
+            chunks = max(1, len(self._unclaimed)) if uses_ranges else 1
+            permit = await window.acquire(chunks, bulk_window=self._bulk_window)
             if claimed := self._claim(source, permit.chunks):
                 source.requests += len(claimed)
                 nursery.start_soon(self._ask, source, claimed, window, permit, nursery.cancel_scope)

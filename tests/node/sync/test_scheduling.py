@@ -6,7 +6,16 @@ import pytest
 import trio
 
 from bflnode.consensus.codec.blob import CHUNK_BYTES
-from bflnode.node.sync.scheduling import DOWNLOAD_TASK, IDLE_S, MAX_WINDOW, Slots, Window
+from bflnode.node.sync.scheduling import (
+    BULK_WINDOW,
+    DOWNLOAD_TASK,
+    IDLE_S,
+    INITIAL_WINDOW,
+    MAX_WINDOW,
+    AdaptiveWindow,
+    Slots,
+    Window,
+)
 from tests.node.sync.simulated_links import SimulatedLinks
 
 MB, MIB = 10**6, 2**20
@@ -113,3 +122,37 @@ async def test_tasks_share_a_window_equally_however_many_files_each_has(autojump
             for task in ["large"] * 20 + ["small"] * 3:
                 nursery.start_soon(download, task)
     assert served.count("small") / len(served) == pytest.approx(0.5, abs=0.05)
+
+
+async def requests_behind_other_traffic(chunks_per_s, bulk_window):
+    """The size of each request in 20 s, and the most chunks in flight. Other traffic delays each answer by 0.5 s."""
+    window, link, permits = AdaptiveWindow(), trio.Lock(), []
+    window.note_latency(0.15)
+
+    async def request(permit):
+        async with link:
+            await trio.sleep(permit.chunks / chunks_per_s)
+        await trio.sleep(0.5)
+        permits.append(permit)
+        window.release(permit, has_chunk=True)
+
+    with trio.move_on_after(20):
+        async with trio.open_nursery() as nursery:
+            while True:
+                nursery.start_soon(request, await window.acquire(100, bulk_window=bulk_window))
+    return [permit.chunks for permit in permits], max(permit.position for permit in permits)
+
+
+async def test_a_bulk_window_fills_a_link_whose_answers_other_traffic_delays(autojump_clock):
+    plain, _ = await requests_behind_other_traffic(16, 0)
+    bulk, in_flight = await requests_behind_other_traffic(16, BULK_WINDOW)
+    assert sum(plain) < 0.3 * 16 * 20
+    assert sum(bulk) > 0.9 * 16 * 20
+    assert 1 < max(bulk) < 4
+    assert in_flight == BULK_WINDOW
+
+
+async def test_a_bulk_window_stays_small_on_a_slow_link(autojump_clock):
+    requests, in_flight = await requests_behind_other_traffic(2, BULK_WINDOW)
+    assert max(requests) == 1
+    assert in_flight <= INITIAL_WINDOW + 1

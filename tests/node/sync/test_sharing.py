@@ -6,6 +6,7 @@ import trio
 from bflnode.consensus.codec.blob import CHUNK_BYTES
 from bflnode.node.p2p.messages import CHUNKS, HOLDINGS, MANIFESTS
 from bflnode.node.p2p.network import TransportError, UnsupportedProtocolError
+from bflnode.node.sync.scheduling import BULK_WINDOW, INITIAL_WINDOW, Window
 from bflnode.node.sync.sharing import MAX_SPARING_S, Holdings
 from tests.node.sync.simulated_sites import ROUND_TRIP_S, Sites
 from tests.node.sync.test_scheduling import reproducible  # noqa: F401 - an autouse fixture
@@ -161,3 +162,19 @@ async def test_validators_complete_an_update_whose_author_left_after_one_copy(tm
 async def test_a_small_update_takes_one_round_trip(tmp_path, chunks, autojump_clock):
     sites = slow_follower(tmp_path, 1000, chunks=chunks)
     assert await sites.vote() == (pytest.approx(ROUND_TRIP_S, abs=0.02), {"site"})
+
+
+async def test_only_a_large_update_gets_the_bulk_window(tmp_path, monkeypatch, autojump_clock):
+    acquire, windows = Window.acquire, set()
+
+    def noting(window, chunks, *, bulk_window):
+        windows.add(bulk_window)
+        return acquire(window, chunks, bulk_window=bulk_window)
+
+    monkeypatch.setattr(Window, "acquire", noting)
+    await slow_follower(tmp_path / "small", 100).vote()
+    assert max(windows) < INITIAL_WINDOW
+    sites = slow_follower(tmp_path / "large", 50, count=2, chunks=100)
+    await sites.vote()
+    assert max(windows) == BULK_WINDOW
+    assert sites.copies("site") <= 1.3

@@ -109,7 +109,7 @@ def request_round(
         config,
         bundled(sent),
         function=f"{OWN_SITE}:run_round",
-        arguments={"settings": asdict(training), "share": share, "age": age},
+        arguments={"settings": asdict(training), "share": share, "age": age, "is_consumed": True},
         is_piecewise=store is not None,
         on_steps=on_steps,
     )

@@ -33,6 +33,10 @@ _INHERITED = re.compile(
 
 _RUNNER = "bflnode_runner"
 
+_MALLOC_TUNABLES = f"glibc.malloc.hugetlb=1:glibc.malloc.mmap_threshold={2**25}:glibc.malloc.trim_threshold={2**40}"
+"""Training frees and allocates its gradients in every step. So the heap takes blocks up to glibc's limit, keeps its
+free pages until the runner releases them, and uses transparent huge pages: that removes nearly all page faults."""
+
 
 def interpreter(python: str | Path | None) -> str:
     """The absolute path of an interpreter, given as a path, command or virtual environment; raises `RecipeError`."""
@@ -139,6 +143,8 @@ def _environment(installation: Installation, config: RecipeConfig) -> dict[str, 
     variables |= dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"), str(config.threads))
     if config.device == "cpu":
         variables["CUDA_VISIBLE_DEVICES"] = ""  # Flower apps choose their device themselves
+    if not installation.client:  # an experiment's many processes must not all keep their peak memory
+        variables["GLIBC_TUNABLES"] = _MALLOC_TUNABLES
     return variables | {
         "RECIPE_STATE": str(Path(installation.state).absolute()),
         "PYTHONHASHSEED": "0",

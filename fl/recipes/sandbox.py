@@ -24,6 +24,7 @@ NOBODY = 65534
 _SYSTEM = (
     *("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/alternatives", "/etc/ld.so.cache", "/etc/fonts"),
     *("/etc/passwd", "/etc/group", "/etc/hosts", "/etc/nsswitch.conf", "/etc/localtime", "/sys/devices/system"),
+    "/sys/kernel/mm/transparent_hugepage",  # glibc uses huge pages only if it can read their mode
 )
 
 _GPU_DEVICES = ("nvidia*", "kfd", "dri/renderD*", "dxg")

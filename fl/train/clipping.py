@@ -34,9 +34,11 @@ def bounded(architecture: Architecture, tensors: Tensors) -> dict[str, Tensor]:
     """
     if architecture.name != OWN:
         return clipped(tensors, variances(tensors))
-    initial = cast("OwnNetwork", architecture).initial_tensors(0)
-    large = {name for name, tensor in initial.items() if _exceeds(tensor, LARGEST_RECEIVED / 2)}
-    return clipped(tensors, architecture.roles.statistics | large)
+    result = clipped(tensors, architecture.roles.statistics)
+    if changed := [name for name in result if result[name] is not tensors[name]]:
+        initial = cast("OwnNetwork", architecture).initial_tensors(0)
+        result |= {name: tensors[name] for name in changed if _exceeds(initial[name], LARGEST_RECEIVED / 2)}
+    return result
 
 
 def variances(names: Iterable[str]) -> frozenset[str]:

@@ -9,7 +9,7 @@ Importing this imports torch.
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import compress
 from math import isfinite
@@ -25,6 +25,7 @@ from bflnode.fl.data.user_loaders import Batches, BatchOrder
 from bflnode.fl.models.batches import Tree, load_batches, mixed_precision
 from bflnode.fl.models.networks import laid_out_for_training
 from bflnode.fl.models.own_optimiser import OptimiserConfig, OwnOptimiser
+from bflnode.fl.tensors.weights import Tensor
 
 from .augmentation import shift_images
 from .batch_norm import recalibrate_on, set_training_mode, skipping_single_values
@@ -173,6 +174,7 @@ class Fit:
         parameters: those that are trained; None for all.
         on_progress: called after each epoch; what it raises ends the training.
         otherwise: gives what is trained next if this changes no parameter.
+        initial: the present values of parameters, for that test. Those that it lacks are copied before training.
     """
 
     module: nn.Module
@@ -182,6 +184,7 @@ class Fit:
     parameters: tuple[nn.Parameter, ...] | None = None
     on_progress: ProgressCallback | None = None
     otherwise: "Callable[[], Fit] | None" = None
+    initial: Mapping[torch.Tensor, Tensor] = field(default_factory=dict)
 
     @property
     def trained(self) -> tuple[nn.Parameter, ...]:
@@ -428,7 +431,8 @@ def follows_pytorch(module: nn.Module, config: TrainingConfig) -> bool:
 def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     """Train any module; with `otherwise`, also returns whether that has changed it."""
     module, device = one.module, one.device
-    before = [parameter.detach().clone() for parameter in one.trained] if one.otherwise else []
+    watched = one.trained if one.otherwise else ()
+    before = [one.initial[own] if own in one.initial else own.numpy(force=True).copy() for own in watched]
     random = np.random.default_rng(one.config.seed)
     layers = list(module.modules())
     own = own_part(module)
@@ -469,7 +473,8 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
             recalibrate(objective, one.data, one.config.batch_size, one.config.seed)
     if own is not None:
         own.frozen.require_unchanged(own.model)
-    return tuple(course.losses), not all(map(torch.equal, before, one.trained))
+    after = (parameter.numpy(force=True) for parameter in one.trained)
+    return tuple(course.losses), not all(map(np.array_equal, before, after))
 
 
 def _step(

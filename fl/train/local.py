@@ -21,11 +21,11 @@ from torch import nn
 from bflnode.fl.data.samples import Inputs, LabelledData, Shard, as_float
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.inference import INFERENCE_BATCH, finite, logits, repeatable_torch
-from bflnode.fl.models.networks import Classifier, load_classifier, set_tensors
+from bflnode.fl.models.networks import Classifier, get_tensors, is_finite, load_classifier, set_tensors
 from bflnode.fl.scoring.decision_rule import Prediction, prediction_of
 from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluate_outputs, evaluations_of
 from bflnode.fl.support.devices import DeviceUse, gpu_error
-from bflnode.fl.tensors.weights import InvalidWeights, Tensors, parse, serialize
+from bflnode.fl.tensors.weights import Tensors, parse, serialize
 
 from .clipping import LARGEST_RECEIVED as LARGEST_RECEIVED
 from .clipping import bounded
@@ -149,41 +149,71 @@ def measured_round(
     average: MovingAverage | None = None,
 ) -> TrainingResult:
     """A classifier's round from untrusted weights, measured on `test`; other arguments and errors as in `train`."""
-    started, architecture, personalises = perf_counter(), site.architecture, site.training.personalises
-    refuse_unfit_data(architecture, site.data)
-    with repeatable_torch(site.config.threads):
-        device = choose_device(site.config.device)
-
-        def loaded(tensors: Tensors) -> Classifier:
-            return load_classifier(architecture, tensors).to(device)
-
-        start = bounded(architecture, base)
-        classifier = loaded(start if before is None else bounded(architecture, before))
-        received = measure(site.predictor(classifier), test)
-        if before is not None:  # a second module would put its frozen weights on the GPU again
-            set_tensors(classifier, start)
-        (outcome,) = together([site.work(classifier, start, average, on_progress)])
-        classifier.zero_grad()  # frees the gradients before the weights are copied
-        try:
-            final = architecture.dump(classifier)
-            trained = serialize(dict(outcome.trained)) if personalises else final
-        except InvalidWeights as error:
-            raise TrainingError(diverged(f"after epoch {len(outcome.losses)}: {error.detail}", site.config)) from error
-        if share != 1 and not personalises:
-            _interpolate(classifier, start, share)
-        post = measure(outcome.model, test)
+    started, start = perf_counter(), bounded(site.architecture, base)
+    classifier, received = measured_start(site, start, before, test)
+    models, losses, post = measured_training(site, classifier, start, test, on_progress, share=share, average=average)
+    files = {name: serialize(tensors) for name, tensors in models.items()}
     return TrainingResult(
-        model=trained,
+        model=files["trained"],
         received_accuracy=received.accuracy,
         post_accuracy=post.accuracy,
-        losses=outcome.losses,
+        losses=losses,
         samples=len(site.data),
         seconds=perf_counter() - started,
         received=received,
         post=post,
-        personal=final if personalises else b"",
-        average=serialize(dict(outcome.average)) if personalises else b"",
+        personal=files.get("personal", b""),
+        average=files.get("average", b""),
     )
+
+
+def measured_start(
+    site: SiteRound, start: Tensors, before: Tensors | None, test: LabelledData
+) -> tuple[Classifier, Evaluation]:
+    """The first half of `measured_round`: a module with the `bounded` weights `start`, and the test before training."""
+    architecture = site.architecture
+    refuse_unfit_data(architecture, site.data)
+    with repeatable_torch(site.config.threads):
+        device = choose_device(site.config.device)
+        predicting = start if before is None else bounded(architecture, before)
+        classifier = load_classifier(architecture, predicting).to(device)
+        received = measure(site.predictor(classifier), test)
+        if before is not None:  # a second module would put its frozen weights on the GPU again
+            set_tensors(classifier, start)
+    return classifier, received
+
+
+def measured_training(
+    site: SiteRound,
+    classifier: Classifier,
+    start: Tensors,
+    test: LabelledData,
+    on_progress: ProgressCallback | None = None,
+    *,
+    share: float = 1.0,
+    average: MovingAverage | None = None,
+) -> tuple[dict[str, Tensors], Losses, Evaluation]:
+    """The second half of `measured_round`, which changes the classifier.
+
+    Returns:
+        The model `trained`, and with personalisation `personal` and `average`; the losses; and the test after training.
+    """
+    with repeatable_torch(site.config.threads):
+        (outcome,) = together([site.work(classifier, start, average, on_progress)])
+        require_finite(outcome.trained, outcome.losses, site.config)
+        models = {"trained": outcome.trained}
+        if site.training.personalises:
+            models |= {"personal": get_tensors(classifier), "average": outcome.average}
+        elif share != 1:
+            _interpolate(classifier, start, share)
+        return models, outcome.losses, measure(outcome.model, test)
+
+
+def require_finite(trained: Tensors, losses: Losses, config: TrainingConfig) -> None:
+    """Raise `TrainingError` if the training with these losses has left a NaN or an infinity in its weights."""
+    for name in sorted(trained):
+        if not is_finite(torch.from_numpy(trained[name])):
+            raise TrainingError(diverged(f"after epoch {len(losses)}: tensor {name} has a NaN or an infinity", config))
 
 
 def _interpolate(trained: Classifier, start: Tensors, share: float) -> None:

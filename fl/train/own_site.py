@@ -3,6 +3,7 @@
 They only unpack arguments and pack results. Training is that of `site_round`. Importing this imports torch.
 """
 
+from collections.abc import Mapping
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, replace
 from math import nan
@@ -18,6 +19,7 @@ from bflnode.fl.data.samples import LabelledData, read_npz
 from bflnode.fl.models.architectures import MASKED_BIAS
 from bflnode.fl.models.batches import mixed_precision
 from bflnode.fl.models.inference import finite, inference_batch, repeatable_torch, representations
+from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.models.own_batches import BatchForm
 from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwork
 from bflnode.fl.models.own_scores import ClassScores, as_logits, class_labels, scores_in
@@ -25,12 +27,12 @@ from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluatio
 from bflnode.fl.scoring.metrics import Metrics, metrics_of
 from bflnode.fl.support.devices import FIXED_BATCHING, batching
 from bflnode.fl.tensors.bundles import bundled, unbundled
-from bflnode.fl.tensors.weights import Tensors, parse
+from bflnode.fl.tensors.weights import Tensors
 
 from .clipping import bounded
 from .fitting import TrainingConfig, together
 from .interpolation import between
-from .local import measure, measured_round
+from .local import measure, measured_start, measured_training, require_finite
 from .own_data import batch_order, evaluation_batches, lazy_data
 from .personal import MovingAverage
 from .prior import with_site_rates
@@ -92,29 +94,37 @@ def train_round(
     return run_round(site, tensors, settings=asdict(training), share=share, age=age)
 
 
-def run_round(site: OwnSite, tensors: Tensors, *, settings: dict[str, Any], share: float, age: int) -> Response:
+def run_round(
+    site: OwnSite, tensors: Tensors, *, settings: dict[str, Any], share: float, age: int, is_consumed: bool = False
+) -> Response:
     """One round, from the bundled models `start`, `before` and `average` to `trained`, `personal` and `average`.
 
     `settings` has the fields of `SiteTraining`; `share` is as in `local.train`, and `age` is the moving average's.
+    With `is_consumed`, `tensors` is a dict that is emptied, so that `before` takes no memory during training.
     """
     test, train, models = site.data("test"), site.data("train"), unbundled(tensors)
-    network, start, before = site.network, _bounded_start(site, models["start"]), models.get("before")
+    if is_consumed:
+        cast(dict[str, Any], tensors).clear()
+    network, start = site.network, _bounded_start(site, models["start"])
     current = SiteRound(network, train, site.config, SiteTraining(**settings))
     if (order := batch_order(train)) and order.batch_size != site.config.batch_size:
         site.warn(f"training uses the DataLoader's batch size {order.batch_size}, not the task's batch_size")
     if network.head is None:
-        return _measured_by_own_loss(site, current, start, before or start, share)
+        received, _ = evaluate_model(site, models.pop("before", start))
+        return _measured_by_own_loss(site, current, start, received, share)
+    classifier, evaluation = measured_start(current, start, models.get("before"), test)
+    if not site.has_evaluate:
+        models.pop("before", None)
     average = MovingAverage(models["average"], age) if "average" in models else None
-    result = measured_round(current, start, test, before=before, share=share, average=average)
-    files = {"trained": result.model, "personal": result.personal, "average": result.average}
-    outputs = {name: parse(content, network.table) for name, content in files.items() if content}
-    received, post = _report(result.received), _report(result.post)
+    outputs, losses, after = measured_training(current, classifier, start, test, share=share, average=average)
+    del classifier  # before another copy is loaded
+    received, post = _report(evaluation), _report(after)
     if site.has_evaluate:
         predicting = outputs.get("personal") or between(start, outputs["trained"], share)
-        for report, weights in ((received, before or start), (post, predicting)):
+        for report, weights in ((received, models.get("before", start)), (post, predicting)):
             report["metrics"] = _own_metrics(site, _loaded(site, weights), current.training) | report["metrics"]
-    training = {"metrics": {"loss": result.losses[-1]}, "samples": len(train)}
-    return {"received": received, "training": training, "post": post}, bundled(outputs)
+    training = {"metrics": {"loss": losses[-1]}, "samples": len(train)}
+    return {"received": received, "training": training, "post": post}, _in_file_order(outputs)
 
 
 def evaluate_model(
@@ -218,21 +228,27 @@ def _bounded_start(site: OwnSite, received: Tensors) -> Tensors:
     return start
 
 
-def _measured_by_own_loss(site: OwnSite, current: SiteRound, start: Tensors, before: Tensors, share: float) -> Response:
-    """A round with the user's own loss, which gets no label prior."""
-    received, _ = evaluate_model(site, before)
+def _in_file_order(models: Mapping[str, Tensors]) -> Tensors:
+    """The bundled models with sorted names, so that their files are written from start to end."""
+    return bundled({name: dict(sorted(tensors.items())) for name, tensors in models.items()})
+
+
+def _measured_by_own_loss(
+    site: OwnSite, current: SiteRound, start: Tensors, received: dict[str, Any], share: float
+) -> Response:
+    """A round with the user's own loss, which gets no label prior. `received` is the test before training."""
     module, personalises = _loaded(site, start), current.training.personalises
     with repeatable_torch(site.config.threads):
         (outcome,) = together([current.work(module, start)])
     losses, logged = outcome.losses, _logged(site, module)
-    module.zero_grad()  # frees the gradients before the weights are copied
-    personal = parse(site.network.dump(module), site.network.table)
-    trained = outcome.trained if outcome.is_fine_tuned else personal
+    trained = outcome.trained
+    personal = get_tensors(module) if outcome.is_fine_tuned else trained
+    require_finite(personal, losses, site.config)
     del module, outcome  # before another copy is loaded
     post, _ = evaluate_model(site, personal if personalises else between(start, trained, share))
     outputs = {"trained": trained} | dict.fromkeys(("personal", "average") if personalises else (), personal)
     training = {"metrics": logged | {"loss": losses[-1]}, "samples": len(current.data)}
-    return {"received": received, "training": training, "post": post}, bundled(outputs)
+    return {"received": received, "training": training, "post": post}, _in_file_order(outputs)
 
 
 def _logged(site: OwnSite, module: OwnClassifier) -> Metrics:
@@ -266,6 +282,5 @@ def _own_metrics(site: OwnSite, module: OwnClassifier, training: SiteTraining) -
         return site.own_metrics(module.eval().model)
 
 
-def _report(evaluation: Evaluation | None) -> dict[str, Any]:
-    assert evaluation is not None, "training measures before and after"
+def _report(evaluation: Evaluation) -> dict[str, Any]:
     return {"metrics": metrics_of(evaluation), "samples": evaluation.samples, "evaluation": asdict(evaluation)}

@@ -18,7 +18,7 @@ from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.batches import RepeatedPass, is_lazy
 from bflnode.fl.models.inference import batch_limit, forward_batches, inference_batch
-from bflnode.fl.models.networks import get_tensors, set_tensors
+from bflnode.fl.models.networks import get_tensors, is_finite, set_tensors
 from bflnode.fl.tensors.weights import Tensors
 
 from .batch_norm import calibration_order, estimate_statistics
@@ -130,6 +130,7 @@ def personalise(
     config: TrainingConfig,
     *,
     smooths_rates: bool = False,
+    trained: Tensors | None = None,
 ) -> Tensors:
     """Turn a model that has just been trained into the personalised one, in place, and return the new moving average.
 
@@ -140,8 +141,9 @@ def personalise(
         data: the training data.
         config: the settings with which it was trained.
         smooths_rates: whether the site will predict with smoothed class rates.
+        trained: a copy of the model's weights, if the caller has one. It may be returned as the average.
     """
-    trained = get_tensors(model.classifier)
+    trained = trained or get_tensors(model.classifier)
     average = trained if previous is None else between(trained, previous.tensors, DECAY**previous.age)
     passes = _Passes(model, data, config)
     # Absurd received weights overflow. The statistic is then NaN, and the refit is discarded.
@@ -155,7 +157,7 @@ def personalise(
                 _refit_head(model, _head_data(model, passes))
         if smooths_rates:
             _calibrate_absent_classes(model, passes, data)
-    if not all(tensor.isfinite().all() for tensor in model.classifier.state_dict().values()):
+    if not all(map(is_finite, model.classifier.state_dict().values())):
         set_tensors(model.classifier, average)
     return average
 

@@ -96,12 +96,14 @@ class SiteRound:
         if present := self._restricted_classes():
             return (yield from self._restricted_work(cast(OwnClassifier, module), present, config, on_progress))
         model = self._learner(module)
-        losses = yield from learning(model, self.data, config, on_progress)
+        losses = yield from learning(model, self.data, config, on_progress, start=start)
+        module.zero_grad()  # the copies below then reuse that memory
         trained = get_tensors(module)
         if not (self.training.personalises and self._has_classes):
             return RoundOutcome(trained, self.predictor(module), losses, average={})
         assert isinstance(model, WithPrior), "the personalised model is fitted with the prior"
-        average = personalise(model, start, previous, self.data, config, smooths_rates=self.training.smooths_rates)
+        smooths = self.training.smooths_rates
+        average = personalise(model, start, previous, self.data, config, smooths_rates=smooths, trained=trained)
         return RoundOutcome(trained, self.predictor(module), losses, average)
 
     def _restricted_classes(self) -> list[bool]:
@@ -145,6 +147,8 @@ def learning(
     data: LabelledData,
     config: TrainingConfig,
     on_progress: ProgressCallback | None = None,
+    *,
+    start: Tensors | None = None,
 ) -> Work[Losses]:
     """Train a client's model in place as `fit` does, and where its labels teach nothing, teach others what it sees.
 
@@ -152,6 +156,8 @@ def learning(
     float moves. The client would send what it received, which others must take for a copy. So then the representation
     learns to tell the client's samples from all classes, without the prior and with `DOUBT`. The decision layer stays,
     unless it is all there is: without samples of other classes, its row would grow for theirs as well.
+
+    `start` has the model's present weights, if the caller keeps them anyway; that saves a copy.
 
     Returns:
         The mean loss on the client's own labels in each epoch.
@@ -165,4 +171,5 @@ def learning(
         return Fit(shared, data, config, doubting, parameters, on_progress)
 
     objective = SmoothedCrossEntropy(config.label_smoothing) if config.label_smoothing else cross_entropy
-    return (yield Fit(model, data, config, objective, on_progress=on_progress, otherwise=otherwise))
+    initial = {own: start[name] for name, own in shared.state_dict(keep_vars=True).items()} if start else {}
+    return (yield Fit(model, data, config, objective, on_progress=on_progress, otherwise=otherwise, initial=initial))

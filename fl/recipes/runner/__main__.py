@@ -1,5 +1,6 @@
 """Serves bflnode's requests on the socket that arrives as standard input. The recipe is in the folder `recipe`."""
 
+import ctypes
 import faulthandler
 import gc
 import importlib
@@ -25,6 +26,12 @@ from .splits import reseed_generators
 if TYPE_CHECKING:
     from .module import ModuleRecipe
 
+KEEP_MEMORY_S = 60.0
+"""An idle process keeps its free memory, about six models, for this long. Page faults for DistilBERT's take 2 s."""
+
+_RARE_FULL_COLLECTIONS = 1000
+"""The oldest generation's threshold during the first request, whose imports create a million lasting objects."""
+
 _NEEDS_MODULE = "The task expects a recipe without its own training loop."
 
 _LOOP_MODULES = (".loop_calls", ".loop_trial")
@@ -43,6 +50,8 @@ def main(idle_s: float) -> None:
     sys.path[:0] = [str(Path.cwd()), str(Path.cwd() / "src")]
     faulthandler.enable()
     signal.signal(signal.SIGUSR1, signal.SIG_DFL)
+    thresholds = gc.get_threshold()
+    gc.set_threshold(*thresholds[:2], _RARE_FULL_COLLECTIONS)
     while True:
         try:
             request, tensors = channel.receive(MAX_MODELS)
@@ -64,7 +73,8 @@ def main(idle_s: float) -> None:
         response[0]["gpu"] = _gpu_test
         channel.send(*response)
         del tensors, response  # each may hold a model, which would stay in memory beside the next one
-        if not select.select([connection], [], [], idle_s)[0]:
+        gc.set_threshold(*thresholds)
+        if not _wait_for_request(connection, idle_s):
             return
 
 
@@ -209,6 +219,16 @@ def _free_gpu_memory() -> None:
         gc.collect()  # an optimiser and its schedule refer to each other
         with suppress(RuntimeError):  # the next call meets a GPU error again, and reports it
             torch.cuda.empty_cache()
+
+
+def _wait_for_request(connection: socket.socket, idle_s: float) -> bool:
+    """Whether a request arrives within `idle_s`. The heap's free pages go back to the kernel if that takes long."""
+    keep_s = min(KEEP_MEMORY_S, idle_s)
+    if select.select([connection], [], [], keep_s)[0]:
+        return True
+    with suppress(AttributeError):  # only glibc has it
+        ctypes.CDLL(None).malloc_trim(ctypes.c_size_t(0))
+    return bool(select.select([connection], [], [], idle_s - keep_s)[0])
 
 
 def _fault(error: BaseException) -> Fault:

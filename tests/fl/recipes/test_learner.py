@@ -1,9 +1,12 @@
 """Recipes in real processes: learning, failures, and the process's lifetime."""
 
+import mmap
 import os
+import platform
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import numpy as np
@@ -96,6 +99,28 @@ def test_environment_has_no_secrets_and_a_long_log_is_cut(tmp_path, digits_file,
     learner = learner_in(tmp_path, in_train="return {key: 1 for key in os.environ if os.environ[key] == 'marked'}")
     assert learner.train(ZEROS, digits_file, FIRST)[1] == {"RECIPE_CACHE": 1}
     assert (tmp_path / "tiny.log").stat().st_size < 2 * calls.TAIL_BYTES
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="tunes glibc's allocator")
+@pytest.mark.parametrize(("keep_s", "is_kept"), [(3000, True), (0, False)])
+def test_a_process_keeps_its_free_memory_only_for_a_while(tmp_path, digits_file, keep_s, is_kept):
+    steps = (
+        f"__import__('__main__').KEEP_MEMORY_S = {keep_s}",
+        "[b'x' * 2**20 for _ in range(100)]",
+        "return dict(pid=os.getpid())",
+    )
+    learner = learner_in(tmp_path, in_train="; ".join(steps))
+    statm = Path(f"/proc/{learner.train(ZEROS, digits_file, FIRST)[1]['pid']:.0f}/statm")
+
+    def holds_blocks():
+        resident, shared = map(int, statm.read_text().split()[1:3])
+        return (resident - shared) * mmap.PAGESIZE > 100 * 2**20
+
+    deadline = time.monotonic() + 30
+    while holds_blocks() and not is_kept and time.monotonic() < deadline:
+        time.sleep(0.01)
+    assert holds_blocks() == is_kept
 
 
 def test_least_recently_used_process_makes_room(tmp_path, digits_file, monkeypatch):

@@ -1,6 +1,7 @@
 """A user's own module under the training code of built-in networks, in this process."""
 
 import re
+import tracemalloc
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -110,6 +111,31 @@ def test_the_personalised_model_scores_in_a_new_process_what_training_reported(t
     assert list(site.initial) == sent.split()
     assert response["post"]["metrics"]["accuracy"] == 1
     assert restarted.call("evaluate_model", models["personal"], has_prior=True)[0] == response["post"]
+
+
+def test_training_holds_no_copy_of_the_weights_beyond_the_start_and_the_average(tmp_path):
+    """Only NumPy's memory is traced: the module, its gradients and Adam's moments are torch's."""
+    traced_bytes, width = [], 512
+
+    def build_model():
+        model = nn.Sequential(nn.Linear(4, width), nn.Linear(width, width), nn.Linear(width, 3))
+        model.register_forward_pre_hook(record)
+        return model
+
+    def record(model, _):
+        if model.training:
+            traced_bytes.append(tracemalloc.get_traced_memory()[0])
+
+    site = Site(tmp_path, build_model=build_model)
+    site.train()  # for its imports
+    tracemalloc.start()
+    try:
+        given = bundled(dict.fromkeys(("start", "before", "average"), site.initial))
+        given = {name: tensor.copy() for name, tensor in given.items()}
+        site.call("run_round", given, settings=DEFAULT_METHOD, share=1, age=1, is_consumed=True)
+    finally:
+        tracemalloc.stop()
+    assert round(traced_bytes[-1] / (4 * width**2)) == 2
 
 
 def test_the_recipes_own_metrics_rate_the_same_model_as_bflnodes(tmp_path):

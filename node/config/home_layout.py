@@ -1,46 +1,4 @@
-"""The paths of the files and folders in a node's home.
-
-HOME/config/config.toml        settings (see `configuration`)
-HOME/config/genesis.json       the chain
-HOME/config/account.key        the account's Ed25519 seed, hexadecimal or under a passphrase, or its signer, mode 0600
-HOME/config/peer.key           the libp2p identity's seed, hexadecimal, mode 0600
-HOME/config/admission.json     a credential that opens the account, where there is one
-HOME/config/network.key        the key of a private network, where there is one, mode 0600
-HOME/config/names.toml         what its owner calls accounts (see `names`)
-HOME/config/network.toml       what this founder agreed to, where it founded the network (see `founding`)
-HOME/config/schema.toml        the network's data dictionary, if it has one
-HOME/config/datasets.toml      the policies of the datasets (see `privacy.policy`)
-HOME/config/data.key           secret for train/test splits and data commitments, mode 0600
-HOME/config/testnet.seed       only in a seeded testnet: the site's seed of training, mode 0600
-HOME/config/withdrawals.json   keyed hashes of the people who have withdrawn (see `privacy.withdrawal_list`), mode 0600
-HOME/config/offers.json        the offered columns of each table (see `privacy.datasets.offered_columns`)
-HOME/config/origin.json        whether the home was rebuilt (see `privacy.datasets.rebuilt_home`)
-HOME/config/served-task        the task whose model is served (see `state.served_task`)
-HOME/data/privacy/             the privacy ledger, and fingerprints of datasets that were used
-HOME/data/privacy/models/      fingerprints of the site's models (see `privacy.outputs.model_records`)
-HOME/data/chain/               LevelDB
-HOME/data/chain.joining/       that, in the making from a snapshot of a peer
-HOME/data/snapshots/           states after some blocks, for nodes that join
-HOME/data/blobs/               models by content
-HOME/data/rounds/              what this node did in each learning round (see `journal`)
-HOME/data/rounds/curves/       a sample of the pruned entries, for charts
-HOME/data/evidence/            proofs of double signatures that this node found and no block has yet
-HOME/data/signer.wal           what this node has signed
-HOME/data/first-start          present until the first start: the key has signed nothing on this chain
-HOME/data/withdrawals.stamp    tells the withdrawal list from a restored copy of it
-HOME/data/shard.npz            the node's own data, where it is not elsewhere
-HOME/data/sets/                further data of the node (see `data.datasets`)
-HOME/data/recipes/             approved recipes, with their state and logs (see `data.recipes`)
-HOME/data/seals/               keys of this requester's validation sets (see `requester`)
-HOME/data/test.npz             the global test set, where there is one
-HOME/data/held/                keys and unreleased updates of running rounds on sums
-HOME/data/own/                 personalised models, and the last model trained in each masked task
-HOME/data/scratch/             files in the making
-HOME/data/last-seen.json       when each member was last online
-HOME/data/peers.json           addresses at which peers were met
-HOME/data/bans.json            who is banned
-HOME/run/                      sockets and logs of the running node
-"""
+"""The paths of the files and folders in a node's home. docs/internals/architecture.md lists all of them."""
 
 from dataclasses import dataclass
 from pathlib import Path

@@ -22,8 +22,8 @@ from bflnode.fl.tensors import parts
 from bflnode.fl.tensors.compression import DecodedModel, compress
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.workers import valuation_jobs
-from bflnode.node.workers.job_files import LARGE_BYTES, read_models, write_result
 from bflnode.node.workers.aggregation_jobs import triangle_among
+from bflnode.node.workers.job_files import LARGE_BYTES, read_models, write_result
 from bflnode.node.workers.worker_jobs import rule_of, run_job
 from bflnode.node.workers.worker_protocol import (
     AggregateJob,

@@ -183,7 +183,7 @@ class ClientWork(Work):
                 model = await self._released_before(duty) or await self._steps.send(await source(duty, last), steps)
                 assert model is not None, "only masking holds an update"
                 if _is_last_round(duty):  # a further attempt sends the same update
-                    await self._discard_averages(duty.slot, before=duty.slot.number + 1)
+                    await self._discard_averages(duty.slot, before=duty.slot.number)
                 await self._labels.check(duty)
             return Commit(duty.slot, await self._commitment(duty.slot, model, report))
         if await self._steps.is_held(duty):
@@ -392,7 +392,7 @@ class ClientWork(Work):
         number, previous = await trio.to_thread.run_sync(find)
         await self._discard_averages(slot, before=number)
         model, average = (str(self._tools.scratch_file(purpose, slot)) for purpose in ("personal", "average"))
-        files = PersonalFiles(model, average, previous, age=slot.number - number)
+        files = PersonalFiles(model, "" if _is_last_round(duty) else average, previous, age=slot.number - number)
         return replace(job, personal=files)
 
     async def _discard_averages(self, slot: Slot, *, before: int) -> None:

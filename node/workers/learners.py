@@ -32,8 +32,8 @@ from bflnode.fl.scoring.site_metric import bounded_metric, exact_metric
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.sums.private.predictions import held_out_predictions
 from bflnode.fl.support.devices import FIXED_BATCHING, Batching, batching, cpu_fallback
-from bflnode.fl.tensors.parts import ComputedModel, Part, part_of, parts
-from bflnode.fl.tensors.weights import Tensors, parse
+from bflnode.fl.tensors.parts import ComputedModel, Part, part_of
+from bflnode.fl.tensors.weights import Tensors, parse, tensor_views
 
 from .job_files import (
     combined_model,
@@ -42,9 +42,9 @@ from .job_files import (
     read_prior,
     read_samples,
     read_tensors,
-    write_models,
-    write_parts,
     write_result,
+    write_trained,
+    write_trained_parts,
 )
 from .worker_protocol import (
     CoalitionsJob,
@@ -240,8 +240,9 @@ class BuiltInLearner:
                 )
                 if job.personal is not None:
                     write_result(Path(job.personal.model_path), trained.personal)
-                    write_result(Path(job.personal.average_path), trained.average)
-        write_result(Path(job.output_path), trained.model)
+                    if job.personal.average_path:
+                        write_result(Path(job.personal.average_path), trained.average)
+        write_trained(job, chosen, tensor_views(trained.model, chosen.table))
         return TrainResult(
             received_accuracy=trained.received_accuracy,
             post_accuracy=trained.post_accuracy,
@@ -323,9 +324,7 @@ class ExternalLearner:
             received, training = split_received(training)
         report(0.9, "evaluating")
         post = evaluate(tensors, data, config)
-        paths = [Path(job.output_path), *([] if job.personal is None else [Path(job.personal.model_path)])]
-        table = self.model.table
-        write_models(paths, table, ((part, [part_of(tensors, part)] * len(paths)) for part in parts(table)))
+        write_trained(job, self.model, tensors, [] if job.personal is None else [Path(job.personal.model_path)])
         return TrainResult(
             received_accuracy=received.get("accuracy", math.nan),
             post_accuracy=post.get("accuracy", math.nan),
@@ -426,16 +425,17 @@ class ModuleLearner(ExternalLearner):
             "before": None if predicts_with_start else lazily_combined(job.base_path, job.memory, self.model),
             "average": _previous_average(files, self.model) if self.model.roles.class_rows else None,
         }
-        paths = {"trained": Path(job.output_path)}
+        paths: dict[str, Path] = {}
         if files is not None:
             if not job.site_training.personalises:
                 raise ValueError("the job names the files of a personalised model, but its training makes none")
-            paths |= {"average": Path(files.average_path), "personal": Path(files.model_path)}
+            named = {"average": files.average_path, "personal": files.model_path}
+            paths = {name: Path(path) for name, path in named.items() if path}
 
         def store(received: Iterator[tuple[str, Part, Tensors]]) -> None:
-            names = list(paths)
-            wanted = ((names.index(name), part, tensors) for name, part, tensors in received if name in paths)
-            write_parts(list(paths.values()), self.model.table, wanted)
+            names = ["trained", *paths]
+            wanted = ((names.index(name), part, tensors) for name, part, tensors in received if name in names)
+            write_trained_parts(job, self.model, list(paths.values()), wanted)
 
         report(0.0, f"loading {self.model.label}")
         found = request_round(

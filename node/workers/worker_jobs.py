@@ -231,10 +231,10 @@ def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:
 
 def _train(job: TrainJob, report: Report, threads: int) -> TrainResult:
     result = learner_for(job).train(job, report, threads)
-    if job.update_scale != 1 or job.compresses:
+    if job.update_scale != 1:
         model = task_model(job.architecture_id, job.manifest)
         (trained,), (base,) = read_models([job.output_path], model, [job.base_path])
-        write_trained(job, model, trained if job.update_scale == 1 else moved(base, trained, job.update_scale))
+        write_trained(job, model, moved(base, trained, job.update_scale))
     return result
 
 

@@ -73,7 +73,7 @@ class PersonalFiles:
 
     Attributes:
         model_path: receives the personalised model.
-        average_path: receives the new moving average.
+        average_path: receives the new moving average; empty if no round will continue it.
         previous_path: the moving average so far; empty if there is none.
         age: the rounds since that average was written.
     """

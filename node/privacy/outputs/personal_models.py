@@ -132,7 +132,7 @@ def keep_personal_model(store: DatasetStore, slot: Slot, entry: Entry, files: Pe
     with store.ledger.locked(), disk_errors(folder, "storing the personalised model"):
         check_withdrawals(store, entry)
         ensure_folder(folder)
-        if files.average_path:  # an own loop has no moving average
+        if files.average_path:  # neither an own loop nor a last round has one
             Path(files.average_path).replace(average)
         Path(files.model_path).replace(target)
         others = [one for one in stored_models(store.home, PERSONALISED, task) if one.path != target]

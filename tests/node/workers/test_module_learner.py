@@ -10,8 +10,10 @@ import pytest
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.loaders.datasets import load_digits, save_shard
 from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.task_model import compressed_format, task_model
 from bflnode.fl.recipes.installation import RecipeConfig, RecipeError
 from bflnode.fl.recipes.learner import describe, trial
+from bflnode.fl.tensors.compression import encoded
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.workers.learners import learner_for
 from bflnode.node.workers.worker_protocol import LookAhead, PersonalFiles, RecipeRun, TrainJob
@@ -122,3 +124,19 @@ def test_a_nan_at_the_end_of_a_response_leaves_every_file_as_it_was(tmp_path, mo
         learner_for(job).train(job, lambda *_: None, 1)
     assert sorted(path.name for path in tmp_path.iterdir()) == ["average", "base", "data.npz", "own"]
     assert (tmp_path / "average").read_bytes() == (tmp_path / "base").read_bytes()
+
+
+@pytest.mark.slow
+def test_a_last_round_writes_only_its_compressed_update_and_its_personalised_model(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with later_round(tmp_path, WIDE) as job:
+        job = replace(job, personal=PersonalFiles("personal", "", "average"), is_repeatable=True)
+        for one in (job, replace(job, output_path="update", compresses=True)):
+            learner_for(one).train(one, lambda *_: None, 1)
+    model = task_model(job.architecture_id, job.manifest)
+    trained, base = (parse((tmp_path / name).read_bytes(), model.table) for name in ("trained", "base"))
+    assert (tmp_path / "update").read_bytes() == encoded(compressed_format(model), trained, base)
+    assert {path.name for path in tmp_path.iterdir()} == {
+        *("average", "base", "data.npz", "own"),
+        *("trained", "update", "personal"),
+    }

@@ -83,9 +83,6 @@ from .worker_protocol import (
 )
 
 if TYPE_CHECKING:
-    import numpy as np
-    from numpy.typing import NDArray
-
     from bflnode.fl.aggregate.prototypes import Prototypes
     from bflnode.fl.scoring.decision_rule import Prediction
 
@@ -181,10 +178,10 @@ def _screen(job: ScreenJob, report: Report) -> ScreenResult:
     sums = UpdateSums(received, chosen.roles) if job.compares else None
     done, total = 0, chosen.table.elements
 
-    def on_block(name: str, span: slice, blocks: "NDArray[np.float64]") -> None:
+    def on_block(name: str, span: slice, blocks: Tensor) -> None:
         nonlocal done
-        report(done / total, "screening the updates")
         done += span.stop - span.start
+        report(done / total, f"weight {done} of {total}")
         if sums is not None:
             sums.add(name, span, blocks)
 

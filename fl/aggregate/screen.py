@@ -33,8 +33,11 @@ SITES_PER_PEER = 5
 SKETCH_BUCKETS, SKETCH_LEVELS = 128, 7
 """A count sketch (Charikar et al. 2002) of 128 integers from -7 to 7 keeps cosines with a standard error below 0.1."""
 
-OnBlock = Callable[[str, slice, NDArray[np.float64]], None]
-"""Is shown each block of the sent models, one row per client, with its tensor and range. It must not change them."""
+Block = NDArray[np.float64]
+"""One range of a flattened tensor, with a row for each client."""
+
+OnBlock = Callable[[str, slice, Block], None]
+"""Is shown each block of the sent models, with its tensor's name and its range. It must not change the block."""
 
 _SIGNS = 1.0 - 2.0 * np.unpackbits(np.arange(256, dtype=np.uint8)).reshape(256, 8)
 """For each byte, +1 for its bits 0 and -1 for its bits 1, from the most significant."""

@@ -109,9 +109,9 @@ class Precomputations:
     def follow(self, state: StateReader, nursery: trio.Nursery, *, may_start: bool) -> None:
         """Start and end precomputations after a block."""
         self._nursery, self._early = nursery, {}
-        for run in self._runs.values():
-            if not run.is_over.is_set() and _is_round_over(state, run.duty.slot):
-                _end(run, state)
+        for started in self._runs.values():
+            if not started.is_over.is_set() and _is_round_over(state, started.duty.slot):
+                _end(started, state)
         for duty in expected_aggregations(state, self._account):
             current, run = round_of(state, duty.slot.task), self._live_run(duty.slot)
             assert current is not None, "an expected aggregation is of a running round"

@@ -14,7 +14,7 @@ from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.task import held_classes
 from bflnode.fl import runtime
 from bflnode.fl.aggregate.robust import RobustRule
-from bflnode.fl.aggregate.screen import measure_fully
+from bflnode.fl.aggregate.screen import Block, measure_fully
 from bflnode.fl.aggregate.strategies import AggregationRule, Aggregator, Contribution
 from bflnode.fl.data.samples import Inputs, load_shard
 from bflnode.fl.loaders.datasets import read_inputs
@@ -178,7 +178,7 @@ def _screen(job: ScreenJob, report: Report) -> ScreenResult:
     sums = UpdateSums(received, chosen.roles) if job.compares else None
     done, total = 0, chosen.table.elements
 
-    def on_block(name: str, span: slice, blocks: Tensor) -> None:
+    def on_block(name: str, span: slice, blocks: Block) -> None:
         nonlocal done
         done += span.stop - span.start
         report(done / total, f"weight {done} of {total}")

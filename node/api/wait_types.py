@@ -21,6 +21,9 @@ STEPS = {
 FINAL_SCORING = "final scoring"
 """The phase in which a site tests an ended task's models."""
 
+BASELINE = "local-only baseline"
+"""The phase in which a site trains an ended task's baseline."""
+
 _JOBS = {
     "TrainJob": "training",
     "LabelJob": "checking labels",

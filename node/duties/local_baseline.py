@@ -36,7 +36,7 @@ from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import baseline_training, task_profile
 from bflnode.node.tasks.task_file import DEFAULTS
 from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.trainer import JobError, Trainer, TrainerError
+from bflnode.node.workers.trainer import JOB_TASK, JobError, Trainer, TrainerError, TrainerStatus
 from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, TrainJob, TrainResult
 from bflnode.node.workers.worker_start import set_idle_priority
 from bflnode.storage.errors import MissingError
@@ -106,6 +106,11 @@ class Controls:
     def is_busy(self, task: Hash) -> bool:
         """Whether a round of the task is waiting or being measured."""
         return task in self.schedule
+
+    def running_job(self) -> TrainerStatus | None:
+        """The job that trains a baseline now. The final scores use the same trainer."""
+        status = self._trainer.status()
+        return status if status.job == TrainJob.__name__ and status.task else None
 
     def note(self, trained: Trained) -> None:
         """A COMMIT has been sent: measure that round when there is time."""
@@ -177,6 +182,7 @@ class Controls:
                 _log.warning("the baseline of task %r is overdue, and trains beside a task", task.specification.name)
             with trio.CancelScope() as scope:
                 self._current = task.id, scope
+                JOB_TASK.set(task.id)
                 if await self._try_round(task, pending):
                     remove_pending(home, pending)
             self._current = None
@@ -227,11 +233,16 @@ class Controls:
         await self._evaluate_received(trained)
         self._with_files.add(_prefix(slot.task))
         job = await self._job(trained)
+        is_deferred = self.schedule.is_deferred(TaskView(slot.task, trained.specification, trained.terms))
+        is_superseded = is_deferred and len(pending_rounds(self._store.home, slot.task.hex())) > 1
+        if job.personal is not None and is_deferred:  # the rounds follow at once, and only the last model is kept
+            files = replace(job.personal, model_path="") if is_superseded else replace(job.personal, average_path="")
+            job = replace(job, personal=files)
         trained_alone = await self._train(job)
         if await self._has_new_withdrawals(listed):
             raise DatasetError("people were withdrawn while it trained")
-        measured = Path(job.output_path if job.personal is None else job.personal.model_path)
-        if not is_of_table(trained.terms) and not self._is_superseded(trained):
+        if not is_of_table(trained.terms) and not is_superseded:
+            measured = Path(job.output_path if job.personal is None else job.personal.model_path)
             await trio.to_thread.run_sync(keep_baseline, self._store, slot, measured)
         if (reported := tools.journal.entry(slot).reported) is not None:
             reported = {**reported, "control": dict(trained_alone.post_metrics)}
@@ -240,10 +251,6 @@ class Controls:
         )
         needed = {Path(job.output_path).with_suffix(suffix) for suffix in (".safetensors", ".average")}
         remove_results(set(tools.journal.directory.glob(f"{_prefix(slot.task)}.*")) - needed)
-
-    def _is_superseded(self, trained: Trained) -> bool:
-        """Whether the next round follows at once, so that hashing and storing a large model would be wasted."""
-        return self._holds_large_model and len(pending_rounds(self._store.home, trained.slot.task.hex())) > 1
 
     async def _evaluate_received(self, trained: Trained) -> None:
         if self._test_set is None or not await trio.to_thread.run_sync(_fits, self._test_set, trained):

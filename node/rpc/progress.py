@@ -3,11 +3,12 @@
 from collections.abc import Sequence
 
 from bflnode.consensus.chain.task import LearningRound, Phase, Task, TaskStatus
-from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.store.tables import round_of
-from bflnode.node.api.wait_types import FINAL_SCORING, TaskProgress
+from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.store.tables import TASKS, round_of
+from bflnode.node.api.wait_types import BASELINE, FINAL_SCORING, JobProgress, TaskProgress
 from bflnode.node.runtime.node import Node
 from bflnode.node.task_profile import profile_of
+from bflnode.node.workers.trainer import TrainerStatus
 
 _PHASES = {
     Phase.COMMIT: "training",
@@ -19,16 +20,20 @@ _PHASES = {
 
 
 def task_progress(node: Node, tasks: Sequence[Task]) -> list[TaskProgress]:
-    """An entry for each of these open tasks that is at work, and for the task that the node is scoring."""
+    """An entry for each of these open tasks that is at work, and for the ended ones that the node works on."""
     found = [progress for task in tasks if (progress := _open_progress(node, task))]
     if (scored := node.final_scorer.scoring) is not None:
         found.append(_progress(node, scored, FINAL_SCORING))
+    if (baseline := node.baseline_job()) is not None:
+        task = TASKS.get(node.chain.tree, Hash(bytes.fromhex(baseline.task)))
+        if task is not None and task.status is not TaskStatus.RUNNING:
+            found.append({**_progress(node, task, BASELINE), "jobs": _jobs([baseline], task)})
     return found
 
 
 def without_local_work(progress: TaskProgress) -> TaskProgress | None:
     """The part that others than the owner may see. Steps and the duration of scoring show a site's sample count."""
-    return None if progress["phase"] == FINAL_SCORING else {**progress, "jobs": []}
+    return None if progress["phase"] in (FINAL_SCORING, BASELINE) else {**progress, "jobs": []}
 
 
 def _open_progress(node: Node, task: Task) -> TaskProgress | None:
@@ -83,9 +88,13 @@ def _progress(node: Node, task: Task, phase: str) -> TaskProgress:
         "size_bytes": 0,
         "received_bytes": 0,
         "sent_bytes": 0,
-        "jobs": [
-            {"job": one.job, "fraction": one.fraction, "note": one.note}
-            for one in node.trainer.running_jobs()
-            if one.job and one.task == task.id.hex()
-        ],
+        "jobs": _jobs(node.trainer.running_jobs(), task),
     }
+
+
+def _jobs(trainers: Sequence[TrainerStatus], task: Task) -> list[JobProgress]:
+    return [
+        {"job": one.job, "fraction": one.fraction, "note": one.note}
+        for one in trainers
+        if one.job and one.task == task.id.hex()
+    ]

@@ -97,7 +97,7 @@ from bflnode.node.sync.state_sync import parse_trust
 from bflnode.node.sync.synchroniser import Synchroniser
 from bflnode.node.workers.gpus import Gpus
 from bflnode.node.workers.pool import TrainerPool
-from bflnode.node.workers.trainer import make_trainer
+from bflnode.node.workers.trainer import TrainerStatus, make_trainer
 from bflnode.node.workers.worker_start import worker_starter
 from bflnode.storage.blob_store import BlobStore, Quota
 from bflnode.storage.home_lock import HomeLock
@@ -411,6 +411,10 @@ class Node:
     def _make_unjailer(self) -> Unjailer:
         receipt, is_enabled = self.home.unjail_receipt, self.configuration.signing.auto_unjail
         return Unjailer(self.chain, self.key.account, self.participant.send, receipt, is_enabled=is_enabled)
+
+    def baseline_job(self) -> TrainerStatus | None:
+        """The running job of a local-only baseline; for the owner only."""
+        return None if self._controls is None else self._controls.running_job()
 
     def evaluation_problems(self) -> list[str]:
         """Why local metrics are missing; for the owner only."""

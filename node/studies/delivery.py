@@ -2,7 +2,7 @@
 
 import time
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -14,6 +14,7 @@ from bflnode.node.api.errors import QuestionError, UnreachableError
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.selection_types import BEST
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
+from bflnode.node.api.wait_types import BASELINE, FINAL_SCORING, phase_text
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
 from bflnode.node.formatting import printable, size_text
@@ -28,7 +29,7 @@ from bflnode.node.operations.own_predictor import (
 )
 from bflnode.node.operations.results import fetch_result
 from bflnode.node.operations.site_models import record_export
-from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, ignore
+from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, PhaseLines, ignore
 from bflnode.node.queries.reader import open_reader
 from bflnode.storage.home_lock import running_pid
 
@@ -41,6 +42,9 @@ if TYPE_CHECKING:
 
 SCORING_S = 300.0
 """How long a site may take to score its models once the baseline is trained. The training itself has no limit."""
+
+BASELINE_POLL_S = 2.0
+"""Between two queries while a baseline trains. Each costs the node CPU time."""
 
 
 def final_scores(sites: Sites, task: str) -> dict[str, SiteModels]:
@@ -65,7 +69,7 @@ def _site_models(sites: Sites, task: str) -> list[tuple[str, SiteModels]]:
 def await_baselines(sites: Sites, task: str, report: Report, only: Home | None = None) -> None:
     """Return when each running site, or the given one, has trained and scored its baseline."""
     waiting = {name: home for name, home in sites.homes.items() if only in (None, home)}
-    said, deadline = 0, time.monotonic() + SCORING_S
+    said, steps, deadline = 0, PhaseLines(report), time.monotonic() + SCORING_S
     while time.monotonic() < deadline:
         found = {name: site for name, home in waiting.items() if (site := _unfinished(home, task))}
         if not (waiting := {name: waiting[name] for name in found}):
@@ -75,8 +79,20 @@ def await_baselines(sites: Sites, task: str, report: Report, only: Home | None =
             if left != said:
                 rounds = f"{left} round{'s' * (left > 1)} left"
                 report(printable(f"waiting for the local-only baseline of {', '.join(found)} ({rounds})"))
+            steps.update(left, partial(_baseline_text, *next(iter(waiting.items())), task))
         said = left
-        time.sleep(POLL_S)
+        time.sleep(BASELINE_POLL_S if left else POLL_S)
+
+
+def _baseline_text(name: str, home: Home, task: str) -> str:
+    """A site's steps, or what its baseline waits for; empty if there is nothing to say."""
+    with suppress(QuestionError, UnreachableError), open_reader(home) as reader:
+        working = reader.status().get("progress", ())
+        if own := next((one for one in working if one["task"] == task), None):
+            return printable(phase_text(own, name))
+        if training := [one["task_name"] for one in working if one["phase"] not in (BASELINE, FINAL_SCORING)]:
+            return printable(f"a large baseline does not train beside a task: wait for {training[0]}, or cancel it")
+    return ""
 
 
 def _unfinished(home: Home, task: str) -> SiteModels | None:

@@ -239,9 +239,9 @@ class BuiltInLearner:
                     average=self._moving_average(job.personal),
                 )
                 if job.personal is not None:
-                    write_result(Path(job.personal.model_path), trained.personal)
-                    if job.personal.average_path:
-                        write_result(Path(job.personal.average_path), trained.average)
+                    files = {job.personal.model_path: trained.personal, job.personal.average_path: trained.average}
+                    for path in filter(None, files):
+                        write_result(Path(path), files[path])
         write_trained(job, chosen, tensor_views(trained.model, chosen.table))
         return TrainResult(
             received_accuracy=trained.received_accuracy,

@@ -72,7 +72,7 @@ class PersonalFiles:
     """The files with which a training job personalises; see `bflnode.fl.train.personal`.
 
     Attributes:
-        model_path: receives the personalised model.
+        model_path: receives the personalised model; may be empty if bflnode runs the training loop.
         average_path: receives the new moving average; empty if no round will continue it.
         previous_path: the moving average so far; empty if there is none.
         age: the rounds since that average was written.

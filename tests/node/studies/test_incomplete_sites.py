@@ -62,8 +62,9 @@ def test_only_the_figures_of_a_deferred_baseline_wait_for_it(tmp_path, monkeypat
 
     def report(line):
         said.append(line)
-        if line == "waiting for the local-only baseline of a, b (2 rounds left)":
-            hold.unlink()
+        if line.startswith("local-only baseline; a: training"):
+            assert "waiting for the local-only baseline of a, b (2 rounds left)" in said
+            hold.unlink(missing_ok=True)
 
     sites = {"a": patients(100, 0.5, 0), "b": patients(100, 0.5, 1)}
     with start_testnet(sites=sites, report=report) as net:

@@ -51,6 +51,8 @@ class BaselineSchedule:
     def __init__(self, tools: Tools, has_one_gpu: Callable[[], bool]) -> None:
         self._tools, self._has_one_gpu = tools, has_one_gpu
         self._baselines: dict[Hash, _Baseline] = {}
+        self._unscored: set[Hash] = set()
+        """Baselines that have finished after their task. A deferred one starts only when these are scored."""
 
     def __contains__(self, task: object) -> bool:
         return task in self._baselines
@@ -62,11 +64,12 @@ class BaselineSchedule:
         """Note how many rounds a baseline has to train. `noted` describes a task that the chain may not have."""
         if rounds:
             self._baselines.setdefault(task, _Baseline(noted)).rounds_left = rounds
-        else:
-            self._baselines.pop(task, None)
+        elif (finished := self._baselines.pop(task, None)) and finished.is_scored:
+            self._unscored.add(task)
 
     def note_scored(self, task: Hash) -> None:
-        """Note that the task's own processes have scored its result, and no longer need their memory."""
+        """Note that the task's models are scored as far as they exist, so their processes no longer need memory."""
+        self._unscored.discard(task)
         if task in self._baselines:
             self._baselines[task].is_scored = True
 
@@ -81,7 +84,7 @@ class BaselineSchedule:
             return False
         if self._is_overdue(view) or not self.is_deferred(view):
             return True
-        return self._baselines[task].is_scored and not self.is_site_training()
+        return self._baselines[task].is_scored and not self._unscored and not self.is_site_training()
 
     def gives_way(self, task: Hash) -> bool:
         """Whether the baseline gets only idle CPU time. Any task counts: validators and other local nodes need it."""

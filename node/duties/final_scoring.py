@@ -150,6 +150,8 @@ class FinalScorer:
         if is_done := await self._try_update(task):
             self._done.add(task.id)
             self._done_early.discard(task.id)
+        if self._controls is not None:
+            self._controls.schedule.note_scored(task.id)
         return is_done
 
     def _is_over(self, task: bytes, *scored: set[Hash]) -> bool:

@@ -178,6 +178,7 @@ class Controls:
         for pending in pending_rounds(home, task.key)[:1]:
             if is_large := self.schedule.is_deferred(task):
                 self._holds_large_model = True
+                _log.info("task %r: training round %d of the baseline", task.specification.name, pending.slot.number)
             if is_large and self.schedule.is_site_training():
                 _log.warning("the baseline of task %r is overdue, and trains beside a task", task.specification.name)
             with trio.CancelScope() as scope:

@@ -203,4 +203,6 @@ class StatusText:
 
 def _idle_text(answer: "chain_types.Status") -> str:
     waiting = len(answer.get("pending_tasks", ()))
-    return f"waiting for your decision on {waiting} task{'s' * (waiting > 1)}" if waiting else "nothing to do"
+    if waiting:
+        return f"waiting for your decision on {waiting} task{'s' * (waiting > 1)}"
+    return next((one["phase"] for one in answer.get("progress", ()) if one["jobs"]), "nothing to do")

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.store.tables import all_tasks
@@ -243,3 +244,22 @@ async def test_a_private_tasks_baseline_runs_adam_at_its_usual_rate(tmp_path, mo
         await eventually(lambda: any(entry.control_accuracy is not None for entry in node.journal.entries()))
     rates = [(job.noise is not None, job.learning_rate) for job in jobs if isinstance(job, TrainJob)]
     assert rates == [(True, 1.0), (False, 0.001)]
+
+
+def test_a_deferred_baseline_waits_until_the_previous_one_is_scored():
+    specification = SimpleNamespace(model_bytes=2**30)
+    views = {key: SimpleNamespace(id=key, status=TaskStatus.DONE, specification=specification) for key in (b"a", b"b")}
+    context = SimpleNamespace(task=lambda key: views[bytes.fromhex(key)], open_tasks=())
+    schedule = baseline_schedule.BaselineSchedule(SimpleNamespace(context=lambda: context), lambda: False)
+
+    async def turns():
+        for key in views:
+            schedule.set_rounds_left(key, 1)
+            schedule.note_scored(key)
+        first = schedule.next_task()
+        schedule.set_rounds_left(b"a", 0)
+        meanwhile = schedule.next_task()
+        schedule.note_scored(b"a")
+        return first, meanwhile, schedule.next_task()
+
+    assert trio.run(turns) == (views[b"a"], None, views[b"b"])

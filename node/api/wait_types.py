@@ -138,6 +138,8 @@ def job_text(job: str, fraction: float, note: str) -> str:
     counts = list(_COUNT.finditer(note))
     steps = [one[0] for one in counts if one[1] in ("epoch", "step")]
     done = ", ".join(steps) or (f"{int(100 * fraction)} %" if counts else "")
+    if note.startswith("loading "):
+        done = "loading the model"
     return _JOBS.get(job, job) + (f" ({done})" if done else "")
 
 

@@ -32,7 +32,7 @@ from .errors import ArgumentError, OperationError
 from .propensity import with_propensity_models
 from .results import fetch_result
 from .review import site_counts
-from .waiting import Notify, ignore
+from .waiting import Notify, ignore, long_step
 
 NEW_SCHEMA = (
     "Warning: this chain is before edition 4, so some nodes may be too old to read this schema. Upgrade them, "
@@ -59,7 +59,7 @@ def draft_task(
         site: the interpreter, data and settings with which a recipe builds its model.
         is_dry_run: run a recipe or an encoder even if the chain cannot accept it; the review names that obstacle.
         progress: of reading samples.
-        notify: is told while the node fetches an earlier task's result.
+        notify: is told while the node fetches an earlier task's result, and while a slow recipe runs.
 
     Raises:
         OrderError: the settings conflict, or their files cannot be used.
@@ -87,7 +87,10 @@ def draft_task(
             settings = settings.model_copy(update={"initial": str(model)})
         version = LATEST_VERSION if rules.has_input_versions else FIRST_VERSION
         site = replace(site or RecipeSite(), home=home)
-        draft = build_draft(settings, folder, rules, progress, site=site, input_version=version, validators=validators)
+        with long_step(notify if settings.needs_code_approval else ignore, "running the recipe to prepare the task"):
+            draft = build_draft(
+                settings, folder, rules, progress, site=site, input_version=version, validators=validators
+            )
     if not rules.has_manifests and settings.columns is not None and (keys := settings.columns.format_4_keys):
         draft = replace(draft, warnings=(*draft.warnings, NEW_SCHEMA.format(keys=", ".join(keys))))
     return with_analysis_version(draft, rules)

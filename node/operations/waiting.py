@@ -1,9 +1,21 @@
 """How an operation waits for the network. Commands import this module at start-up, so it stays light."""
 
+import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from threading import Event, Thread
+from typing import TYPE_CHECKING, TypeVar
 
-from bflnode.node.api.wait_types import TaskProgress, phase_text
+from bflnode.node.api.errors import ElsewhereError, QuestionError, UnreachableError
+from bflnode.node.api.wait_types import TaskProgress, phase_text, wait_texts
+from bflnode.node.config.account_labels import account_label, with_names
+from bflnode.node.formatting import duration, printable
+
+if TYPE_CHECKING:
+    from bflnode.node.api.methods import Questions
+    from bflnode.node.config.home import Home
 
 WAIT_S = 60.0
 """The default time-out for a transaction's block; blocks come within seconds."""
@@ -20,6 +32,11 @@ FIRST_LINE_S = 5.0
 MIN_INTERVAL_S, MAX_INTERVAL_S = 15.0, 300.0
 """Between two lines about one phase. Within these limits, the interval is a quarter of the phase's duration so far."""
 
+RECONNECT_S = 300.0
+"""How long a wait outlasts a lost connection to the node: enough for a restart."""
+
+Outcome = TypeVar("Outcome")
+
 Notify = Callable[[str], object]
 """Receives a line about the reason for a wait, while the wait lasts."""
 
@@ -28,31 +45,110 @@ def ignore(_line: str) -> None:
     """The `Notify` of a caller that shows no progress."""
 
 
+def _interval_s(elapsed_s: float) -> float:
+    return min(max(MIN_INTERVAL_S, elapsed_s / 4), MAX_INTERVAL_S)
+
+
+def _with_elapsed(text: str, elapsed_s: float) -> str:
+    return f"{text}; {duration(round(1000 * elapsed_s))} so far"
+
+
+@contextmanager
+def long_step(notify: Notify, step: str) -> Iterator[None]:
+    """Report a blocking step from a thread, once it has lasted `MIN_INTERVAL_S` and then at growing intervals."""
+    ended, began_s = Event(), time.monotonic()
+
+    def report() -> None:
+        while not ended.wait(_interval_s(time.monotonic() - began_s)):
+            notify(_with_elapsed(step, time.monotonic() - began_s))
+
+    reporter = Thread(target=report, daemon=True)
+    reporter.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        reporter.join()
+
+
 class PhaseLines:
-    """Reports long phases sparingly, however often it is updated. It never repeats a line within a phase."""
+    """Reports long phases sparingly, however often it is updated. A repeated line gets the elapsed time."""
 
     def __init__(self, notify: Notify, clock: Callable[[], float] = time.monotonic) -> None:
         self._notify, self._clock = notify, clock
         self._phase: object = None
         self._began_s = self._due_s = 0.0
-        self._said = ""
+        self._said: str | None = None
 
-    def update(self, phase: object, line: Callable[[], str]) -> None:
-        """Note the current phase, which is any value that identifies it, or None. `line` is called only when due."""
+    def update(self, phase: object, line: Callable[[], str], reason: Callable[[], str] = str) -> None:
+        """Note the current phase, which is any value that identifies it, or None.
+
+        `line` is called only when due. From the second line on, `reason` adds a sentence on the cause of the delay.
+        """
         now_s = self._clock()
         if phase != self._phase:
-            self._phase, self._began_s, self._due_s, self._said = phase, now_s, now_s + FIRST_LINE_S, ""
+            self._phase, self._began_s, self._due_s, self._said = phase, now_s, now_s + FIRST_LINE_S, None
         if phase is None or now_s < self._due_s:
             return
-        self._due_s = now_s + min(max(MIN_INTERVAL_S, (now_s - self._began_s) / 4), MAX_INTERVAL_S)
-        if (text := line()) and text != self._said:
-            self._said = text
-            self._notify(text)
+        self._due_s = now_s + _interval_s(now_s - self._began_s)
+        earlier, text = self._said, line()
+        self._said = text
+        if text and text == earlier:
+            text = _with_elapsed(text, now_s - self._began_s)
+        if sentences := [one for one in (text, "" if earlier is None else reason()) if one]:
+            self._notify(". ".join(sentences))
 
-    def follow(self, progress: TaskProgress | None, heading: str, node: str = "this node") -> None:
-        """`update` with a task's progress. `heading` begins the line."""
+    def follow(
+        self, progress: TaskProgress | None, heading: str, node: str = "this node", reader: "Questions | None" = None
+    ) -> None:
+        """`update` with a task's progress. `heading` begins the line, and `reader` supplies the cause of a delay."""
+        reason: Callable[[], str] = str if reader is None else partial(_delay_text, reader, progress)
         if progress is None:
-            self.update(None, str)
+            self.update("between phases", str, reason)
         else:
             phase = progress["task"], progress["round"], progress["phase"]
-            self.update(phase, lambda: f"{heading}: {phase_text(progress, node)}")
+            self.update(phase, lambda: f"{heading}: {phase_text(progress, node)}", reason)
+
+
+def _delay_text(reader: "Questions", progress: TaskProgress | None) -> str:
+    """Why the chain has halted, or else the members that the round awaits while this node has no job; or empty."""
+    with suppress(QuestionError):  # the caller's next query reports a lost connection
+        status, names = reader.status(), reader.names()
+        if status.get("is_halted"):
+            return printable(f"The chain has halted: {with_names(status['advice'], names)}")
+        for wait in status.get("waits", ()):
+            if progress is not None and wait["task"] == progress["task"] and not progress["jobs"]:
+                return printable("".join(wait_texts(wait, partial(account_label, accounts=names))[:1]))
+    return ""
+
+
+class Reconnection:
+    """Lets a wait outlast restarts of a home's node."""
+
+    def __init__(self, home: "Home", notify: Notify) -> None:
+        self._home, self._notify = home, notify
+        self._answered_s = -math.inf
+
+    def note_answer(self) -> None:
+        """Record that the node has answered, so that the next lost connection gets the whole time limit."""
+        self._answered_s = time.monotonic()
+
+    def run(self, attempt: Callable[[], Outcome], deadline: float = math.inf, limit_s: float = RECONNECT_S) -> Outcome:
+        """Repeat an attempt that loses its connection. A node that was stopped from the start is not awaited."""
+        from bflnode.storage.home_lock import running_pid
+
+        was_running, lost = running_pid(self._home.root) is not None, -math.inf
+        while True:
+            try:
+                return attempt()
+            except UnreachableError as error:
+                if is_new := self._answered_s >= lost:
+                    lost = time.monotonic()
+                end = min(deadline, lost + limit_s)
+                if not was_running or isinstance(error, ElsewhereError) or time.monotonic() >= end:
+                    raise
+            if is_new:
+                self._notify(f"lost the connection to a node; retrying for {end - lost:.0f} s")
+            time.sleep(POLL_S)
+            while running_pid(self._home.root) is None and time.monotonic() < end:  # a reader would lock the home
+                time.sleep(POLL_S)

@@ -128,7 +128,9 @@ class Delivery:
         """A global model's class rates stay outside its weights. Asking for a site's view of it requests the site's."""
         home = self._home(site, which, best)
         if not self._is_global(home, site, which, rates):
-            model = load_model(self._site_file(home, which), "", code, self._sites.home)
+            content = self._site_file(home, which)
+            self._announce_loading()
+            model = load_model(content, "", code, self._sites.home)
             return self._with_local_tensors(model, home, which)
         found = self._result(home, best)
         description = complete_description(found, ())
@@ -145,9 +147,17 @@ class Delivery:
             self._report(equal_rates_notice(f"give {offer}class_rates={{CLASS: RATE, ...}}"))
             wanted = description.class_rates
         self._report_cautions(found)
-        if (size_bytes := self._task["specification"]["model_bytes"]) >= LARGE_MODEL_BYTES:
-            self._report(f"verifying and loading the model ({size_text(size_bytes)})")
+        self._announce_loading()
         return load_model(Path(stored_path(found)), "", code, self._sites.home, wanted, description=description)
+
+    def _announce_loading(self) -> None:
+        """Report a large model. An own model's code may then print a library's warning about untrained layers."""
+        if (size_bytes := self._task["specification"]["model_bytes"]) < LARGE_MODEL_BYTES:
+            return
+        line = f"verifying and loading the model ({size_text(size_bytes)})"
+        if self._task["needs_code_approval"]:
+            line += ": its code builds it, and then the task's trained weights replace the built ones"
+        self._report(line)
 
     def _with_local_tensors(self, model: "LoadedModel", home: Home, which: str) -> "LoadedModel":
         """A site's model with the tensors that its own loop trains but does not exchange."""

@@ -13,6 +13,7 @@ from bflnode.fl.recipes.trial_steps import trial_device
 from bflnode.fl.train.own_trial import batch_loss, site_batch_loss
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.operations.waiting import long_step
 
 from .errors import SettingsError, recipe_cause
 
@@ -55,7 +56,11 @@ def compare_with_live(
         report(f"{_NOT_COMPARED} your code fails on a batch here ({type(error).__name__}: {error}).")
         return
     file = folder / "recipe.py"
-    with RecipeStore(home).trial(folder, readable=readable) as installation, trial_device(installation) as device:
+    with (
+        long_step(report, "running the recipe on that batch, as a site would"),
+        RecipeStore(home).trial(folder, readable=readable) as installation,
+        trial_device(installation) as device,
+    ):
         try:
             found = run_on_module(installation, site_batch_loss, RecipeConfig(device=device), data, tensors)[0]["loss"]
         except RecipeError as error:

@@ -7,17 +7,16 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from bflnode.node.api.attendance_types import absence_groups
-from bflnode.node.api.errors import ElsewhereError, UnreachableError
+from bflnode.node.api.errors import UnreachableError
 from bflnode.node.api.learning_types import ENDED, Task, TaskLine
 from bflnode.node.api.wait_types import phase_text
 from bflnode.node.config.account_names import known_names, named_account
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import printable
 from bflnode.node.operations.publishing import cancel_task
-from bflnode.node.operations.waiting import PhaseLines
+from bflnode.node.operations.waiting import RECONNECT_S, PhaseLines, Reconnection
 from bflnode.node.privacy.disclosure.objections import own_objections
 from bflnode.node.queries.reader import Reader, open_reader
-from bflnode.storage.home_lock import running_pid
 
 from .errors import AnalysisFailed, PublicationError, StudyError, translated
 from .results import Results, require_success
@@ -26,9 +25,6 @@ POLL_S = 0.5
 
 SLOW_ROUND_S = 20.0
 """After this long in one round, the progress names the outstanding sites. Earlier, they are probably just at work."""
-
-RECONNECT_S = 300.0
-"""How long a wait outlasts a lost connection to the node: enough for a restart."""
 
 Report = Callable[[str], object]
 
@@ -53,7 +49,7 @@ class PublishedTask(ABC):
         self._home, self._report = home, report
         self.name, self.number, self.id = task["name"], task["number"], task["id"]
         self.is_approved = False
-        self._answered = -math.inf
+        self._reconnection = Reconnection(home, lambda line: report(f"{self.name}: {line}"))
 
     @property
     def status(self) -> str:
@@ -106,23 +102,8 @@ class PublishedTask(ABC):
             raise
 
     def _reconnecting(self, attempt: Callable[[], Outcome], deadline: float) -> Outcome:
-        """Repeat an attempt that loses its connection. A node that was stopped from the start is not awaited."""
         with translated():
-            was_running, lost = running_pid(self._home.root) is not None, -math.inf
-            while True:
-                try:
-                    return attempt()
-                except UnreachableError as error:
-                    if is_new := self._answered >= lost:
-                        lost = time.monotonic()
-                    end = min(deadline, lost + RECONNECT_S)
-                    if not was_running or isinstance(error, ElsewhereError) or time.monotonic() >= end:
-                        raise
-                if is_new:
-                    self._report(f"{self.name}: lost the connection to a node; retrying for {end - lost:.0f} s")
-                time.sleep(POLL_S)
-                while running_pid(self._home.root) is None and time.monotonic() < end:  # a reader would lock the home
-                    time.sleep(POLL_S)
+            return self._reconnection.run(attempt, deadline, RECONNECT_S)
 
     def _await_results(
         self, reader: Reader, outcome: Callable[[Reader, Task], Outcome | str], began: float, timeout_s: float
@@ -148,14 +129,14 @@ class PublishedTask(ABC):
                     f"no node runs on {self._home.root}, which lacks the result of task {self.name}: "
                     f"{self._home.how_to_start}"
                 )
-            self._answered = now
+            self._reconnection.note_answer()
             if is_late:
                 raise TimeoutError(f"no result after {timeout_s:g} s. Task {self.name}: {line}. {self._resuming}")
             if line != said:
                 said = line
                 self._report(f"{self.name}: {line}")
             heading = f"{self.name}: round {number}" if task["status"] == "running" else self.name
-            phases.follow(task.get("progress"), heading, self._node_label)
+            phases.follow(task.get("progress"), heading, self._node_label, reader)
             time.sleep(min(POLL_S, timeout_s - (now - began)))
 
     def _progress(self, reader: Reader, task: Task, *, names_sites: bool) -> str:
@@ -173,7 +154,9 @@ class PublishedTask(ABC):
             others = self._named([account for account in sites if account not in joined])
             command = f"bflnode task approve {self.number}{self._approval_flags(task)}"
             needed = task["specification"]["clients_start"]
-            return f"{len(joined)} of {needed} sites have approved; waiting for `{command}`{others}"
+            # The chain has no record of approvals, and a site may take minutes from its approval to its registration.
+            awaited_step = f"the registration that follows `{command}`{others}"
+            return f"{len(joined)} of {needed} sites have registered; waiting for {awaited_step}"
         if task["status"] in ENDED:
             return task["status"]
         awaited = task.get("waiting_for", []) if names_sites else []

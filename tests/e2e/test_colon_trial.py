@@ -27,7 +27,7 @@ def test_the_notebook_gives_the_results_of_r_and_pays_once(tmp_path: Path, monke
     output = run_founding("colon_trial.sh", tmp_path, notebook=run)
 
     assert (output.count("Published task paper"), output.count("Reusing task paper")) == (1, 1)
-    awaited = r"0 of 4 sites have approved; waiting for `bflnode task approve 1 --exact` at (.*?)\. The task goes on"
+    awaited = r"0 of 4 sites have registered; .* `bflnode task approve 1 --exact` at (.*?)\. The task goes on"
     assert re.findall(r"(\w+) \(", re.search(awaited, output)[1]) == ["east", "north", "south", "west"]
 
     monkeypatch.chdir(tmp_path / "trial")

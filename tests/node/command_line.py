@@ -1,6 +1,7 @@
 """The command line in this process, as tests use it."""
 
 import json
+import re
 from typing import Any
 
 from click.testing import CliRunner, Result
@@ -25,6 +26,7 @@ def read(*arguments: object) -> Any:
 def complaint(result: Result, exit_code: int) -> str:
     """The message of a verb that fails: one line, without a traceback."""
     assert result.exit_code == exit_code, result.output
-    assert (result.stderr.startswith("bflnode: "), result.stderr.count("\n")) == (True, 1), result.stderr
+    message = re.sub(r"\A(.* so far\n)+", "", result.stderr)  # on a busy machine, a step may report its progress
+    assert (message.startswith("bflnode: "), message.count("\n")) == (True, 1), result.stderr
     assert "Traceback" not in result.output
-    return result.stderr
+    return message

@@ -24,9 +24,10 @@ from bflnode.node.commands.console.options import (
     reading,
     require_named_home,
 )
-from bflnode.node.commands.console.output import emit, facts, printable, size_text, table
+from bflnode.node.commands.console.output import emit, facts, notify, printable, size_text, table
 from bflnode.node.commands.console.recipe_settings import recipe_settings_option
 from bflnode.node.commands.console.spellings import dataset_name
+from bflnode.node.operations.waiting import long_step
 
 from .approval import open_gate
 from .data_policy import changed_policy
@@ -251,7 +252,8 @@ def recipe_add(
         for name in datasets:
             store.dataset_file(name)
             _require_no_privacy(home, name)
-        approval = store.add(folder, datasets, accounts, expected=(expected or "").lower(), **options)
+        with long_step(notify, "installing the recipe, and running it to count the samples"):
+            approval = store.add(folder, datasets, accounts, expected=(expected or "").lower(), **options)
         answer = _approval_json(store, approval)
         allowed = settings_summary(declared_settings(Path(answer["folder"])))
         earlier = [one.digest[:12] for one in store.earlier_versions(approval.name, approval.digest)[:1]]

@@ -14,9 +14,10 @@ from bflnode.node.commands.console.options import (
     require_valid,
     task_option,
 )
-from bflnode.node.commands.console.output import Facts, emit, facts, paragraph, table
+from bflnode.node.commands.console.output import Facts, emit, facts, notify, paragraph, table
 from bflnode.node.commands.console.spellings import round_selector
 from bflnode.node.formatting import duration, moment, plain_tokens, short, task_label
+from bflnode.node.operations.waiting import long_step
 
 from .round_text import print_next_steps, render_round, render_view, task_command
 
@@ -100,7 +101,8 @@ def chain_verify(home: "Home", as_json: bool, reexecute: bool) -> None:
     and losses are recomputed only if this home has approved it with --validate. Reports the first fault with exit code
     4.
     """
-    with reading(home) as reader:
+    step = "verifying the blocks" + ", and recomputing every round's aggregation" * reexecute
+    with reading(home) as reader, long_step(notify, step):
         answer, is_running = reader.verify(reexecute=reexecute), reader.is_running
         tasks = task_labels(reader) if reexecute and answer["is_valid"] else {}
     emit(answer, as_json, partial(_render_verification, tasks=tasks))

@@ -1,12 +1,14 @@
 """The command `task result`: fetch a task's result, with a proof."""
 
 import time
+from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.api.errors import QuestionError
+from bflnode.node.api.errors import QuestionError, UnreachableError
 from bflnode.node.api.learning_types import ENDED
 from bflnode.node.api.selection_types import BEST, NO_REPORTS, Selection, selection_facts
 from bflnode.node.commands.console.members import Labels, chosen_task, labels_of
@@ -109,6 +111,7 @@ def task_result(
     """
     from bflnode.node.config.account_names import with_names
     from bflnode.node.operations.local_models import recipe_cautions
+    from bflnode.node.queries.reader import open_reader
 
     from .analysis_output import FileRequest
     from .class_rates import announce_rates, export_command
@@ -116,7 +119,7 @@ def task_result(
 
     if terms and figures is None:
         raise click.UsageError("--term chooses the rows of forest plots: add --figures DIR")
-    with reading(home) as reader:
+    with reading(home) as reader, ExitStack() as reopened:
         if tables and not reference and any(task["name"] == str(tables) for task in reader.tasks()):
             name = printable(tables)
             raise click.UsageError(f"{name} after --csv is read as a folder, but names a task: put TASK before --csv")
@@ -133,10 +136,13 @@ def task_result(
             raise CommandError("only a task that trains with `select` has a best model: leave out --best")
         if selection and not selection["trains"] and (output or described):
             raise CommandError("the task only evaluates a model, and has no file: leave out --output and --described")
-        if wait:
+        if wait and reader.is_running:
+            _wait_through_restarts(home, reference)
+            reader = reopened.enter_context(open_reader(home))  # noqa: PLW2901 - a restart may change the node's port
+        elif wait:
             _wait_for_end(reader, reference)
-            selection = reader.task(reference=reference).get("selection")
         label, task = labels_of(reader, home), reader.task(reference=reference)
+        selection = task.get("selection")
         if selection and not selection["trains"]:
             _evaluation_result(reader.task(reference=reference), as_json)
             _show_absent(task, label)
@@ -267,7 +273,25 @@ def _latest_own(reader: "Reader") -> str:
     return latest
 
 
-def _wait_for_end(reader: "Reader", reference: str) -> None:
+def _wait_through_restarts(home: "Home", reference: str) -> None:
+    from bflnode.node.operations.waiting import RECONNECT_S, Reconnection
+    from bflnode.node.queries.reader import open_reader
+
+    reconnection = Reconnection(home, notify)
+
+    def attempt() -> None:
+        with open_reader(home) as reader:
+            if not reader.is_running:
+                raise UnreachableError(f"no node runs on {home.root}: {home.how_to_start}")
+            _wait_for_end(reader, reference, reconnection.note_answer)
+
+    try:
+        reconnection.run(attempt, limit_s=RECONNECT_S)
+    except UnreachableError as error:
+        raise UnreachableError(f"{error}. The task goes on: once the node runs, repeat this command") from error
+
+
+def _wait_for_end(reader: "Reader", reference: str, on_answer: Callable[[], None] = lambda: None) -> None:
     """Follow a task through its learning rounds."""
     from bflnode.node.operations.waiting import PhaseLines
 
@@ -275,6 +299,7 @@ def _wait_for_end(reader: "Reader", reference: str) -> None:
     while (found := reader.task(reference=reference))["status"] not in ENDED:
         if not reader.is_running:
             raise CommandError(f"task {found['name']} is not over, and this node is stopped: start it")
+        on_answer()
         selection = found.get("selection")
         if selection and selection["best"] is None and not selection.get("is_pending") and not has_warned:
             has_warned = True
@@ -285,8 +310,8 @@ def _wait_for_end(reader: "Reader", reference: str) -> None:
             text = f"waiting for sites to register: see `bflnode task show {found['number']}`"
         if text != said:
             said = text
-            click.echo(text, err=True)
-        phases.follow(found.get("progress"), text)
+            notify(text)
+        phases.follow(found.get("progress"), text, reader=reader)
         time.sleep(POLL_S)
 
 

@@ -229,6 +229,13 @@ def test_damaged_chain_fails_verification_with_code_4(faulty: tuple[Path, Harnes
     assert (broken.exit_code, json.loads(broken.stdout)["fault"]["height"]) == (4, 3)
 
 
+def test_a_long_verification_says_so_on_standard_error(learned: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bflnode.node.operations.waiting.MIN_INTERVAL_S", 0)
+    result = run("chain", "verify", "--reexecute", "--home", learned, "--json")
+    assert json.loads(result.stdout)["is_valid"]
+    assert result.stderr.startswith("verifying the blocks, and recomputing every round's aggregation; ")
+
+
 def test_chain_with_its_models_is_verified_at_all_levels(learned: Path) -> None:
     found = read("chain", "verify", "--reexecute", "--home", learned)
     assert (found["is_valid"], found["reexecution"][0]["reexecuted"]) == (True, 2)

@@ -1,5 +1,6 @@
 """A long phase shows in every view of a node, and only its owner sees the steps."""
 
+from threading import Event
 from types import SimpleNamespace
 
 import pytest
@@ -9,8 +10,10 @@ from bflnode.node.api.wait_types import job_text
 from bflnode.node.commands.operations.progress import PlainView
 from bflnode.node.commands.training import task_result
 from bflnode.node.operations import waiting
-from bflnode.node.operations.waiting import PhaseLines
+from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, PhaseLines, long_step
 from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.studies.delivery import Delivery
+from bflnode.node.studies.training import TrainingTask
 from bflnode.node.workers import trainer
 from bflnode.node.workers.worker_protocol import SiteScoreJob, TrainJob
 from bflnode.studies import connect
@@ -20,6 +23,9 @@ from tests.reliability.alerts import get
 from tests.waiting import DEADLINE_S
 
 wait_for_end = task_result._wait_for_end
+
+GAMMA = "03" * 32
+VERIFYING = {"task": "a", "round": 1, "phase": "verifying", "sites": 0, "jobs": [], "size_bytes": 0, "sent_bytes": 0}
 
 
 def lines_of(phases):
@@ -42,12 +48,75 @@ def test_a_long_phase_prints_after_a_few_seconds_and_then_ever_more_rarely():
     assert len(lines_of([("training", 3600)])) < 30
 
 
-def test_a_phase_that_stands_still_prints_one_line():
-    said, clock = [], iter(range(3600))
-    lines = PhaseLines(said.append, clock.__next__)
-    for _ in range(3600):
-        lines.update("training", lambda: "0 of 4")
-    assert said == ["0 of 4"]
+def followed(seconds, progress, **status):
+    """The lines of a wait during which nothing changes."""
+    reader = SimpleNamespace(status=lambda: status, names=lambda: {"gamma": GAMMA})
+    said = []
+    lines = PhaseLines(said.append, iter(range(seconds)).__next__)
+    for _ in range(seconds):
+        lines.follow(progress, "round 1", reader=reader)
+    return said
+
+
+def test_an_unchanged_phase_is_repeated_ever_more_rarely_with_the_elapsed_time():
+    assert followed(19, VERIFYING) == ["round 1: verifying"]
+    assert followed(40, VERIFYING)[1:] == ["round 1: verifying; 20.0 s so far", "round 1: verifying; 35.0 s so far"]
+    assert len(followed(3600, VERIFYING)) < 30
+
+
+def test_later_lines_name_the_awaited_member_unless_this_node_is_at_work():
+    wait = {"task": "a", "task_name": "pets", "round": 1, "phase": "attest", "awaited": [GAMMA], "downloads": []}
+    waits = [{**wait, "task": "b", "task_name": "other", "uploaded_bytes": 0}, {**wait, "uploaded_bytes": 0}]
+    assert followed(21, VERIFYING, waits=waits) == [
+        "round 1: verifying",
+        "round 1: verifying; 20.0 s so far. Round 1 of pets waits for gamma to verify the aggregation",
+    ]
+    at_work = {**VERIFYING, "jobs": [{"job": "AggregateJob", "fraction": 0, "note": ""}]}
+    assert "gamma" not in followed(21, at_work, waits=waits)[1]
+
+
+@pytest.mark.parametrize("progress", [VERIFYING, None], ids=["in a round", "before the first round"])
+def test_a_halted_chain_is_reported_with_the_missing_validator(progress):
+    said = followed(21, progress, is_halted=True, advice=f"Missing is {GAMMA[:12]}")
+    assert said[-1].endswith("The chain has halted: Missing is gamma")
+    assert followed(600, None, advice="this node has no dataset") == []
+
+
+def test_a_blocking_step_is_reported_only_if_it_is_long(monkeypatch):
+    said, heard = [], Event()
+    with long_step(said.append, "counting"):
+        pass
+    assert said == []
+
+    monkeypatch.setattr(waiting, "MIN_INTERVAL_S", 0.01)
+    with long_step(lambda line: (said.append(line), heard.set()), "counting"):
+        assert heard.wait(DEADLINE_S)
+    assert said[0].startswith("counting; ")
+
+
+def test_a_wait_shows_the_download_of_the_final_model(monkeypatch):
+    monkeypatch.setattr(waiting, "FIRST_LINE_S", 0)
+    download = {"id": "m", "size_bytes": 2**23, "received_bytes": 2**21, "bytes_per_s": 10**6, "remaining_s": 6}
+    reader = SimpleNamespace(
+        is_running=True,
+        rounds=lambda task: [{"status": "settled"}],
+        result=lambda task: {"id": "m", "is_stored": False},
+        status=lambda: {"downloads": [download]},
+    )
+    said, record = [], {"name": "pets", "number": 0, "id": "a", "status": "done", "terms": {}}
+    assert (
+        TrainingTask(SimpleNamespace(home=None), record, said.append)._outcome(reader, record) == "fetching the model"
+    )
+    assert said == ["pets: 2.0 MiB of 8.0 MiB, 8.00 Mbit/s, 6.0 s left"]
+
+
+@pytest.mark.parametrize("is_own", [False, True])
+def test_loading_a_large_own_model_says_that_the_trained_weights_replace_the_built_ones(is_own):
+    said = []
+    for size_bytes in (LARGE_MODEL_BYTES - 1, LARGE_MODEL_BYTES):
+        task = {"specification": {"model_bytes": size_bytes}, "needs_code_approval": is_own}
+        Delivery(None, task, said.append, None)._announce_loading()
+    assert ["trained weights replace the built ones" in line for line in said] == [is_own]
 
 
 @pytest.mark.parametrize(
@@ -56,6 +125,7 @@ def test_a_phase_that_stands_still_prints_one_line():
         ("TrainJob", "step 12 of 80", "training (step 12 of 80)"),
         ("TrainJob", "epoch 1 of 2, loss 0.3100", "training (epoch 1 of 2)"),
         ("TrainJob", "starting", "training"),
+        ("TrainJob", "loading recipe pets", "training (loading the model)"),
         ("AggregateJob", "part 4 of 20", "aggregating (15 %)"),
     ],
 )
@@ -81,7 +151,7 @@ class SeenError(Exception):
 
 
 def stop_at_steps(line):
-    if "step 12" in line:
+    if "step 12" in line or line.endswith(": final scoring"):
         raise SeenError(line)
 
 
@@ -89,9 +159,13 @@ def first_step_lines(reader, task, home):
     """Of `task result --wait`, and of a notebook."""
     with pytest.raises(SeenError) as command:
         wait_for_end(reader, task)
-    with pytest.raises(SeenError) as notebook:
+    return [str(command.value), notebook_line(task, home)]
+
+
+def notebook_line(task, home):
+    with pytest.raises(SeenError) as seen:
         connect(home.root, report=stop_at_steps).training(task).wait(timeout=DEADLINE_S)
-    return [str(command.value), str(notebook.value)]
+    return str(seen.value)
 
 
 @pytest.mark.slow
@@ -118,7 +192,9 @@ async def test_every_view_shows_the_phase_and_only_the_owner_sees_the_steps(tmp_
 
             seen = []
             monkeypatch.setattr(task_result, "notify", stop_at_steps)
-            monkeypatch.setattr(task_result, "_wait_for_end", lambda *at: seen.extend(first_step_lines(*at, here.home)))
+            monkeypatch.setattr(
+                task_result, "_wait_for_end", lambda *at: seen.extend(first_step_lines(*at[:2], here.home))
+            )
             await by_command(here, "task", "result", "0", "--wait")
             headings = ("learning round 1 of 1", "digits: round 1")
             assert seen == [f"{heading}: {phase}; this node: {steps}" for heading in headings]
@@ -129,6 +205,9 @@ async def test_every_view_shows_the_phase_and_only_the_owner_sees_the_steps(tmp_
             trained.set()
             await eventually(lambda: here.final_scorer.scoring)
             assert (await methods.task())["progress"]["phase"] == "final scoring"
+            monkeypatch.setattr(task_result, "_wait_for_end", lambda *at: seen.append(notebook_line(at[1], here.home)))
+            await by_command(here, "task", "result", "0", "--wait", "-o", tmp_path / "model")
+            assert seen[-1] == "digits: final scoring"
             assert "progress" not in await methods.call_for_others("task", {})
             assert (await methods.call_for_others("status", {}))["progress"] == []
             scored.set()

@@ -137,6 +137,7 @@ def test_all_trials_of_a_model_share_a_process_unless_one_may_use_a_gpu(
     monkeypatch.setattr(trial_steps, "gpu_devices", list)
     monkeypatch.setattr(trial_steps, "visible_gpus", lambda: gpus)
     read("data", "add", "rows", "rows.npz")
+    monkeypatch.setattr("bflnode.node.operations.waiting.MIN_INTERVAL_S", 0.01)
     log, said, earlier = Path("builds").absolute(), [], set(calls._processes)
     code = notebook(COUNTING.replace("LOG", repr(str(log))))
 
@@ -147,6 +148,9 @@ def test_all_trials_of_a_model_share_a_process_unless_one_may_use_a_gpu(
     assert len(set(builds)) == processes
     assert has_own_loop or len(builds) == processes, "a process describes the model that it has compared"
     assert any(line.startswith("Trying one round" if has_own_loop else "trying the recipe") for line in said)
+    if processes == 2:  # each of these steps starts a process
+        for step in ("running the recipe on that batch", "running the recipe to prepare the task"):
+            assert any(line.startswith(step) for line in said)
     assert set(calls._processes) <= earlier
 
 

@@ -7,10 +7,14 @@ import pandas as pd
 import pytest
 from torch import nn
 
+from bflnode.node.commands.console.options import UNREACHABLE
+from bflnode.node.commands.training import task_result
 from bflnode.node.config.home import Home
+from bflnode.node.operations import waiting
 from bflnode.node.studies import task as task_module
 from bflnode.node.testnets import processes
 from bflnode.studies import UnreachableError, start_testnet
+from tests.node.command_line import complaint, read, run
 
 pytestmark = pytest.mark.slow
 
@@ -53,6 +57,25 @@ def test_a_seed_gives_the_same_models_even_if_the_waiting_node_is_killed():
     ]
     assert train([]) == train(events)
     assert events == []
+
+
+def test_the_command_that_waits_for_a_result_outlasts_a_restart_but_not_a_node_that_stays_away(tmp_path, monkeypatch):
+    def notify(line):
+        if events and events[0][0] in line:
+            events.pop(0)[1]()
+
+    monkeypatch.setattr(task_result, "notify", notify)
+    with start_testnet(FRAME, 2, outcome="state", config=CONFIG) as net:
+        kill, restart = ("", lambda: processes.kill(net.home)), lambda: processes.up(net.sites.testnet)
+        command = ("task", "result", "--wait", "-o", tmp_path / "model", "--home", net.home.root)
+        net.train("linear", name="first", rounds=2)
+        events = [kill, ("lost the connection", restart)]
+        assert (read(*command)["status"], events) == ("done", [])
+
+        monkeypatch.setattr(waiting, "RECONNECT_S", 0.1)
+        net.train("linear", name="second", rounds=2)
+        events = [kill]
+        assert "once the node runs, repeat this command" in complaint(run(*command), UNREACHABLE)
 
 
 def test_a_seed_repeats_the_split_of_tables_but_not_privacy_noise(tmp_path):

@@ -187,7 +187,7 @@ def test_waiting_names_the_missing_sites_and_can_be_resumed(study, tmp_path, mon
 
     add_names(own.node.home, {"north": account_text(harness.keys[0].account)})
     monkeypatch.setattr(HomeReader, "is_running", True)
-    with pytest.raises(TimeoutError, match=r"0 of 4 sites have approved.*approve 1 --exact` at .*north \("):
+    with pytest.raises(TimeoutError, match=r"0 of 4 sites have registered.*approve 1 --exact` at .*north \("):
         task.wait(timeout=0)
     monkeypatch.setattr(task_module, "time", type("Clock", (), {"monotonic": float, "sleep": interrupt}))
     with pytest.raises(KeyboardInterrupt):

@@ -1,5 +1,6 @@
 """The recipe commands, and the approvals that they store."""
 
+import json
 import shutil
 import sys
 from pathlib import Path
@@ -93,11 +94,14 @@ def test_changed_copy_is_reported_repaired_and_removed(store, folder):
     assert (store.approvals(), Path(added["folder"]).exists()) == ([], False)
 
 
-def test_recipe_counts_the_samples_of_a_folder_dataset(store, folder, tmp_path):
+def test_recipe_counts_the_samples_of_a_folder_dataset(store, folder, tmp_path, monkeypatch):
     (tmp_path / "scans").mkdir()
     shutil.copy(store.dataset_file("mine"), tmp_path / "scans" / "data.npz")
     read("data", "add", "scans", f"folder:{tmp_path}/scans")
-    assert read("recipe", "add", folder, "--data", "scans")["datasets"] == {"scans": 1438}
+    monkeypatch.setattr("bflnode.node.operations.waiting.MIN_INTERVAL_S", 0.01)
+    added = run("recipe", "add", folder, "--data", "scans", "--json")
+    assert json.loads(added.stdout)["datasets"] == {"scans": 1438}
+    assert "running it to count the samples; " in added.stderr
     assert read("recipe", "add", folder, "--data", "scans", "--samples", "9")["datasets"] == {"scans": 9}
 
 

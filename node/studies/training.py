@@ -32,7 +32,7 @@ from bflnode.node.testnets.run import MEASURING_DEADLINE_S
 from bflnode.storage.durable import atomic_file
 
 from .delivery import Delivery, await_baselines, final_scores, unscored_reasons
-from .errors import StudyError, translated
+from .errors import PublicationError, StudyError, translated
 from .sites import Sites
 from .task import POLL_S, PublishedTask, Report
 from .training_tables import cluster_table, final_table, final_text, metric_table, pay_table, scores_of
@@ -137,8 +137,12 @@ class TrainingTask(PublishedTask):
             self._reported.add(name)
             self._report(f"Warning: {name} cannot train: {failures[name].splitlines()[0]}")
         if failures and len(self._sites.homes) - len(failures) < task["specification"]["clients_min"]:
-            self.cancel()
             name, reason = min(failures.items())
+            try:
+                self.cancel()
+            except PublicationError as error:  # stopped validators halt the chain
+                problem = f"task {self.name} has too few sites, and could not be cancelled. {name}: {reason}"
+                raise PublicationError(problem) from error
             raise StudyError(f"task {self.name} was cancelled, because too few sites can train. {name}: {reason}")
 
     def _approval_flags(self, task: Task) -> str:

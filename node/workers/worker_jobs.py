@@ -175,18 +175,19 @@ def _screen(job: ScreenJob, report: Report) -> ScreenResult:
     chosen = task_model(job.architecture_id, job.manifest)
     sent, received = read_models(job.model_paths, chosen, [start.base_path for start in job.starts])
     starts, statistics = read_starts(job.starts, chosen), chosen.roles.statistics
-    sums = UpdateSums(received, chosen.roles) if job.compares else None
+    comparison = UpdateSums(received, chosen.roles) if job.compares else None
     done, total = 0, chosen.table.elements
 
     def on_block(name: str, span: slice, blocks: Block) -> None:
         nonlocal done
         done += span.stop - span.start
         report(done / total, f"weight {done} of {total}")
-        if sums is not None:
-            sums.add(name, span, blocks)
+        if comparison is not None:
+            comparison.add(name, span, blocks)
 
     measured = measure_fully(sent, starts, statistics, min_sketched_weights=job.min_sketched_weights, on_block=on_block)
-    return ScreenResult(*measured, triangle=None if sums is None else upper_triangle(sums.correlations()))
+    triangle = None if comparison is None else upper_triangle(comparison.correlations())
+    return ScreenResult(*measured, triangle=triangle)
 
 
 def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:

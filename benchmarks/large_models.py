@@ -23,6 +23,7 @@ from typing import Any
 
 import click
 
+from benchmarks.large_round.usage import child_processes
 from benchmarks.network import PHASES, RUN_DEADLINE_S, _slowest_training_s, _status, read_rounds
 from bflnode.consensus.economy.contribution import unpacked
 from bflnode.consensus.store.task_tables import VALUATIONS
@@ -52,14 +53,8 @@ class Peak:
     blob_bytes: int = 0
 
     def sample(self, pid: int, home: Home) -> None:
-        self.memory_bytes = max(self.memory_bytes, sum(map(_private_bytes, (pid, *_children(pid)))))
+        self.memory_bytes = max(self.memory_bytes, sum(map(_private_bytes, (pid, *child_processes(pid)))))
         self.blob_bytes = max(self.blob_bytes, sum(status.st_size for _, status in files_below(home.blobs)))
-
-
-def _children(pid: int) -> Iterator[int]:
-    for thread in Path(f"/proc/{pid}/task").iterdir():
-        with suppress(OSError):
-            yield from map(int, (thread / "children").read_text().split())
 
 
 def _private_bytes(pid: int) -> int:

@@ -21,7 +21,7 @@ from bflnode.studies import start_testnet
 BASE = "distilbert/distilbert-base-uncased"
 SITES, QUESTIONS, TOKENS, BATCH_SIZE, LEARNING_RATE = 4, 160, 20, 8, 5e-5
 STEPS = 4
-"""Of a site in a round, once a fifth of its questions is held out."""
+"""The optimiser steps per site and round, after a fifth of the questions is held out."""
 
 
 def build_model() -> Any:

@@ -58,13 +58,15 @@ def assign_processes(sites: Sequence[SiteUsage], root: int) -> None:
             inherited = inherited or next((site for site in sites if log.is_relative_to(site.home)), None)
         if inherited is not None:
             inherited.processes.append(pid)
-        for child in _children(pid):
+        for child in child_processes(pid):
             visit(child, inherited)
 
     visit(root, None)
 
 
-def _children(pid: int) -> Iterator[int]:
+def child_processes(pid: int) -> Iterator[int]:
+    """The direct children of a process; none if it has ended."""
     with suppress(OSError):
         for thread in Path(f"/proc/{pid}/task").iterdir():
-            yield from map(int, (thread / "children").read_text().split())
+            with suppress(OSError):  # a thread that ends must not hide the others' children
+                yield from map(int, (thread / "children").read_text().split())

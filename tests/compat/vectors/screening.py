@@ -102,7 +102,7 @@ def label_bits(_folder: Path) -> Iterator[bytes]:
 
 
 def stored_sketches(_folder: Path) -> Iterator[bytes]:
-    """What edition 8 stores of the sketches while a site flips its updates: their hashes, and each site's reference."""
+    """The sketch hashes and reference sketches that edition 8 stores while a site flips its updates."""
     factors, harness = (-1, -1, 1, 1), network(edition=8)
     _start(harness, len(factors))
     for number, factor in enumerate(factors):

@@ -156,7 +156,7 @@ def stop_at_steps(line):
 
 
 def first_step_lines(reader, task, home):
-    """Of `task result --wait`, and of a notebook."""
+    """The first progress lines with a step count, from `task result --wait` and from a notebook."""
     with pytest.raises(SeenError) as command:
         wait_for_end(reader, task)
     return [str(command.value), notebook_line(task, home)]

@@ -200,8 +200,10 @@ async def test_a_large_baseline_ends_for_the_next_task_unless_it_is_overdue(tmp_
 
 
 def priority(process):
+    """The policy and the session's niceness. A process in the first session since boot has no autogroup."""
     autogroup = Path(f"/proc/{process}/autogroup")
-    return os.sched_getscheduler(process), autogroup.read_text().split()[-1] if autogroup.exists() else None
+    words = autogroup.read_text().split() if autogroup.exists() else []
+    return os.sched_getscheduler(process), words[-1] if words else None
 
 
 def test_idle_priority_reaches_a_recipe_in_its_own_session():
@@ -209,11 +211,12 @@ def test_idle_priority_reaches_a_recipe_in_its_own_session():
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen([sys.executable, "-uc", child], start_new_session=True, **pipes) as worker:
         processes, own = (worker.pid, int(worker.stdout.readline())), priority(os.getpid())
+        has_autogroup = priority(worker.pid)[1]
         assert poll(lambda: set_idle_priority(worker.pid, is_idle=True) or None, DEADLINE_S)
-        assert set(map(priority, processes)) == {(os.SCHED_IDLE, own[1] and "19")}
+        assert set(map(priority, processes)) == {(os.SCHED_IDLE, has_autogroup and "19")}
         assert priority(os.getpid()) == own
         assert poll(lambda: set_idle_priority(worker.pid, is_idle=False) or None, DEADLINE_S)
-        assert {priority(process)[1] for process in processes} == {own[1] and "0"}
+        assert {priority(process)[1] for process in processes} == {has_autogroup and "0"}
 
 
 @pytest.mark.slow

@@ -21,6 +21,7 @@ from bflnode.node.privacy.datasets.rebuilt_home import record_origin
 from bflnode.node.state.privacy_ledger import Event, Ledger
 from tests.fl.recipes.tiny import tiny_recipe
 from tests.node.command_line import complaint, read, run
+from tests.node.duties.test_final_scoring import scored
 from tests.node.networks import eventually
 from tests.node.nodes import by_command, running, small_network, until_done
 
@@ -170,7 +171,8 @@ async def test_a_sites_image_models_and_samples_are_recognised_in_every_form(tmp
     home, other = small_network(tmp_path, validators=2, rounds=2, control=True, alpha=0).homes
     async with running([home, other]) as nodes:
         await until_done(nodes)
-        await eventually(lambda: any(home.own_models.glob("*.local")))
+        for node in nodes:
+            await scored(node)
     await trio.to_thread.run_sync(check_image_files, home, other)
 
 

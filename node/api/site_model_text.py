@@ -112,7 +112,7 @@ def baseline_text(site: SiteModels) -> str:
     """The sentence for an unfinished baseline; otherwise empty."""
     if not (left := site.get("baseline_rounds_left")):
         return ""
-    return f"The local-only baseline is still training ({left} round{'s' * (left > 1)} left), while the node runs."
+    return f"The local-only baseline has {left} round{'s' * (left > 1)} left to train, while the node runs."
 
 
 def against_alone_text(site: SiteModels) -> str:

@@ -24,6 +24,23 @@ FINAL_SCORING = "final scoring"
 BASELINE = "local-only baseline"
 """The phase in which a site trains an ended task's baseline."""
 
+_DUTIES = {
+    "Admit": "opening the account",
+    "Register": "registration",
+    "AcceptTask": "acceptance",
+    "UnsealData": "unsealing the validation set",
+    "PostProbe": "choosing probe samples",
+    "Train": "training",
+    "RevealModel": "revealing the model",
+    "MaskUpdate": "masking the update",
+    "ReleaseUpdate": "releasing the masked update",
+    "FetchAndVote": "the availability vote",
+    "Aggregate": "aggregation",
+    "AttestTo": "attestation",
+    "ValueModels": "contribution evaluation",
+    "JudgeLosses": "verifying contributions",
+}
+
 _JOBS = {
     "TrainJob": "training",
     "LabelJob": "checking labels",
@@ -131,6 +148,11 @@ def work_text(progress: TaskProgress) -> str:
     if progress["sent_bytes"]:
         parts.append(f"sent {size_text(progress['sent_bytes'])}")
     return ", ".join(parts)
+
+
+def duty_text(duty: str) -> str:
+    """A duty's class name in words."""
+    return _DUTIES.get(duty, duty)
 
 
 def job_text(job: str, fraction: float, note: str) -> str:

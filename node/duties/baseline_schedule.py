@@ -89,9 +89,11 @@ class BaselineSchedule:
     def gives_way(self, task: Hash) -> bool:
         """Whether the baseline gets only idle CPU time. Any task counts: validators and other local nodes need it."""
         view = self._view(task)
-        if view is None or not self._running_tasks() or self._is_overdue(view):
+        if view is None or self._is_overdue(view):
             return False
-        return self.is_deferred(view) or self._concurrent_rounds() <= MAX_ROUNDS_BEHIND
+        if self.is_deferred(view):  # registering for the next task loads its model too
+            return bool(self._tools.context().open_tasks)
+        return bool(self._running_tasks()) and self._concurrent_rounds() <= MAX_ROUNDS_BEHIND
 
     def _concurrent_rounds(self) -> int:
         tasks = filter(None, map(self._view, self._baselines))

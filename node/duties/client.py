@@ -337,7 +337,8 @@ class ClientWork(Work):
         """Train into a file that is not released yet; returns the plan and the journal's `MEASURED` fields."""
         tools, slot = self._tools, duty.slot
         await tools.exchange.fetch(duty.base, max_bytes=duty.specification.model_bytes)
-        _log.info("learning round %d: training from %s", slot.number, duty.base.hex()[:12])
+        name = duty.specification.name
+        _log.info("learning round %d: training from %s for task %r", slot.number, duty.base.hex()[:12], name)
         base, ahead = await self._path(duty.base), await self._ahead(duty, last)
         plan = await self._plan(duty)
         job = training_job(duty.specification, tools, base=base, output=output, slot=slot, data=plan.path)

@@ -187,6 +187,9 @@ class Controls:
                 if await self._try_round(task, pending):
                     remove_pending(home, pending)
             self._current = None
+            if is_large:
+                outcome = "gives way to a task, and will start again" if scope.cancelled_caught else "has ended"
+                _log.info("task %r: round %d of the baseline %s", task.specification.name, pending.slot.number, outcome)
         self.schedule.set_rounds_left(task.id, len(pending_rounds(home, task.key)))
         if not self.is_busy(task.id):
             self._shards.pop(task.id, None)

@@ -54,6 +54,7 @@ from bflnode.consensus.store.tables import (
     round_of,
 )
 from bflnode.consensus.store.task_tables import VALUATIONS
+from bflnode.node.api.wait_types import duty_text
 from bflnode.node.bft.transaction_relay import TransactionRelay
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import Tasks
@@ -134,6 +135,13 @@ def late_training_remedy(specification: TaskSpecification, terms: Terms | None) 
         f"the task needs {waiting}a longer times.training (now {specification.deadlines.commit_ms / 1000:g} s) or "
         "fewer epochs; training.threads and training.device can make this node faster"
     )
+
+
+def _describe(duty: Duty) -> str:
+    text = duty_text(type(duty).__name__)
+    if isinstance(duty, (Aggregate, AttestTo)):
+        return f"{text} of {duty.specification.name!r} (round {duty.slot.number}, attempt {duty.slot.attempt + 1})"
+    return text
 
 
 class DutyRunner:
@@ -298,7 +306,7 @@ class DutyRunner:
         is_overdue = self._time_ms() >= max(extended_ms, getattr(duty, "deadline_ms", math.inf))
         if not isinstance(duty, Train):
             if is_overdue:
-                _log.warning("%s did not finish before its deadline", type(duty).__name__)
+                _log.warning("%s did not finish before its deadline", _describe(duty))
                 self.failures.record(duty, None)
             return
         task = TASKS.get(self._chain.tree, duty.slot.task)

@@ -3,6 +3,7 @@
 import json
 import time
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +13,7 @@ from bflnode.consensus.codec.record_json import parse_record
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api.client import fetch_model
-from bflnode.node.api.errors import InspectionError
+from bflnode.node.api.errors import InspectionError, QuestionError, UnreachableError
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.site_model_text import (
     NEW_SPLIT_WARNING,
@@ -23,11 +24,12 @@ from bflnode.node.api.site_model_text import (
 )
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, PERSONALISED
 from bflnode.node.api.site_scores import awaits_baseline
-from bflnode.node.api.wait_types import download_text
+from bflnode.node.api.wait_types import BASELINE, FINAL_SCORING, download_text, phase_text
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.formatting import printable
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
 from bflnode.node.privacy.outputs.personal_models import (
@@ -43,7 +45,7 @@ from bflnode.storage.home_lock import running_pid
 
 from .errors import OperationError
 from .results import fetch_result
-from .waiting import Notify
+from .waiting import Notify, PhaseLines, ignore
 
 FETCH_WAIT_S = 10.0
 """How long a running node is given to fetch the model that it trains from next: a learning round has just ended."""
@@ -157,10 +159,23 @@ def site_weights(home: Home, found: Model, kind: str) -> tuple[StoredModel, byte
         raise OperationError(f"cannot read {error.filename}: {error.strerror}: check disk and permissions") from error
 
 
-def local_model(home: Home, found: Model) -> tuple[StoredModel, bytes]:
+def baseline_progress(name: str, home: Home, task: str) -> str:
+    """A site's steps, or what its baseline waits for; empty if there is nothing to say."""
+    with suppress(QuestionError, UnreachableError), open_reader(home) as reader:
+        working = reader.status().get("progress", ())
+        if own := next((one for one in working if one["task"] == task), None):
+            return printable(phase_text(own, name))
+        if training := [one["task_name"] for one in working if one["phase"] not in (BASELINE, FINAL_SCORING)]:
+            return printable(f"a large baseline does not train beside a task: wait for {training[0]}, or cancel it")
+    return ""
+
+
+def local_model(home: Home, found: Model, notify: Notify = ignore) -> tuple[StoredModel, bytes]:
     """`site_weights` of the local-only model, which must exist. After the task, this waits for its last round."""
     has_ended = "site" in found and found["site"]["status"] != "training"
+    steps = PhaseLines(notify)
     while has_ended and pending_rounds(home, found["task"]) and running_pid(home.root) is not None:
+        steps.update(BASELINE, partial(baseline_progress, "this node", home, found["task"]))
         time.sleep(POLL_S)
     if stored := site_weights(home, found, LOCAL_ONLY):
         return stored

@@ -313,7 +313,7 @@ def recipe_file(home: Home, found: Model, which: str, notify: Notify) -> tuple[M
     """A model that only its app or recipe can apply, which has no personalisation, and its described file."""
     kind = chosen_kind(found, which, notify)
     if kind == LOCAL_ONLY:
-        stored, weights = local_model(home, found)
+        stored, weights = local_model(home, found, notify)
         found = {**found, "applied": {"kind": kind, "id": stored.id, "round": stored.round, "class_rates": None}}
     else:
         found = global_model(home, found, notify) if kind == GLOBAL else found

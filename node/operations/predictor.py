@@ -246,7 +246,7 @@ def choose_predictor(
     is_fitted = is_newton or is_blended or found["personalisation"] == Personalisation.FINE_TUNING
     dataset, train = _local_data(home, found, prior, notify, is_needed=kind == LOCAL_ONLY, data=data)
     if kind == LOCAL_ONLY and (found.get("schema") or is_newton or is_blended):
-        stored, weights = local_model(home, found)
+        stored, weights = local_model(home, found, notify)
         model = trained_model({**found, "architecture": baseline_network(model.network, weights).id})
         return Predictor(model, weights, False, dataset, None, True, True, source=Source(found, kind, stored.round))
     source, weights, has_memory = chosen_weights(home, found, kind, memory, notify, has_prior=train is not None)
@@ -284,7 +284,7 @@ def chosen_weights(
     if kind in (PERSONALISED, LOCAL_ONLY) and not has_prior:
         raise OperationError(f"the {kind} model needs the task's dataset, which this home lacks: choose {GLOBAL}")
     if kind == LOCAL_ONLY:
-        stored, weights = local_model(home, found)
+        stored, weights = local_model(home, found, notify)
         return Source(found, kind, stored.round), weights, False
     model, site = task_model_of(found), found.get("site")
     if kind == GLOBAL:

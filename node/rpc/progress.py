@@ -62,6 +62,8 @@ def _round_progress(node: Node, task: Task, current: LearningRound) -> TaskProgr
         _with_transfers(progress, node, {update.model: update.size for update in others})
         own = [one.revealed for one in clients if one.revealed and one.account == node.key.account]
         progress["sent_bytes"] += sum(node.exchange.uploaded_bytes(update.model) for update in own)
+    if current.slot.attempt:
+        progress["phase"] += f" (attempt {current.slot.attempt + 1})"
     return progress
 
 

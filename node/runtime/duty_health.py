@@ -29,6 +29,7 @@ from bflnode.consensus.store.tables import (
 )
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.validators.staking import Standing, standing
+from bflnode.node.api.wait_types import duty_text
 from bflnode.node.config.account_names import named_account
 from bflnode.node.duties.failures import PERSISTENT_FAILURES, Failure, is_enrolled, is_learning
 from bflnode.node.duties.runner import late_training_remedy
@@ -54,23 +55,6 @@ SEARCHED_ROUNDS = 10
 
 OWNER_ONLY = "run `bflnode health` on the node's machine to see the error"
 
-_ACTIVITIES = {
-    "Admit": "opening the account",
-    "Register": "registration",
-    "AcceptTask": "acceptance",
-    "UnsealData": "unsealing the validation set",
-    "PostProbe": "choosing probe samples",
-    "Train": "training",
-    "RevealModel": "revealing the model",
-    "MaskUpdate": "masking the update",
-    "ReleaseUpdate": "releasing the masked update",
-    "FetchAndVote": "the availability vote",
-    "Aggregate": "aggregation",
-    "AttestTo": "attestation",
-    "ValueModels": "contribution evaluation",
-    "JudgeLosses": "verifying contributions",
-}
-
 _EXCLUSIONS = {
     Exclusion.OVERSIZED: ("its update was rejected as oversized", "see `bflnode reward explain`"),
     Exclusion.NO_COMMIT: ("its update did not arrive in time", "keep the node running and connected"),
@@ -94,7 +78,7 @@ class Rated:
 def failure_finding(state: StateReader, failure: Failure, *, is_owner: bool) -> Rated:
     """Describe any duty's failure. Only the owner learns anything about the error."""
     task = None if failure.task is None else TASKS.get(state, failure.task)
-    subject = _ACTIVITIES.get(failure.duty, failure.duty) + (f" for {task_label(task)}" if task else "")
+    subject = duty_text(failure.duty) + (f" for {task_label(task)}" if task else "")
     times = "once" if failure.count == 1 else f"{failure.count} times in a row"
     cause, text = Cause.DUTY, f"{subject} failed {times}"
     if not failure.error_type:

@@ -117,7 +117,8 @@ class RoundLog:
         elif own.exclusion is not Exclusion.NONE:
             parts = [f"left out ({_REASONS.get(own.exclusion, own.exclusion.name.lower())})"]
         else:
-            parts = [_metric_text(self._journal.entry(settled.slot)), f"cluster {own.cluster}" if has_clusters else ""]
+            metric = _metric_text(self._journal.settled_entry(settled.slot))
+            parts = [metric, f"cluster {own.cluster}" if has_clusters else ""]
         parts.append(f"aggregator {account_label(account_text(aggregator), self._names())}")
         pay = 0 if own is None else own.gross - own.fee
         pay += settled.aggregator_income if aggregator == self._account else 0

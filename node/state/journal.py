@@ -123,6 +123,12 @@ class Journal:
             return empty
         return found
 
+    def settled_entry(self, slot: Slot) -> RoundEntry:
+        """The entry of a round's last attempt. One that only repeated the aggregation has the earlier training."""
+        entries = [self.entry(replace(slot, attempt=attempt)) for attempt in range(slot.attempt, -1, -1)]
+        trained = next((entry for entry in entries if entry.training_s is not None), entries[0])
+        return replace(trained, comparison=entries[0].comparison)
+
     def update(self, slot: Slot, **facts: object) -> RoundEntry:
         """Add facts to the entry of an attempt and make them durable. A number that isn't finite is no fact."""
         known = {name: None if _is_not_finite(fact) else fact for name, fact in facts.items()}

@@ -14,11 +14,17 @@ from bflnode.node.api.errors import QuestionError, UnreachableError
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.selection_types import BEST
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
-from bflnode.node.api.wait_types import BASELINE, FINAL_SCORING, phase_text
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
 from bflnode.node.formatting import printable, size_text
-from bflnode.node.operations.local_models import chosen_kind, column_mapping, current_model, stored_path, task_records
+from bflnode.node.operations.local_models import (
+    baseline_progress,
+    chosen_kind,
+    column_mapping,
+    current_model,
+    stored_path,
+    task_records,
+)
 from bflnode.node.operations.own_predictor import (
     exported_kind,
     open_predictor,
@@ -79,20 +85,9 @@ def await_baselines(sites: Sites, task: str, report: Report, only: Home | None =
             if left != said:
                 rounds = f"{left} round{'s' * (left > 1)} left"
                 report(printable(f"waiting for the local-only baseline of {', '.join(found)} ({rounds})"))
-            steps.update(left, partial(_baseline_text, *next(iter(waiting.items())), task))
+            steps.update(left, partial(baseline_progress, *next(iter(waiting.items())), task))
         said = left
         time.sleep(BASELINE_POLL_S if left else POLL_S)
-
-
-def _baseline_text(name: str, home: Home, task: str) -> str:
-    """A site's steps, or what its baseline waits for; empty if there is nothing to say."""
-    with suppress(QuestionError, UnreachableError), open_reader(home) as reader:
-        working = reader.status().get("progress", ())
-        if own := next((one for one in working if one["task"] == task), None):
-            return printable(phase_text(own, name))
-        if training := [one["task_name"] for one in working if one["phase"] not in (BASELINE, FINAL_SCORING)]:
-            return printable(f"a large baseline does not train beside a task: wait for {training[0]}, or cancel it")
-    return ""
 
 
 def _unfinished(home: Home, task: str) -> SiteModels | None:

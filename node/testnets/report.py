@@ -341,7 +341,7 @@ class _Reporter:
     def _round(self, record: SettledRound) -> RoundLine:
         aggregation = record.aggregation
         labels = aggregation.labels if aggregation is not None else ()
-        entries = [entry for node in self._honest for entry in node.journal.entries() if _is_of(entry, record)]
+        entries = [node.journal.settled_entry(record.slot) for node in self._honest]
         task, node = TASKS.get(self._chain.state, record.slot.task), self._chain.first
         assert task is not None, "a settled learning round has a task"
         return RoundLine(
@@ -396,11 +396,6 @@ class _Reporter:
             worth=earnings.worth,
             why=earnings.why,
         )
-
-
-def _is_of(entry: RoundEntry, record: SettledRound) -> bool:
-    slot = record.slot
-    return (entry.task, entry.number, entry.attempt) == (slot.task.hex(), slot.number, slot.attempt)
 
 
 def _mean_metrics(entries: Sequence[RoundEntry], stage: str) -> Metrics:

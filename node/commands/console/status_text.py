@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from bflnode.node.api.comparison_text import baseline, last_accuracies
 from bflnode.node.api.named_metrics import has_custom_metrics, metric_names
-from bflnode.node.api.wait_types import download_text, job_text, phase_text, wait_texts
+from bflnode.node.api.wait_types import download_text, duty_text, job_text, phase_text, wait_texts
 from bflnode.node.formatting import duration, moment, natural_order, percent, plain_tokens, short, size_text
 from bflnode.node.privacy.budget_text import APPROVALS, budget_text
 
@@ -147,10 +147,10 @@ class StatusText:
         if not self.answer["running"]:
             return []
         trainer = self.answer["trainer"]
-        activity = ", ".join(self.answer["activity"])
+        activity = ", ".join(map(duty_text, self.answer["activity"]))
         job = job_text(trainer["job"], trainer["fraction"], trainer["note"]) if trainer and trainer["job"] else ""
         if not self.is_full:
-            activity = "; ".join(filter(None, (activity, job)))
+            activity = job if job.startswith(activity) else "; ".join(filter(None, (activity, job)))
         lines: Facts = [("activity", activity or _idle_text(self.answer)), *self._details(("trainer", job or "idle"))]
         if trainer and trainer.get("device_setting"):  # older nodes report no device
             lines.append(("device", f"{trainer['device'] or trainer['device_setting']} ({trainer['device_reason']})"))

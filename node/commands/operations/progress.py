@@ -13,7 +13,7 @@ from rich.console import Console, Group
 from rich.live import Live
 from rich.text import Text
 
-from bflnode.node.api.wait_types import work_text
+from bflnode.node.api.wait_types import duty_text, work_text
 from bflnode.node.commands.console.measures import metric_cell
 from bflnode.node.commands.console.output import grid_lines, printable
 from bflnode.node.commands.console.terminal import unfiltered
@@ -126,7 +126,8 @@ def _node_cells(found: NodeStatus) -> list[str]:
     if status is not None:
         phase = status["phase"] if found.pid is not None else "down"
         work = filter(None, map(work_text, status.get("progress", ())))
-        activity, metric = ", ".join(work) or ", ".join(status["activity"]), metric_cell(status["accuracy"], "post")
+        activity = ", ".join(work) or ", ".join(map(duty_text, status["activity"]))
+        metric = metric_cell(status["accuracy"], "post")
         cells = (
             found.name,
             status["height"],

@@ -7,6 +7,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -19,6 +20,8 @@ from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
 from bflnode.node.duties import baseline_schedule, local_baseline
 from bflnode.node.duties.local_baseline import Controls, Trained
+from bflnode.node.operations import local_models, waiting
+from bflnode.node.privacy.context import Context
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
 from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.runtime.node import Node
@@ -30,7 +33,7 @@ from bflnode.node.workers.worker_start import set_idle_priority
 from tests.node.command_line import read, run
 from tests.node.duties.test_final_scoring import scored
 from tests.node.networks import eventually
-from tests.node.nodes import DEADLINE_S, opened, running, small_network, until_done
+from tests.node.nodes import DEADLINE_S, by_command, opened, running, small_network, until_done
 
 
 def trained(node: Node, number: int, base: BlobId | None = None) -> Trained:
@@ -101,7 +104,7 @@ async def test_a_baseline_that_is_deferred_and_restarted_equals_a_prompt_one(tmp
     assert {score["kind"] for score in site["scores"]} == {"global", "personalised"}
     for command in ((), ("list",), ("eval", "--which", "local-only")):
         said = " ".join(run("model", *command, "--home", late.root).output.split())
-        assert "baseline is still training (2 rounds left)" in said
+        assert "baseline has 2 rounds left to train" in said
 
     async with running([late]) as [node]:
         assert "local-only" in {score["kind"] for score in (await scored(node))["scores"]}
@@ -189,6 +192,11 @@ async def test_a_large_baseline_ends_for_the_next_task_unless_it_is_overdue(tmp_
             patch.setattr(Controls, "_train", long_training)
             await eventually(lambda: worker.status().job == "TrainJob" and worker.status().process_id)
         [task], process = all_tasks(node.chain.tree), worker.status().process_id
+        assert not controls.schedule.gives_way(task.id)
+        with monkeypatch.context() as patch:
+            registering = replace(node.participant.context().tasks[0], status=TaskStatus.REGISTRATION)
+            patch.setattr(Context, "open_tasks", (registering,))
+            assert controls.schedule.gives_way(task.id)
         monkeypatch.setattr(controls.schedule, "is_site_training", lambda: is_training[0])
         is_training[0] = True
         await eventually(lambda: worker.status().process_id is None and not Path(f"/proc/{process}").exists())
@@ -197,6 +205,20 @@ async def test_a_large_baseline_ends_for_the_next_task_unless_it_is_overdue(tmp_
             monkeypatch.setattr(baseline_schedule, "DEFERRED_OVERDUE_S", 0)
         is_training[0] = is_overdue
         assert "local-only" in {score["kind"] for score in (await scored(node))["scores"]}
+
+
+@pytest.mark.slow
+async def test_an_export_that_waits_for_the_baseline_shows_its_steps(tmp_path, monkeypatch):
+    [home] = small_network(tmp_path, validators=1, control=True, agreed={"wait_for_all": True}).homes
+    monkeypatch.setattr(baseline_schedule, "MAX_CONCURRENT_BYTES", 0)
+    monkeypatch.setattr(waiting, "FIRST_LINE_S", 0)
+    train = Controls._train
+    monkeypatch.setattr(Controls, "_train", lambda controls, job: train(controls, replace(job, epochs=10**6)))
+    monkeypatch.setattr(local_models, "pending_rounds", Mock(side_effect=[True, False]))  # the command polls once
+    async with running([home]) as [node]:
+        await eventually(node.baseline_job)
+        waited = await by_command(node, "model", "get", "--which", "local-only", "-o", tmp_path / "local")
+    assert "local-only baseline; this node: training" in waited.stderr
 
 
 def priority(process):

@@ -1,5 +1,6 @@
 """Validators aggregate once, while the aggregator does, and store only outputs that the chain names."""
 
+import logging
 import os
 from collections import Counter
 from contextlib import asynccontextmanager
@@ -14,11 +15,15 @@ from bflnode.consensus.codec.bitmaps import bitmap
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.duties import validator
 from bflnode.node.duties.precomputation import Computed
+from bflnode.node.runtime.round_log import ROUND_LOGGER
 from bflnode.node.testnets import homes
+from bflnode.node.testnets.folder import load_testnet
+from bflnode.node.testnets.report import make_report
 from bflnode.node.workers.trainer import TrainerError
 from bflnode.node.workers.worker_protocol import AggregateJob, MatrixJob, ScreenJob, SumJob, TrainJob, UpdateMatrixJob
 from tests.node.networks import eventually
 from tests.node.nodes import (
+    by_command,
     going,
     learning_round,
     let_pass,
@@ -195,6 +200,22 @@ async def test_an_aggregation_that_outlasts_two_attempts_is_computed_once(tmp_pa
         await eventually(lambda: not any(list(node.home.scratch.glob("expected*")) for node in nodes))
     kinds = (TrainJob, ScreenJob, UpdateMatrixJob, AggregateJob, SumJob)
     assert [max(count[kind] for kind in kinds) for count in counts] == [1] * len(nodes)
+
+
+@pytest.mark.slow
+async def test_a_repeated_aggregation_is_shown_and_its_round_keeps_its_accuracy(tmp_path, monkeypatch, caplog):
+    caplog.set_level(logging.INFO, ROUND_LOGGER.name)
+    async with slow_validators(tmp_path, monkeypatch, validators=1, clusters=1) as ([node], _, may_finish):
+        await miss_the_deadline([node], monkeypatch, 0)
+        await until(node, lambda: is_aggregating(node, 1))
+        assert "aggregating (attempt 2)" in (await by_command(node, "status")).output
+        may_finish.set()
+        await until_done([node])
+        await eventually(lambda: "digits round 1: " in caplog.text)
+        [trained] = node.journal.entries()
+    assert "digits round 1: accuracy " in caplog.text
+    [line] = make_report(load_testnet(tmp_path / "net")).rounds
+    assert (trained.attempt, line.attempt, line.post_accuracy) == (0, 1, trained.post_accuracy)
 
 
 @pytest.mark.slow

@@ -166,17 +166,26 @@ def baseline_progress(name: str, home: Home, task: str) -> str:
         if own := next((one for one in working if one["task"] == task), None):
             return printable(phase_text(own, name))
         if training := [one["task_name"] for one in working if one["phase"] not in (BASELINE, FINAL_SCORING)]:
-            return printable(f"a large baseline does not train beside a task: wait for {training[0]}, or cancel it")
+            return printable(f"a large baseline does not train beside a task: wait for {training[0]!r}, or cancel it")
     return ""
+
+
+def _await_baseline(home: Home, task: str, notify: Notify) -> None:
+    def line(left: int) -> str:
+        text = baseline_progress("this node", home, task)
+        return text and f"{text}; {left} round{'s' * (left > 1)} left"
+
+    steps = PhaseLines(notify)
+    while (left := len(pending_rounds(home, task))) and running_pid(home.root) is not None:
+        steps.update(left, partial(line, left))
+        time.sleep(POLL_S)
 
 
 def local_model(home: Home, found: Model, notify: Notify = ignore) -> tuple[StoredModel, bytes]:
     """`site_weights` of the local-only model, which must exist. After the task, this waits for its last round."""
     has_ended = "site" in found and found["site"]["status"] != "training"
-    steps = PhaseLines(notify)
-    while has_ended and pending_rounds(home, found["task"]) and running_pid(home.root) is not None:
-        steps.update(BASELINE, partial(baseline_progress, "this node", home, found["task"]))
-        time.sleep(POLL_S)
+    if has_ended:
+        _await_baseline(home, found["task"], notify)
     if stored := site_weights(home, found, LOCAL_ONLY):
         return stored
     if "site" in found and found["site"]["status"] in ("training", "pending"):

@@ -1,6 +1,7 @@
 """Training alone as a control: measured beside the protocol, never in its way."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -214,11 +215,11 @@ async def test_an_export_that_waits_for_the_baseline_shows_its_steps(tmp_path, m
     monkeypatch.setattr(waiting, "FIRST_LINE_S", 0)
     train = Controls._train
     monkeypatch.setattr(Controls, "_train", lambda controls, job: train(controls, replace(job, epochs=10**6)))
-    monkeypatch.setattr(local_models, "pending_rounds", Mock(side_effect=[True, False]))  # the command polls once
+    monkeypatch.setattr(local_models, "pending_rounds", Mock(side_effect=[["round 1"], []]))  # one poll
     async with running([home]) as [node]:
         await eventually(node.baseline_job)
         waited = await by_command(node, "model", "get", "--which", "local-only", "-o", tmp_path / "local")
-    assert "local-only baseline; this node: training" in waited.stderr
+    assert re.search(r"local-only baseline; this node: training.*; 1 round left", waited.stderr)
 
 
 def priority(process):

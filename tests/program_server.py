@@ -52,7 +52,11 @@ def serve(arguments: Sequence[str]) -> NoReturn:
             event = selector.select()[0][0]
             if event.fileobj is listener:
                 caller, _ = listener.accept()
-                program, files = _asked_for(caller)
+                try:
+                    program, files = _asked_for(caller)
+                except (EOFError, OSError):  # a test has killed it, and later tests still need this server
+                    caller.close()
+                    continue
                 process = os.fork()
                 if process == 0:
                     signal.signal(signal.SIGTERM, signal.SIG_DFL)
@@ -64,7 +68,8 @@ def serve(arguments: Sequence[str]) -> NoReturn:
                 for file in files:
                     os.close(file)
                 callers[process] = caller
-                caller.sendall(process.to_bytes(4, "big"))
+                with contextlib.suppress(OSError):
+                    caller.sendall(process.to_bytes(4, "big"))
                 selector.register(caller, selectors.EVENT_READ, process)
                 selector.register(pidfd_open(process), selectors.EVENT_READ, process)
                 continue

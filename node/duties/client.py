@@ -254,11 +254,10 @@ class ClientWork(Work):
         What was measured of such a model is then in this attempt's entry as well.
         """
         slot, base = duty.slot, duty.base.hex()
-        for attempt in range(slot.attempt, -1, -1):
-            entry = self._tools.journal.entry(Slot(slot.task, slot.number, attempt))
+        for entry in self._tools.journal.attempts(slot):
             model = self._kept_model(entry)
             if model is not None and entry.base == base:
-                if attempt != slot.attempt:
+                if entry.attempt != slot.attempt:
                     measured = {name: getattr(entry, name) for name in MEASURED}
                     self._tools.journal.update(slot, base=base, model=entry.model, **measured)
                 return model
@@ -277,8 +276,7 @@ class ClientWork(Work):
     def _copy_measurements(self, slot: Slot) -> None:
         """Give a repeated attempt the measurements of the attempt that computed the held update."""
         journal = self._tools.journal
-        entries = (journal.entry(Slot(slot.task, slot.number, attempt)) for attempt in range(slot.attempt, -1, -1))
-        if found := next((entry for entry in entries if entry.base), None):
+        if found := next((entry for entry in journal.attempts(slot) if entry.base), None):
             journal.update(slot, base=found.base, **{name: getattr(found, name) for name in MEASURED})
 
     async def _trained_model(self, duty: Train, last: SettledClient | None) -> Output:

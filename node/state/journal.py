@@ -123,9 +123,13 @@ class Journal:
             return empty
         return found
 
+    def attempts(self, slot: Slot) -> list[RoundEntry]:
+        """The entries of an attempt and of its round's earlier ones, latest first."""
+        return [self.entry(replace(slot, attempt=attempt)) for attempt in range(slot.attempt, -1, -1)]
+
     def settled_entry(self, slot: Slot) -> RoundEntry:
         """The entry of a round's last attempt. One that only repeated the aggregation has the earlier training."""
-        entries = [self.entry(replace(slot, attempt=attempt)) for attempt in range(slot.attempt, -1, -1)]
+        entries = self.attempts(slot)
         trained = next((entry for entry in entries if entry.training_s is not None), entries[0])
         return replace(trained, comparison=entries[0].comparison)
 

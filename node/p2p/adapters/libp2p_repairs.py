@@ -101,9 +101,11 @@ class ServiceManager(InternalManagerAPI):
                 self._nursery = nursery
                 self._started.set()
                 self.run_task(self._service.run)
-                await trio.sleep_forever()
+                try:
+                    await trio.sleep_forever()
+                finally:
+                    self._nursery = None  # the nursery closes one step before its block ends
         finally:
-            self._nursery = None
             self._finished.set()
 
     @property

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 import trio
+import trio.testing
 from google.protobuf.message import DecodeError
 from libp2p import create_yamux_muxer_option, generate_new_ed25519_identity, new_host
 from libp2p.abc import IHost, INetStream
@@ -569,6 +570,24 @@ class TestServiceManager:
             await eventually(lambda: runs.count("loop") >= 3)
         assert runs.count("task") == 1
         assert "task failed" in caplog.text
+
+    @pytest.mark.parametrize("steps", range(5))
+    async def test_a_task_that_arrives_during_the_stop_is_cancelled_or_refused(self, steps: int) -> None:
+        manager = ServiceManager(repaired_host().swarm)
+
+        async def arrive() -> None:
+            for _ in range(steps):
+                await trio.lowlevel.checkpoint()
+            with suppress(SwarmException):
+                manager.run_task(trio.sleep_forever)
+
+        for _ in range(20):  # trio shuffles the tasks of each step
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(manager.run)
+                await trio.testing.wait_all_tasks_blocked()
+                manager.cancel()
+                nursery.start_soon(arrive)
+            assert not manager.is_running
 
 
 async def test_a_gossip_message_with_a_forged_sender_is_not_delivered_and_ends_nothing() -> None:

@@ -131,7 +131,11 @@ class _Listener(zeroconf.ServiceListener):
         """A node is announced."""
         if name.startswith(self._own.peer):
             return
-        found = zc.get_service_info(type_, name, timeout=ANSWER_TIMEOUT_MS)
+        try:
+            found = zc.get_service_info(type_, name, timeout=ANSWER_TIMEOUT_MS)
+        except zeroconf.Error as error:  # zeroconf is closing or overloaded; raising would end its browser thread
+            _log.debug("no details of %s: %r", name, error)
+            return
         if found is not None:
             self._hear(announced_addresses(found.decoded_properties, self._own.chain))
 

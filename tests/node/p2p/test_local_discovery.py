@@ -3,9 +3,10 @@
 from pathlib import Path
 
 import pytest
+import zeroconf
 
 from bflnode.node.p2p import discovery as limits
-from bflnode.node.p2p.local_discovery import announced_addresses
+from bflnode.node.p2p.local_discovery import SERVICE, _Announced, _Listener, announced_addresses
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, small_network
@@ -47,3 +48,13 @@ def test_an_announcement_counts_for_its_chain_and_its_own_node_only(
     properties: dict[str, str | None], found: tuple[str, ...]
 ) -> None:
     assert announced_addresses(properties, "ab") == found
+
+
+def test_an_announcement_whose_details_time_out_is_skipped() -> None:
+    class Blocked:
+        def get_service_info(self, *_args, **_options):
+            raise zeroconf.EventLoopBlocked
+
+    heard = []
+    _Listener(_Announced("own", "chain", ()), heard.append).add_service(Blocked(), SERVICE, f"other.{SERVICE}")
+    assert heard == []

@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -153,7 +154,8 @@ def test_stop_ends_a_node_in_a_container_and_nobody_who_has_its_id_here(network:
     # A shell first, so that the node's id is none of the first few, which nobody could signal.
     script = 'for _ in $(seq 40); do /bin/true; done; "$0" -P -m bflnode.node.cli start --home "$1"; echo "code $?"'
     command = in_container("sh", "-c", script, sys.executable, str(home.root))
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as container:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as container, ExitStack() as stack:
+        stack.callback(container.kill)  # a failed assertion must not wait for the node
         assert container.stdout is not None
         assert "is up (process" in container.stdout.readline()
         assert read(home, "status")["pid"] == json.loads(home.address_file.read_text())["pid"]

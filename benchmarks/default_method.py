@@ -3,6 +3,7 @@
     python -m benchmarks.default_method small OUTPUT --cifar10 FOLDER
     python -m benchmarks.default_method faults OUTPUT --fashion-mnist FOLDER
     python -m benchmarks.default_method honest OUTPUT --fashion-mnist FOLDER
+    python -m benchmarks.default_method rotated OUTPUT --fashion-mnist FOLDER
 
 Each run is an experiment of ten rounds with `mlp` and the default training settings, on images of half their side
 (digits: unchanged). Tasks run on a ledger. Finished runs in OUTPUT are reused. Cells are percentage points: the mean
@@ -13,6 +14,8 @@ small     Against `min_steps = 0`. Five sites have 50 or 200 images on average (
 faults    Two of ten sites, or one of four, are faulty (alpha 0.5, 250 images per site on average). Ten sites are
           compared with a run in which all are honest, and four with a run without the faulty site.
 honest    No site is faulty. With unequal sizes, the sites have 50 to 1,000 images.
+rotated   Ten honest sites form two or four groups with differently rotated images. The reference has no label check,
+          as if every operator had confirmed the labels.
 """
 
 import argparse
@@ -55,6 +58,7 @@ DEFAULT = {"task": {}}
 STRICT = {"task": {"screen": "strict"}}
 UNSCREENED = {"task": {"screen": "off"}}
 SHAPLEY = {"task": {"pay": "shapley"}}
+NO_LABEL_CHECK = {"task": {"label_check": False}}
 
 SCALED = {"name": "scale", "strength": 100.0}
 FLIPPED = {"name": "sign-flip"}
@@ -332,6 +336,19 @@ def honest_table(runner: Runner, fashion: Shard) -> str:
     return table(("honest sites", "screen", "POST", "GLOBAL", "updates left out", "sites barred"), rows)
 
 
+def rotated_table(runner: Runner, fashion: Shard) -> str:
+    rows = []
+    for groups in (2, 4):
+        setting = Setting(name=f"{groups} rotations", data=fashion, samples=2_500)
+        shift = {"shift": {"name": "rotation", "groups": groups}}
+        found = runner.results(setting, "default", DEFAULT | shift)
+        reference = runner.results(setting, "no label check", NO_LABEL_CHECK | shift)
+        changes = (difference(found, reference, metric, setting.sites) for metric in ("result", "post"))
+        omitted = fmean(one.omitted(setting.sites) for one in found) / (ROUNDS * setting.sites)
+        rows.append((str(groups), result_accuracy(found), *changes, f"{100 * omitted:.1f} %"))
+    return table(("groups", "result, %", "change", "POST", "updates left out"), rows)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     commands = parser.add_subparsers(required=True)
@@ -339,6 +356,7 @@ def main() -> None:
         ("small", "--cifar10", "imagefolder", small_sites_table),
         ("faults", "--fashion-mnist", "fashion-mnist", faults_table),
         ("honest", "--fashion-mnist", "fashion-mnist", honest_table),
+        ("rotated", "--fashion-mnist", "fashion-mnist", rotated_table),
     ):
         command = commands.add_parser(name)
         command.add_argument("output", type=Path)

@@ -177,6 +177,8 @@ class LabelChecking(Work):
         if found.fails:
             names = module.class_names if module and module.loads_data else summary(plan.path).class_names
             text = f"in dataset {plan.entry.dataset}, {finding_text(found, names)}"
+            if self._is_report_wanted(duty.slot):
+                text += ", so its updates can be left out unpaid"
         source, dataset, slot = self._source(duty), plan.entry.dataset, duty.slot
         was_omitted = source is not None and source.verdict is not None and source.verdict.is_omitted
         is_urgent = has_binary_label_reports(duty.terms) or was_omitted or slot.number == duty.specification.rounds

@@ -136,6 +136,6 @@ def _name(plan: Plan, account: str) -> str:
 
 def _candidates(plan: Plan) -> str:
     if not (candidates := plan["candidates"]):
-        return "no account has registered matching data on this chain yet; members may still have some"
+        return "none known yet: only earlier tasks show which members have matching data"
     shown = (f"{_name(plan, entry['account'])} ({entry['samples']} samples)" for entry in candidates[:SHOWN_CANDIDATES])
-    return f"{len(candidates)} accounts have registered matching data: {', '.join(shown)}"
+    return f"{len(candidates)} accounts joined earlier tasks with matching data: {', '.join(shown)}"

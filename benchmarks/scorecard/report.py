@@ -37,6 +37,12 @@ SHOWN = {
     "fedavg": "FedAvg",
 }
 
+LEGEND = """\
+*Served*, *alone* and *pooled* are means over the sites, each scored on its own distribution. The last three columns
+score one global model on the union of these distributions, so **compare only within each group**. Values are times
+100, with the standard deviation over splits. In the CSV file, `partner_recall` is the served model's recall of classes
+that only partners have, and `partner_recall_global` that of the global model with the site's class rates."""
+
 
 def read_rows(path: Path) -> pd.DataFrame:
     """The stored rows; none if the file does not exist."""
@@ -155,7 +161,7 @@ def targets(means: pd.DataFrame) -> list[Target]:
 def summary(rows: pd.DataFrame) -> str:
     """The scores by case, the targets, and any reason not to quote them, in Markdown."""
     means = run_means(rows)
-    return "\n\n".join([_case_table(rows, means), _target_table(means), *_cautions(rows)]) + "\n"
+    return "\n\n".join([_case_table(rows, means), LEGEND, _target_table(means), *_cautions(rows)]) + "\n"
 
 
 def publish(path: Path) -> str:

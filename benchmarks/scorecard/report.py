@@ -41,7 +41,8 @@ LEGEND = """\
 *Served*, *alone* and *pooled* are means over the sites, each scored on its own distribution. The last three columns
 score one global model on the union of these distributions, so **compare only within each group**. Values are times
 100, with the standard deviation over splits. In the CSV file, `partner_recall` is the served model's recall of classes
-that only partners have, and `partner_recall_global` that of the global model with the site's class rates."""
+that only partners have, and `partner_recall_global` that of the global model with the site's class rates.
+A case in which pooling loses to training alone inflates the share of the gap that is closed."""
 
 
 def read_rows(path: Path) -> pd.DataFrame:

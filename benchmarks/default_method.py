@@ -291,6 +291,11 @@ def result_accuracy(runs: Sequence[Result]) -> str:
     return f"{fmean(scores):.1f} ± {stdev(scores):.1f}"
 
 
+def omitted_share(runs: Sequence[Result], sites: int) -> str:
+    share = fmean(one.omitted(sites) for one in runs) / (ROUNDS * sites)
+    return f"{100 * share:.1f} %"
+
+
 def small_sites_table(runner: Runner, cifar10: Shard) -> str:
     datasets = {
         "digits": load_data("digits", None),
@@ -330,9 +335,8 @@ def honest_table(runner: Runner, fashion: Shard) -> str:
         for screen, task in {"default": DEFAULT, "strict": STRICT}.items():
             found = runner.results(setting, screen, task)
             changes = (difference(found, reference, metric, setting.sites) for metric in ("post", "global"))
-            omitted = fmean(one.omitted(setting.sites) for one in found) / (ROUNDS * setting.sites)
             barred = sum(one.barred(setting.sites) for one in found)
-            rows.append((name, screen, *changes, f"{100 * omitted:.1f} %", str(barred)))
+            rows.append((name, screen, *changes, omitted_share(found, setting.sites), str(barred)))
     return table(("honest sites", "screen", "POST", "GLOBAL", "updates left out", "sites barred"), rows)
 
 
@@ -344,8 +348,7 @@ def rotated_table(runner: Runner, fashion: Shard) -> str:
         found = runner.results(setting, "default", DEFAULT | shift)
         reference = runner.results(setting, "no label check", NO_LABEL_CHECK | shift)
         changes = (difference(found, reference, metric, setting.sites) for metric in ("result", "post"))
-        omitted = fmean(one.omitted(setting.sites) for one in found) / (ROUNDS * setting.sites)
-        rows.append((str(groups), result_accuracy(found), *changes, f"{100 * omitted:.1f} %"))
+        rows.append((str(groups), result_accuracy(found), *changes, omitted_share(found, setting.sites)))
     return table(("groups", "result, %", "change", "POST", "updates left out"), rows)
 
 

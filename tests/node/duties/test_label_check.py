@@ -96,7 +96,7 @@ async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_co
     async with running(homes) as nodes:
         await start_task(nodes, tmp_path, f'{BUILT_IN}rounds = 4\ncompression = "int8"\nclusters = 2')
         await eventually(lambda: is_held(nodes, 2))
-        assert CONFUSION in await health(nodes[0])
+        assert f"{CONFUSION}, so its updates can be left out unpaid" in await health(nodes[0])
     hold_round(3)
     async with running(homes) as nodes:
         await eventually(lambda: is_held(nodes, 3))

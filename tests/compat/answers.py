@@ -27,7 +27,7 @@ from tests.waiting import DEADLINE_S
 
 from .comparison import changes
 from .formats import Description
-from .released import FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, RELEASES
+from .released import FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, RELEASES
 
 NETWORK = ("--validators", 2, "--rounds", 2, "--epochs", 2)
 
@@ -156,12 +156,18 @@ METHODS_OF_FORMAT_7: tuple[tuple[str, dict[str, Any]], ...] = (("members", {}), 
 VERBS_OF_FORMAT_7 = ("members",)
 """The "skewed" archive has the output of `model list --scores`, `--which` and `--class-rates`. No route is new."""
 
+VERBS_OF_FORMAT_8 = ("data labels",)
+"""The "grouped" archive has its output with a finding."""
+
+ROUTES_OF_FORMAT_8 = tuple(f"POST /steward/datasets/{form}" for form in ("confirm-labels", "undo-labels"))
+
 ADDED: dict[str, tuple[tuple[tuple[str, dict[str, Any]], ...], tuple[str, ...], tuple[str, ...]]] = {
     FORMAT_3: (METHODS_OF_FORMAT_3, VERBS_OF_FORMAT_3, ROUTES_OF_FORMAT_3),
     FORMAT_4: (METHODS_OF_FORMAT_4, VERBS_OF_FORMAT_4, ROUTES_OF_FORMAT_4),
     FORMAT_5: ((), VERBS_OF_FORMAT_5, ROUTES_OF_FORMAT_5),
     FORMAT_6: ((), (), ROUTES_OF_FORMAT_6),
     FORMAT_7: (METHODS_OF_FORMAT_7, VERBS_OF_FORMAT_7, ()),
+    FORMAT_8: ((), VERBS_OF_FORMAT_8, ROUTES_OF_FORMAT_8),
 }
 """The RPC methods, commands and routes that each release added."""
 

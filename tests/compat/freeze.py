@@ -19,6 +19,10 @@
     notebook.tar.xz     the testnet, model file and output of the release's program in `NOTEBOOKS`, from format 6 on
     skewed.tar.xz       four sites with label skew, an opposed site, final scores, result proofs, and running tasks with
                         8-bit updates and with an own loss, from format 7 on (see `skewed`)
+    grouped.tar.xz      four sites in two groups, with running tasks that have two clusters, a label report and an own
+                        `train`, from format 8 on (see `grouped`)
+    paa.tar.xz          one home of a finished `make demo`, with the run's report, from format 8 on
+    faulty.tar.xz       the same for `testnet run --faulty 1`
     repeating.tar.xz    a testnet that has repeated its task twice, from format 7 on (see `repeating`)
     calls.tar.xz        two testnets with label skew, and the tasks and predictions of a notebook's calls, from format 6
                         on (see `repeated_calls`)
@@ -46,7 +50,7 @@ import numpy as np
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from tests.compat.released import FORMAT_6, FORMAT_7, REPOSITORY, Released
+from tests.compat.released import FORMAT_6, FORMAT_7, FORMAT_8, REPOSITORY, Released
 
 BEGIN_S = 1_735_689_600
 """1 January 2025, when the chains begin."""
@@ -123,7 +127,12 @@ RECORDED = (
 )
 """Commands whose JSON output is stored beside the stopped tabular homes."""
 
-NOTEBOOKS = {FORMAT_6: "released_program_6.py", FORMAT_7: "released_program_7.py"}
+RECORDED_RUN = (
+    *("chain head", "account --all", "queue", "rounds", "reward audit", "task show 0", "journal"),
+    *(f"round {number}" for number in range(1, 6)),
+)
+
+NOTEBOOKS = {FORMAT_6: "released_program_6.py", FORMAT_7: "released_program_7.py", FORMAT_8: "released_program_8.py"}
 
 REPEATING_MASKS = """
 import nacl.bindings
@@ -158,6 +167,9 @@ def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
             "invited": partial(make_by, "invited.py"),
             "notebook": partial(make_notebook, commit),
             "skewed": partial(make_by, "skewed.py"),
+            "grouped": partial(make_by, "grouped.py"),
+            "paa": partial(make_run, ("--rule", "paa", "--faulty", "1")),
+            "faulty": partial(make_run, ("--faulty", "1")),
             "repeating": partial(make_by, "repeating.py"),
             "calls": partial(make_with_repeating_masks, "repeated_calls.py"),
         }
@@ -203,6 +215,16 @@ def make_demo(version: Released, folder: Path, options: Sequence[str] = ()) -> N
     version.cli("chain", "export", folder / "backup.chain", *home)
     version.cli("proof", "balance", "-o", folder / "balance.proof", *home)
     version.cli("proof", "model", "--round", "2", "-o", folder / "model.proof", *home)
+
+
+def make_run(options: Sequence[str], version: Released, folder: Path) -> None:
+    """The first home that `testnet run` leaves. `released.json` has its output for the `RECORDED_RUN` commands."""
+    version.cli("testnet", "run", *options, "--keep", folder)
+    home = folder / "node0"
+    recorded = {line: json.loads(version.cli(*line.split(), "--home", home, "--json")) for line in RECORDED_RUN}
+    (folder / "released.json").write_text(json.dumps({home.name: recorded}).replace(str(folder), "FOLDER"))
+    for other in folder.glob("node[1-9]"):
+        shutil.rmtree(other)
 
 
 def stop_in_round(version: Released, folder: Path, number: int, begin: Callable[[], object] = lambda: None) -> None:

@@ -29,7 +29,10 @@ FORMAT_6 = "5105c2dd"
 FORMAT_7 = "05f44b86"
 """Version 0.6.0, whose new chains have edition 7."""
 
-RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7)
+FORMAT_8 = "591df464"
+"""Version 0.7.0, whose new chains have edition 8."""
+
+RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8)
 """Oldest first. Each has its formats and its surface in `releases/`."""
 
 PACKAGES = ("node", "consensus", "fl", "storage")

@@ -12,8 +12,9 @@ from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.node.config.home import Home
 from bflnode.node.state.stored_chain import open_store
-from tests.compat.archives import FROZEN, awake, unpack, upgrade
+from tests.compat.archives import FROZEN, awake, recorded, unpack, upgrade
 from tests.compat.played import ACTORS, Played
+from tests.compat.test_frozen_studies import assert_same_values
 from tests.consensus.setups import make_setup
 from tests.e2e.network import Network, checks, eventually
 from tests.node.command_line import read, run
@@ -54,12 +55,22 @@ def go_on(network: Network, *, rounds: int, upgrades: bool = False) -> None:
     assert all(checks(report).values()), report["checks"]
 
 
-@of_kinds("demo", "defaults", "choices", "valued")
+@of_kinds("demo", "defaults", "choices", "valued", "paa", "faulty")
 def test_a_chain_with_models_verifies_by_executing_everything_again(frozen: Path) -> None:
     found = read("chain", "verify", "--reexecute", "--home", frozen / "node0")
 
     assert found["is_valid"], found["fault"]
     assert all(task["reexecuted"] == task["settled"] for task in found["reexecution"])
+
+
+@of_kinds("paa", "faulty")
+def test_a_demo_with_a_faulty_node_keeps_its_rounds_elections_and_pay(frozen: Path) -> None:
+    before = recorded(frozen, "node0")
+
+    now = {line: read(*line.split(), "--home", frozen / "node0") for line in before}
+
+    assert {"none"} < {client["exclusion"] for client in before["round 2"]["clients"]}
+    assert_same_values(before, now)
 
 
 @of_kinds("odd")

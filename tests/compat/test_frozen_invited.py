@@ -1,4 +1,4 @@
-"""Invited networks and notebooks' files of 0.5.0 and 0.6.0 open whole, verify and continue (see `invited`)."""
+"""Invited networks and notebooks' files of 0.5.0 to 0.7.0 open whole, verify and continue (see `invited`)."""
 
 import json
 import subprocess
@@ -32,7 +32,7 @@ from .test_frozen_studies import assert_same_values
 
 RECORDED_SITES = ("north", "east")
 
-FORMATS = (6, 7)
+FORMATS = (6, 7, 8)
 
 
 def set_clock_back(folder, monkeypatch, site="north"):
@@ -122,7 +122,9 @@ async def test_the_decision_the_invitation_and_the_own_model_complete_across_an_
     assert_reexecuted(output(folder, "north", "chain verify --reexecute"), 3)
 
 
-@pytest.mark.parametrize(("archive", "task"), [("6/notebook", "digits"), ("7/notebook", "halves")])
+@pytest.mark.parametrize(
+    ("archive", "task"), [("6/notebook", "digits"), ("7/notebook", "halves"), ("8/notebook", "loop")]
+)
 def test_a_notebooks_stored_results_are_the_same(archive, task, tmp_path):
     before = json.loads((unpack(archive, tmp_path) / "program.json").read_text())["tables"]
     own = {name: [row for row in before[name] if row["site"] == "node0"] for name in ("accuracy", "history")}

@@ -1,18 +1,18 @@
-"""A site with this version joins by the invitation of a running node of version 0.5.0 or 0.6.0."""
+"""A site with this version joins by the invitation of a running node of version 0.5.0 to 0.7.0."""
 
 from pathlib import Path
 
 import pytest
 
 from bflnode.node.testnets.folder import free_ports
-from tests.compat.released import FORMAT_6, FORMAT_7, Released, has
+from tests.compat.released import FORMAT_6, FORMAT_7, FORMAT_8, Released, has
 from tests.node.command_line import read, run
 from tests.waiting import eventually
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not has(FORMAT_7), reason="needs the repository's history")
-@pytest.mark.parametrize(("commit", "dials_back"), [(FORMAT_6, False), (FORMAT_7, True)])
+@pytest.mark.skipif(not has(FORMAT_8), reason="needs the repository's history")
+@pytest.mark.parametrize(("commit", "dials_back"), [(FORMAT_6, False), (FORMAT_7, True), (FORMAT_8, True)])
 def test_a_site_joins_whether_or_not_its_inviter_can_dial_it_back(
     commit: str, dials_back: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

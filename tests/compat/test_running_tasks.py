@@ -1,12 +1,12 @@
-"""The running tasks of the "skewed" archive finish with the same models as if all sites had stayed on 0.6.0.
+"""The running tasks of the "skewed" and "grouped" archives finish with the same models as under their releases.
 
-The testnet is seeded and every round needs all four sites, so training is repeatable on one machine. A difference means
-that a change to training, compression, screening or aggregation has reached the tasks of edition 7.
+Each testnet is seeded and every round needs all four sites, so training is repeatable on one machine. A difference
+means that a change to training, compression, screening or aggregation has reached the tasks of edition 7 or 8.
 """
 
 import json
 import shutil
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -20,50 +20,72 @@ from tests.node.command_line import read
 from tests.ready_python import ready_python_of
 from tests.waiting import eventually
 
+from . import grouped, skewed
 from .archives import awake, unpack, upgrade
 from .conftest import launchers
-from .released import FORMAT_7, Released, has
-from .skewed import FLIPPED, KINDS, RUNNING_ROUNDS, SITES, TASKS, scored_kinds
+from .released import FORMAT_7, FORMAT_8, Released, has
+from .skewed import KINDS, SITES, scored_kinds
 from .test_frozen_consortium import assert_reexecuted, wait_for_tasks
 from .test_old_nodes import move
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_7), reason="needs the repository's history")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_8), reason="needs the repository's history")]
 
 VERIFY = ("chain", "verify", "--reexecute", "--home")
 
 
+@dataclass(frozen=True)
+class Archive:
+    name: str
+    commit: str
+    edition: int
+    running_rounds: dict[str, int]
+    tasks: int
+
+
+ARCHIVES = (
+    Archive("7/skewed", FORMAT_7, 7, skewed.RUNNING_ROUNDS, len(skewed.TASKS)),
+    Archive("8/grouped", FORMAT_8, 8, grouped.RUNNING_ROUNDS, len(grouped.TASKS)),
+)
+"""Both have the same `SITES`."""
+
+
+@pytest.fixture(scope="module", params=ARCHIVES, ids=lambda archive: archive.name)
+def archive(request):
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def release(tmp_path_factory):
-    version = Released(FORMAT_7, tmp_path_factory.mktemp("release"))
+def release(archive, tmp_path_factory):
+    version = Released(archive.commit, tmp_path_factory.mktemp("release"))
     with ready_python_of(version.environment, version.folder / "python") as version.interpreter:
         yield version
 
 
 @pytest.fixture(scope="module")
-def expected(release):
+def expected(archive, release):
     """The outcome when the release finishes the tasks alone."""
     with TemporaryDirectory(prefix="bfl") as name, launchers() as launch:
-        network = awake(unpack("7/skewed", Path(name)))
+        network = awake(unpack(archive.name, Path(name)))
         launch(network.directory, release).wait()
         try:
             release.cli("testnet", "up", network.directory)
-            wait_for_end(network.directory)
+            wait_for_end(archive, network.directory)
         finally:
             network.down()
-        return outcome(network.directory / "north")
+        return outcome(archive, network.directory / "north")
 
 
-def wait_for_end(*folders):
-    """Wait until all sites have finished both tasks, and north, which is in the first folder, has scored its models."""
-    wait_for_tasks([path.parent for one in folders for path in one.glob("*/config")], tuple(RUNNING_ROUNDS))
-    for task in RUNNING_ROUNDS:
+def wait_for_end(archive, *folders):
+    """Wait until all sites have finished the tasks, and north, which is in the first folder, has scored its models."""
+    wait_for_tasks([path.parent for one in folders for path in one.glob("*/config")], tuple(archive.running_rounds))
+    for task in archive.running_rounds:
         eventually(f"{task} is scored", lambda task=task: scored_kinds(folders[0], "north", task) == set(KINDS))
 
 
-def outcome(home):
+def outcome(archive, home):
     """Each round's updates, verdicts and cluster models, and the ids of the site's three final models."""
     found = {}
-    for task, rounds in RUNNING_ROUNDS.items():
+    for task, rounds in archive.running_rounds.items():
         options = ("--task", task, "--home", home)
         for number in range(1, rounds + 1):
             shown = read("round", number, *options)
@@ -76,9 +98,9 @@ def outcome(home):
     return found
 
 
-@pytest.mark.parametrize("outdated", [(), ("east", FLIPPED)], ids=["all updated", "half updated"])
-def test_after_the_software_update(outdated, expected, release, short_path, launch):
-    ours, theirs = awake(unpack("7/skewed", short_path / "new")).directory, short_path / "old"
+@pytest.mark.parametrize("outdated", [(), SITES[2:]], ids=["all updated", "half updated"])
+def test_after_the_software_update(outdated, archive, expected, release, short_path, launch):
+    ours, theirs = awake(unpack(archive.name, short_path / "new")).directory, short_path / "old"
     fork_launcher(ours / "run")
     if outdated:
         launch(theirs, release).wait()
@@ -90,18 +112,20 @@ def test_after_the_software_update(outdated, expected, release, short_path, laun
         processes.up(networks[0])
         if outdated:
             release.cli("testnet", "up", theirs)
-        wait_for_end(ours, theirs)
+        wait_for_end(archive, ours, theirs)
     finally:
         for network in networks:
             processes.down(network)
 
-    assert outcome(ours / "north") == expected
-    assert_reexecuted(json.loads(release.cli(*VERIFY, ours / "north", "--json")), len(TASKS))
+    assert outcome(archive, ours / "north") == expected
+    assert_reexecuted(json.loads(release.cli(*VERIFY, ours / "north", "--json")), archive.tasks)
 
 
-def test_across_a_chain_upgrade(expected, short_path):
+def test_across_a_chain_upgrade(archive, expected, short_path):
     """One site is offline during the upgrade, so that the tasks cannot finish before it."""
-    network = awake(unpack("7/skewed", short_path))
+    if archive.edition == LATEST_EDITION:
+        pytest.skip("there is no later edition")
+    network = awake(unpack(archive.name, short_path))
     online = replace(network.testnet, nodes=SITES[:-1])
 
     try:
@@ -111,11 +135,11 @@ def test_across_a_chain_upgrade(expected, short_path):
         assert applied.exit_code == 0, applied.output
         with connect(short_path / "north") as node:
             eventually("it is upgraded", lambda: node.edition()["edition"] == LATEST_EDITION)
-            assert all(node.task(task)["round"] < rounds for task, rounds in RUNNING_ROUNDS.items())
-        network.up(FLIPPED)
-        wait_for_end(short_path)
+            assert all(node.task(task)["round"] < rounds for task, rounds in archive.running_rounds.items())
+        network.up(SITES[-1])
+        wait_for_end(archive, short_path)
     finally:
         network.down()
 
-    assert outcome(short_path / "north") == expected
-    assert_reexecuted(read(*VERIFY, short_path / "north"), len(TASKS))
+    assert outcome(archive, short_path / "north") == expected
+    assert_reexecuted(read(*VERIFY, short_path / "north"), archive.tasks)

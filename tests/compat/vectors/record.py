@@ -74,7 +74,7 @@ def write(folder: Path, runs: Iterable[Run]) -> None:
     """Write both files into a format's folder."""
     folder.mkdir(parents=True, exist_ok=True)
     earlier = [path.parent for path in folder.parent.glob("*/models.json") if int(path.parent.name) < int(folder.name)]
-    known_runs = [run for other in earlier for run in load_runs(other / "sums.msgpack.xz")]
+    known_runs = [run for other in earlier for file in other.glob("sums.msgpack.xz") for run in load_runs(file)]
     save_runs(select(runs, known_runs), folder / "sums.msgpack.xz")
     known_cases = {case for other in earlier for case in json.loads((other / "models.json").read_text())}
     cases = [case for case in (*EXACT, *APPROXIMATE) if case not in known_cases]

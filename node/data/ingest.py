@@ -104,7 +104,7 @@ def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: b
         HomeError: this version doesn't know its model.
     """
     profile = task_profile(specification, terms)
-    if not profile.takes_imported_data:
+    if not (profile.takes_imported_data or (manifest and terms is not None and terms.has_loop_module)):
         return Learnt(specification.name, None, ())
     if profile.trains_module and terms is not None and not manifest:
         return Learnt(specification.name, None, terms.class_names, needs_import=True)
@@ -114,6 +114,8 @@ def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: b
         raise HomeError(f"task {specification.name}: {error}; a newer version of bflnode may support it") from error
     if model.manifest.module is not None:
         return learnt_by_module(specification.name, model.manifest.module)
+    if model.manifest.loop is not None:
+        return learnt_by_loop(specification.name, model.manifest.loop)
     stated = model.manifest.preprocessing.with_version(input_version(terms))
     if terms is None:
         return Learnt(specification.name, model.network, (), preprocessing=stated)
@@ -124,11 +126,21 @@ def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: b
 
 def learnt_by_module(task: str, module: ModuleSpec) -> Learnt:
     """The data requirements of a recipe without `load_data`: those of a built-in network with its shape and classes."""
+    return Learnt(task, _network_like(module.input_shape, module.classes), module.class_names, needs_import=True)
+
+
+def learnt_by_loop(task: str, loop: ModuleSpec) -> Learnt:
+    """The data requirements of a recipe with its own `train`: none, unless it lacks `load_data`."""
+    if loop.loads_data:
+        return Learnt(task, None, ())
+    return Learnt(task, _network_like(loop.input_shape, loop.scores), loop.labels, needs_import=True)
+
+
+def _network_like(input_shape: Sequence[int], classes: int) -> Architecture | None:
     try:
-        alike = architecture(f"linear/{'x'.join(map(str, module.input_shape))}/{module.classes}")
+        return architecture(f"linear/{'x'.join(map(str, input_shape))}/{classes}")
     except UnknownArchitecture:  # the shape is not stated, or there are no classes
-        alike = None
-    return Learnt(task, alike, module.class_names, needs_import=True)
+        return None
 
 
 def own_folder(source: Source, tasks: Sequence[Learnt]) -> FolderDataset | None:

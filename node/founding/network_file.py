@@ -279,7 +279,9 @@ def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
 
 def provisional_task(network: NetworkFile, folder: Path) -> Draft:
     """The founding task before the members and the edition are known; it defines the data that founders need."""
-    rules = rules_of(3)  # the edition is not chosen yet, so no method on sums is a default
+    # The edition is not chosen yet, so no method on sums is a default. A recipe's description stays whole, because
+    # founders sign it, and `join` derives the genesis of any edition from their copy of it.
+    rules = replace(rules_of(3), has_second_training_version=True)
     return founding_task(network, folder, rules, len(network.founders) if network.needs_all_updates else 1)
 
 

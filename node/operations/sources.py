@@ -15,7 +15,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.roles import as_table, dictionary_of, offered
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import schema_blob, summary
-from bflnode.node.data.ingest import Learnt, Source, fitting_task, learnt_by_module, load_options
+from bflnode.node.data.ingest import Learnt, Source, fitting_task, learnt_by_loop, learnt_by_module, load_options
 from bflnode.node.data.label_mapping import in_network_classes
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.manifests import query_model
@@ -30,11 +30,15 @@ def task_inputs(home: Home, reference: str) -> tuple[Learnt, bool]:
     """The inputs that a task takes, and whether it is private."""
     with open_reader(home) as reader:
         task = reader.task(reference=reference)
-        if not task["defines_inputs"] and (task["terms"] or {}).get("recipe_training") != "module_on_imports":
+        terms = task["terms"] or {}
+        has_known_loop = terms.get("has_loop_module") and reader.manifest(task["id"])["content"]
+        if not (task["defines_inputs"] or terms.get("recipe_training") == "module_on_imports" or has_known_loop):
             return Learnt(task["name"], None, ()), False
-        model, terms = query_model(reader, task), task["terms"] or {}
+        model = query_model(reader, task)
     if model.manifest.module is not None:
         return learnt_by_module(task["name"], model.manifest.module), False
+    if model.manifest.loop is not None:
+        return learnt_by_loop(task["name"], model.manifest.loop), False
     schema, manifest = (BlobId(bytes.fromhex(terms.get(key, "")) or NO_BLOB) for key in ("schema", "manifest"))
     names = model.manifest.class_names or tuple(terms.get("class_names", ()))
     preprocessing = model.manifest.preprocessing.with_version(terms.get("input_version") or FIRST_VERSION)

@@ -216,6 +216,11 @@ class HomeLayout:
         return self.root / "config" / "schema.toml"
 
     @property
+    def drafts(self) -> Path:
+        """Folder of the code that a program has given as objects, and of the records of its calls."""
+        return self.root / "drafts"
+
+    @property
     def run(self) -> Path:
         """Sockets and logs of the running node."""
         return self.root / "run"

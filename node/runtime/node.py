@@ -77,6 +77,7 @@ from bflnode.node.p2p.transport.late_nursery import LateNursery
 from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.p2p.transport.tunnel import usable_proxy
 from bflnode.node.privacy.context import Context
+from bflnode.node.privacy.datasets.withdrawal_checks import discard_drafted_samples
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds, remove_pending
 from bflnode.node.privacy.outputs.personal_models import migrate_site_models
 from bflnode.node.state.chain import Chain
@@ -387,6 +388,7 @@ class Node:
         self.scorer = Scorer(self.chain, tools, background, test_set)
         self.final_scorer = FinalScorer(self.chain, replace(tools, context=self._privacy_context), background, controls)
         migrate_site_models(tools.open_gate().store, self.journal)
+        discard_drafted_samples(self.home)
         link_previous_homes(self.home)
         return DutyRunner(
             self.chain,

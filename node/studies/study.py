@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from difflib import get_close_matches
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any, Generic, TypeVar
 
 from bflnode.fl.sums.plans.building import build_plan
@@ -28,7 +29,7 @@ from .sites import Sites
 from .task import AnalysisTask, Report
 from .task_references import TaskReferences
 from .training import TrainingTask
-from .training_request import SAMPLE_KEYS, SHORTHANDS, TrainingRequest, training_call, training_settings
+from .training_request import SAMPLE_KEYS, SHORTHANDS, TrainingRequest, sample_names, training_call, training_settings
 
 _RESERVED = ("name", "schema", "analysis", "analyses", "evaluate")
 """Keys of a task file that the classes set themselves."""
@@ -181,11 +182,14 @@ class Node:
         initial_task = self._references.initial_task(given.get("initial"))
         resolved = {"initial": initial_task} if initial_task else {}
         is_named = bool(settings.get("name"))
-        with shared_trials():
+        with shared_trials(), TemporaryDirectory(prefix="bflnode-") as scratch:
             with translated():
                 chosen = {**self.sites.defaults, **given, **resolved}
-                table, site = training_settings(self.home, model, data, chosen, self.report)
+                table, site = training_settings(self.home, model, data, chosen, self.report, scratch=Path(scratch))
             table |= {key: given[key] for key in resolved}  # earlier calls are recognised by the name as it was given
+            names = sample_names(self.home, table, Path(scratch))
+            resolved |= {key: table[key] for key in names}
+            table |= names
             call = training_call(model, data, given, table)
             request = TrainingRequest(
                 self.home, table, self.report, is_named, self.sites, site, call, resolved=resolved

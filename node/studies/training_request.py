@@ -123,16 +123,32 @@ def training_call(
     return Call(settings, data, own_code(model, functions, given.get("classes") if _names_classes(given) else None))
 
 
+def sample_names(home: Home, table: Mapping[str, Any], scratch: Path) -> dict[str, str]:
+    """For each sample file in `scratch`, the path under which every release identifies it in a call; it has no file."""
+    paths = {key: Path(table[key]) for key in SAMPLE_KEYS if isinstance(table.get(key), str)}
+    return {key: str(home.drafts / one.relative_to(scratch)) for key, one in paths.items() if scratch in one.parents}
+
+
 def training_settings(
-    home: Home, model: str | Callable[[], Any] | None, data: str, given: Mapping[str, Any], report: Report = ignore
+    home: Home,
+    model: str | Callable[[], Any] | None,
+    data: str,
+    given: Mapping[str, Any],
+    report: Report = ignore,
+    *,
+    scratch: Path | None = None,
 ) -> tuple[dict[str, Any], RecipeSite]:
-    """A task file's table, and the dataset with which a recipe would describe its model."""
+    """A task file's table, and the dataset with which a recipe would describe its model.
+
+    Samples that are given as arrays are written into `scratch`, which the caller deletes. Without it they stay in the
+    home's `drafts/` until a withdrawal or the node's next start.
+    """
     table = with_inline_schema({"reward": DEFAULT_REWARD, **given}, Path())
     if training := {key: table.pop(key) for key in SHORTHANDS if key in table}:
         table = merge_settings(table, {"training": training})
     pairs = {key: table[key] for key in SAMPLE_KEYS if isinstance(table.get(key), tuple | list)}
     write = _write_arrays if "train" in table else _write_samples
-    table |= {key: str(write(home, key, pair)) for key, pair in pairs.items()}
+    table |= {key: str(write(scratch or home.drafts, key, pair)) for key, pair in pairs.items()}
     given_paths = table.pop("sandbox_read", [])
     functions = {key: table.pop(key) for key in CODE_KEYS if key in table}
     live = None
@@ -162,7 +178,7 @@ def training_settings(
     readable = readable_paths(given_paths, has_code=bool(code))
     if name and code:
         is_chosen = bool(data) or callable(model)
-        site = replace(site, data=draft_data(home, name, code, home.root / DRAFTS, is_chosen=is_chosen))
+        site = replace(site, data=draft_data(home, name, code, home.drafts, is_chosen=is_chosen))
     if readable:
         site = replace(site, readable=readable)
     if "train" in functions:
@@ -222,33 +238,33 @@ def _write_recipe(home: Home, name: str, text: str) -> Path:
     """Each version has its own folder, since the sites may still need an earlier task's."""
     content = text.encode()
     version = hashlib.sha256(content).hexdigest()[:HASH_DIGITS]
-    folder = home.root / DRAFTS / version / _task_name(name)
+    folder = home.drafts / version / _task_name(name)
     with disk_errors(folder, "writing the recipe"):
         folder.mkdir(parents=True, exist_ok=True)
         write_durably(folder / "recipe.py", content)
     return folder
 
 
-def _write_samples(home: Home, key: str, pair: Sequence[Any]) -> Path:
+def _write_samples(folder: Path, key: str, pair: Sequence[Any]) -> Path:
     if len(pair) != 2:
         raise SettingsError(f"`{key}` is not a dataset: give a path, or a pair (inputs, labels)")
     samples = labelled_arrays(*pair)
     version = hashlib.sha256(samples.inputs.tobytes() + samples.labels.tobytes()).hexdigest()[:HASH_DIGITS]
-    file = home.root / DRAFTS / version / f"{key}.npz"
+    file = folder / version / f"{key}.npz"
     with disk_errors(file, "writing the samples"):
         file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         save_shard(file, split_off_tests(samples))
     return file
 
 
-def _write_arrays(home: Home, key: str, pair: Sequence[Any]) -> Path:
+def _write_arrays(folder: Path, key: str, pair: Sequence[Any]) -> Path:
     """An own loop gets the arrays as they are."""
     if len(pair) != 2:
         raise SettingsError(f"`{key}` is not a dataset: give a path, or a pair (inputs, targets)")
     from bflnode.fl.train.loop_data import validation_file  # imports torch
 
     content = validation_file(input_array(pair[0]), as_array(pair[1]))
-    file = home.root / DRAFTS / hashlib.sha256(content).hexdigest()[:HASH_DIGITS] / f"{key}.npz"
+    file = folder / hashlib.sha256(content).hexdigest()[:HASH_DIGITS] / f"{key}.npz"
     with disk_errors(file, "writing the samples"):
         file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_durably(file, content)

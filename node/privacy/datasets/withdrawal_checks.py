@@ -233,6 +233,7 @@ def finish_withdrawal(store: Datasets) -> None:
     if listed.pending.clears_cache:
         _clear_embeddings()
     discard_unfinished_files(store)
+    discard_drafted_samples(store.home)
     save_withdrawals(store.home, replace(listed, pending=None))
 
 
@@ -243,6 +244,14 @@ def discard_unfinished_files(store: Datasets) -> None:
         for path in (*home.shard.parent.glob(f"{home.shard.name}.*"), *home.data_sets.glob("*.npz.*")):
             if path.suffix in (STAGED_SUFFIX, ".partial"):
                 path.unlink(missing_ok=True)
+
+
+def discard_drafted_samples(home: Home) -> None:
+    """Delete the copies of a program's probe and validation sets that versions up to 0.7.0 kept. No task needs them."""
+    with disk_errors(home.drafts, "deleting copies of samples"):
+        for path in (*home.drafts.glob("*/probe.npz*"), *home.drafts.glob("*/validation.npz*")):
+            path.unlink(missing_ok=True)
+            sync_folder(path.parent)
 
 
 def _clear_embeddings() -> None:

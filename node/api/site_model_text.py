@@ -11,7 +11,7 @@ _STATUS_TEXTS = {
     "training": "This site scores its models after the task's last round.",
     "pending": "This site's models are not scored yet: the running node does that once it has them all.",
     "failed": "This site's models could not be scored: `bflnode health` has the cause, and a restart tries again.",
-    "none": "There are no final scores: this site has no test data or approved evaluation for the task.",
+    "none": "There are no final scores: this site lacks the task's models, test data or an approved evaluation.",
 }
 
 NEW_SPLIT_WARNING = (

@@ -28,6 +28,7 @@ from bflnode.node.privacy.outputs.final_scores import (
     Outcome,
     SiteFiles,
     SiteTask,
+    discard_rebuilt_model,
     keep_scores,
     load_scores,
     site_files,
@@ -159,10 +160,11 @@ class FinalScorer:
         return any(task in tasks for tasks in scored) and task not in self._tasks.open
 
     def _home_stamps(self) -> tuple[object, object]:
-        """Values that change with the datasets, and with the stored models."""
-        folder = self._store.home.own_models
+        """Values that change with the datasets or a withdrawal, and with the stored models."""
+        paths = self._store.home.withdrawal_file, self._store.home.own_models
         try:
-            return self._store.sets.state(), folder.is_dir() and folder.stat().st_mtime_ns
+            withdrawals, models = (path.exists() and path.stat().st_mtime_ns for path in paths)
+            return (self._store.sets.state(), withdrawals), models
         except FileNotFoundError:  # removed a moment ago
             return None, None
 
@@ -187,6 +189,7 @@ class FinalScorer:
 
     async def _update(self, part: SiteTask) -> bool:
         """Score a task unless its scores are current; False if that has to be tried again."""
+        await trio.to_thread.run_sync(discard_rebuilt_model, self._store, part)
         task, files = part.task, await trio.to_thread.run_sync(site_files, self._store, part)
         stored = await trio.to_thread.run_sync(load_scores, self._store.home, files)
         if stored is not None and (stored.outcome == "scored" or self._tried.get(task.id) == files.basis):
@@ -195,12 +198,17 @@ class FinalScorer:
         if not files.version:
             return True
         best = best_model(self._history, task, self._tools.key.account)
+        fitted = self._tools.scratch_file("baseline", Slot(task.id, part.round, 0))
         if not await self._fetch(task, {part.received, part.result, best} - {NO_BLOB}):
-            return task not in recent_tasks(self._chain.tree)  # peers may have pruned an older task's files
-        if part.averages_last_update and files.personal is None:
+            if task in recent_tasks(self._chain.tree):
+                return False
+            # Peers may have pruned an older task's files. Without an outcome, callers would wait for its scores.
+            return stored is not None or await trio.to_thread.run_sync(
+                keep_scores, self._store, files, "none", SiteScores(), fitted
+            )
+        if part.averages_last_update and files.personal is None and not files.has_withdrawn_update:
             model = await fetch_task_model(self._tools, task.specification, task.terms)
             files = await trio.to_thread.run_sync(self._keep_average, part, model)
-        fitted = self._tools.scratch_file("baseline", Slot(task.id, part.round, 0))
         remove_results([fitted])
         self.scoring = task
         try:
@@ -229,7 +237,8 @@ class FinalScorer:
             with combined_model(str(blobs.path(part.received)), memory, model) as weights:
                 write_result(path, weights)
             with self._store.ledger.locked():
-                copy_model(self._store.home, PERSONALISED, task.id.hex(), part.round, path)
+                if not site_files(self._store, part).has_withdrawn_update:  # as after a withdrawal just now
+                    copy_model(self._store.home, PERSONALISED, task.id.hex(), part.round, path)
             remove_results([path])
         return site_files(self._store, part)
 

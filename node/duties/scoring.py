@@ -25,6 +25,7 @@ from bflnode.node.api.site_model_types import PERSONALISED
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.datasets.rebuilt_home import load_origin
 from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
+from bflnode.node.privacy.outputs.final_scores import is_update_withdrawn
 from bflnode.node.privacy.outputs.personal_models import latest_model, personal_memory
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.task_history import recent_tasks
@@ -184,6 +185,8 @@ class Scorer:
             if personal := latest_model(store.home, PERSONALISED, task.id.hex()):
                 personal.check()
             memory = personal_memory(store.home, task.id)
+        elif is_update_withdrawn(store, task, remembered):
+            memory = None
         else:
             memory = stored_memory(self._tools.blobs, remembered, task.terms)
         job = CompareJob(

@@ -274,6 +274,8 @@ def _row(blobs: BlobStore, kind: str, blob: BlobId, origin: str) -> ModelLine:
 def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model:
     """The node's current model of a task, with the key `site` and the cautions about the personalised model."""
     files, task = site_files(store, part), part.task
+    if files.has_withdrawn_update:
+        found = {**found, "memory": None}
     stored = load_scores(store.home, files)
     scores = SiteScores() if stored is None else stored.scores
     used = UsedData(store, task.id, part.commitment)
@@ -400,13 +402,14 @@ def _warnings(site: SiteModels, task: Task) -> list[str]:
 def _cautions(used: UsedData, files: SiteFiles, found: Model) -> list[str]:
     """Sentences if the stored personalised model is not the one that the task's last round made."""
     part, personal = files.part, files.personal
-    if not profile_of(part.task).keeps_personal_model:
-        is_lost = part.averages_last_update and found["memory"] is None
-        return [_withdrawal_caution(used) or _LOST_UPDATE] if is_lost else []
-    compare = f"Compare the models with `bflnode model list --task {part.task.number}`."
+    if files.has_withdrawn_update:
+        return [_deleted_model_caution(used)]
     if personal is not None and has_stopped_training(part.task) and used.precedes_withdrawal:
         file = f"data/own/{personal.task[:12]}*"
         return [f"The personalised model may be from before a withdrawal: if it came from a backup, delete {file}."]
+    if not profile_of(part.task).keeps_personal_model:
+        return [_LOST_UPDATE] if part.averages_last_update and found["memory"] is None else []
+    compare = f"Compare the models with `bflnode model list --task {part.task.number}`."
     if personal is not None and personal.round is None:
         return [f"This home does not record the round of its personalised model, which may be an early one. {compare}"]
     if personal is not None and (personal.round or 0) < part.round:
@@ -416,7 +419,9 @@ def _cautions(used: UsedData, files: SiteFiles, found: Model) -> list[str]:
         ]
     if personal is not None or not part.has_trained:
         return []
-    return [_withdrawal_caution(used) or "This site's personalised model is missing: restore data/own/ from a backup."]
+    if used.precedes_withdrawal:
+        return [_deleted_model_caution(used)]
+    return ["This site's personalised model is missing: restore data/own/ from a backup."]
 
 
 def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
@@ -436,10 +441,8 @@ def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
     )
 
 
-def _withdrawal_caution(used: UsedData) -> str:
-    """For a missing personalised model, whose backup would bring withdrawn people back; otherwise empty."""
-    if not used.precedes_withdrawal:
-        return ""
+def _deleted_model_caution(used: UsedData) -> str:
+    """For a missing personalised model, whose backup would bring withdrawn people back."""
     if used.is_recorded:
         return "A withdrawal has deleted this site's personalised model: only further training makes a new one."
     return (

@@ -7,12 +7,12 @@ whether it is unchanged. Without it the data is unknown, and callers treat that 
 Functions raise as `DatasetStore` does.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from enum import StrEnum
 from functools import cached_property
 
-from bflnode.consensus.codec.types import Hash
+from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.context import TaskView
@@ -100,10 +100,17 @@ class UsedData:
     @cached_property
     def precedes_withdrawal(self) -> bool:
         """Whether people were, or may have been, withdrawn from the dataset after the site last trained."""
+        return self._precedes_withdrawal(self._trained)
+
+    def update_precedes_withdrawal(self, update: BlobId) -> bool:
+        """`precedes_withdrawal` for one of the site's updates, even if it has trained again since."""
+        return self._precedes_withdrawal([one for one in self._trained if one.blob == update.hex()] or self._trained)
+
+    def _precedes_withdrawal(self, trained: Sequence[Entry]) -> bool:
         history = load_withdrawals(self._store.home).history
         if not history or (not self.is_recorded and self.status is DataStatus.SAME):
             return False
-        trained_ms = max((one.time_ms for one in self._trained), default=0)
+        trained_ms = max((one.time_ms for one in trained), default=0)
         later = [change for change in history if change.action == "withdrawn" and change.time_ms >= trained_ms]
         if not self.dataset:
             return bool(later) and self._commitment is not None

@@ -36,7 +36,7 @@ from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
 from .pending_baselines import pending_rounds
-from .personal_models import StoredModel, copy_model, latest_model
+from .personal_models import StoredModel, copy_model, latest_model, stored_models
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +108,8 @@ class SiteFiles:
     local: StoredModel | None
     """None while the baseline has rounds left, so that an early round is never scored as the final one."""
     baseline_rounds_left: int = field(default=0, compare=False)
+    has_withdrawn_update: bool = False
+    """Whether the personalised model would have to be made from an update that precedes a withdrawal."""
 
     @property
     def default(self) -> str:
@@ -115,7 +117,9 @@ class SiteFiles:
         profile = profile_of(self.part.task)
         if profile.personalisation is Personalisation.NONE:
             return GLOBAL if self.part.received == self.part.result else SHARED
-        return SHARED if profile.keeps_personal_model and self.personal is None else PERSONALISED
+        is_missing = profile.keeps_personal_model and self.personal is None
+        is_deleted = self.part.averages_last_update and self.has_withdrawn_update
+        return SHARED if is_missing or is_deleted else PERSONALISED
 
     @property
     def basis(self) -> tuple[str, ...]:
@@ -136,7 +140,34 @@ def site_files(store: DatasetStore, part: SiteTask) -> SiteFiles:
             version = store.recipe_version(dataset)
     rounds_left = len(pending_rounds(store.home, key))
     local = None if rounds_left else latest_model(store.home, LOCAL_ONLY, key)
-    return SiteFiles(part, dataset, version, latest_model(store.home, PERSONALISED, key), local, rounds_left)
+    personal = latest_model(store.home, PERSONALISED, key)
+    is_withdrawn = personal is None and is_update_withdrawn(store, part.task, part.last, part.commitment)
+    return SiteFiles(part, dataset, version, personal, local, rounds_left, is_withdrawn)
+
+
+def is_update_withdrawn(
+    store: DatasetStore, task: Task, last: SettledClient | None, commitment: Hash | None = None
+) -> bool:
+    """Whether predictions would average with the site's update in `last`, although people have withdrawn since.
+
+    The update is published, so a withdrawal cannot delete it. It must not restore the deleted personalised model.
+    """
+    profile = profile_of(task)
+    if last is None or last.revealed is None or profile.keeps_personal_model or not profile.allows_memory:
+        return False
+    return UsedData(store, task.id, commitment).update_precedes_withdrawal(last.revealed.model)
+
+
+def discard_rebuilt_model(store: DatasetStore, part: SiteTask) -> None:
+    """Delete a personalised model that version 0.7.0 or earlier has made again after a withdrawal had deleted it."""
+    key = part.task.id.hex()
+    if not (part.averages_last_update and stored_models(store.home, PERSONALISED, key)):
+        return
+    with store.ledger.locked(), disk_errors(store.home.own_models, "deleting a personalised model"):
+        is_certain = UsedData(store, part.task.id, part.commitment).has_withdrawn_people
+        if is_certain and is_update_withdrawn(store, part.task, part.last, part.commitment):
+            for stored in stored_models(store.home, PERSONALISED, key):
+                stored.path.unlink(missing_ok=True)
 
 
 Outcome = Literal["scored", "failed", "none"]

@@ -15,7 +15,7 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.fl.data.samples import as_float, load_shard
 from bflnode.node.config.home import Home
 from bflnode.node.diagnosis.data_faults import data_faults
-from bflnode.node.duties import client
+from bflnode.node.duties import client, final_scoring
 from bflnode.node.operations.local_models import own_data
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.label_warnings import record_check
@@ -217,6 +217,15 @@ async def test_a_withdrawal_deletes_models_and_scores_and_prediction_says_so(hom
     assert (predict()["applied"]["kind"], predict()["applied"]["id"] == before["id"]) == ("local-only", False)
     shutil.copytree("backup", home.own_models, dirs_exist_ok=True)
     assert "from before a withdrawal" in predict()["cautions"][0]
+
+
+async def test_no_caller_waits_for_deleted_scores_if_peers_have_pruned_the_task(home, monkeypatch):
+    await trio.to_thread.run_sync(read, "data", "withdraw", "P1-0", "--yes")
+    for path in home.blobs.rglob(read("model", "list", "--scores")["result"]):
+        path.unlink()
+    monkeypatch.setattr(final_scoring, "recent_tasks", lambda _: ())
+    async with running([home]) as [node]:
+        assert (await scored(node))["status"] == "none"
 
 
 def test_the_old_home_of_a_continued_chain_predicts_as_before_until_a_withdrawal(home):

@@ -61,6 +61,14 @@ class People:
                 return sorted_distinct(hashes[hashes != BLANK])
         return np.empty(0, np.uint64)
 
+    def complete_identifiers(self, unit: str) -> NDArray[np.uint64]:
+        """`column_identifiers` if the file has that column, or else `units`; none unless every record has one."""
+        hashes = self.units
+        if unit and self.table is not None:
+            with suppress(DatasetError):
+                hashes = sorted_distinct(hash_identifiers(self.table.column(unit)))
+        return hashes[:0] if (hashes == BLANK).any() else hashes
+
     def has_any(self, identifiers: NDArray[np.uint64]) -> bool:
         """Whether any of these hashes is one of the declared identifiers."""
         return bool(np.isin(sorted_distinct(identifiers), self.units, assume_unique=True).any())
@@ -75,9 +83,14 @@ def sample_people(
     return People(Shard(train, test, schema=schema, preprocessing=preprocessing), path=source)
 
 
+def largest_array(arrays: Mapping[str, NDArray[Any]]) -> NDArray[Any]:
+    """The inputs among a recipe's arrays of samples."""
+    return max(arrays.values(), key=lambda array: array.size)
+
+
 def array_people(arrays: Mapping[str, NDArray[Any]], source: Path) -> People:
-    """`sample_people` for a recipe's arrays of samples, of which the largest holds the inputs."""
-    inputs = max(arrays.values(), key=lambda array: array.size)
+    """`sample_people` for a recipe's arrays of samples, as they are."""
+    inputs = largest_array(arrays)
     if 2 <= inputs.ndim <= 4:
         inputs = inputs.reshape(len(inputs), *[1] * (4 - inputs.ndim), *inputs.shape[1:])
         inputs = inputs if inputs.dtype == np.uint8 else inputs.astype(np.float32)

@@ -246,6 +246,18 @@ def load_npz(path: Path, options: LoadOptions = DEFAULT_OPTIONS) -> Shard:
         return _with_split_and_units(Shard(*parts), path)
 
 
+def imported_forms(array: NDArray[Any]) -> list[Inputs]:
+    """The inputs that `load_npz` can make of an array. The scale of floats depends on the other samples of a file."""
+    try:
+        inputs = _as_inputs("x", array)
+    except DatasetError:
+        return []
+    if inputs.dtype == np.uint8:
+        return [inputs]
+    floats = np.ascontiguousarray(inputs, dtype=np.float32)
+    return [floats, floats / np.float32(255.0)]
+
+
 def _load_preprocessed(path: Path, options: LoadOptions) -> Shard:
     """A saved shard whose inputs are already encoded or scaled: only its labels can be translated."""
     shard = load_shard(path)

@@ -24,8 +24,18 @@ MAX_ARRAYS = 64
 MAX_HEADER_BYTES = 64 * 2**10
 """Bounds the JSON that is parsed for a stranger."""
 
-_UNPUBLISHED = frozenset({"class_names", "text_flags_test", "changes_test", "units_test", "digests_test"})
-"""Arrays of a stored dataset that are not samples. The last two identify people and files."""
+_UNPUBLISHED = frozenset(
+    {
+        "class_names",
+        "text_flags_test",
+        "changes_test",
+        "units_test",
+        "digests_test",
+        "person_keys_test",
+        "row_keys_test",
+    }
+)
+"""Arrays of a stored dataset that are not samples. The last four identify people, files and rows."""
 
 _TEST = "_test"
 _NAME = re.compile(rf"\w{{1,64}}{_TEST}", re.ASCII)

@@ -26,7 +26,7 @@ from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import MAX_CLIENTS, Hash
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.data.class_names import in_ascii, unknown
-from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes
+from bflnode.fl.data.samples import Shard, numbered_classes
 from bflnode.fl.models import architectures
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.sums.newton import DEFAULT_ROUNDS
@@ -315,18 +315,20 @@ def founding_task(
         settings, spec = with_recipe(settings, for_edition(start[0], rules))
         task = draft_recipe(resolve_settings(settings, venue, rules), spec, start[1], venue=venue)
         return replace(task, supplied=SuppliedFiles(supplied_models(settings, folder)))
-    return draft_with_samples(settings, folder, Samples(_probe_set(network, folder), None), venue=venue)
+    return draft_with_samples(settings, folder, _probe_set(network, folder), venue=venue)
 
 
-def _probe_set(network: NetworkFile, folder: Path) -> LabelledData | None:
+def _probe_set(network: NetworkFile, folder: Path) -> Samples:
     """The same samples from the founders' dataset or from a home's serialised copy, which has no class names."""
     if not network.probe:
-        return None
+        return Samples(None, None)
     with suppress(OSError, InvalidWeights, UnknownArchitecture), (folder / expanded(network.probe)).open("rb") as file:
         model = architectures.architecture(network.architecture)
-        return parse_samples(file.read(MAX_SAMPLE_FILES_BYTES), SampleLimits(model.input_shape, model.classes))
-    probe = read_samples(network, folder).probe
-    return None if probe is None else replace(probe, class_names=numbered_classes(probe.classes))
+        limits = SampleLimits(model.input_shape, model.classes)
+        return Samples(parse_samples(file.read(MAX_SAMPLE_FILES_BYTES), limits), None)
+    read = read_samples(network, folder)
+    assert read.probe is not None, "the file names one"
+    return Samples(replace(read.probe, class_names=numbered_classes(read.probe.classes)), None, read.sources)
 
 
 def fitting_model(shards: Sequence[Shard]) -> tuple[str, tuple[str, ...]]:

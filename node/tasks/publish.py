@@ -19,8 +19,9 @@ from bflnode.fl.data.class_names import in_ascii
 from bflnode.fl.data.manifest import ANY_VERSION, EncoderSpec, Preprocessing, RecipeSpec
 from bflnode.fl.data.partition import subset
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, joined, numbered_classes
-from bflnode.fl.dp.people import array_people, sample_people
+from bflnode.fl.dp.people import People, sample_people
 from bflnode.fl.encoders.catalogue import built_in
+from bflnode.fl.loaders.array_evidence import array_evidence
 from bflnode.fl.loaders.datasets import KINDS
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import ALL_NAMES, Architecture, UnknownArchitecture, architecture
@@ -30,11 +31,13 @@ from bflnode.fl.recipes.module_samples import module_samples, pack_samples, pair
 from bflnode.fl.recipes.validation import pack_validation, validation_arrays
 from bflnode.fl.serving.warm_start import ModelInterface
 from bflnode.fl.support.progress import Progress, silent
+from bflnode.fl.tables.readers.reading import SharedRead
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import expanded
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, kind_and_place
 from bflnode.node.formatting import duration
 from bflnode.node.keys.sealing import seal
+from bflnode.node.privacy.datasets.people import file_people
 from bflnode.node.privacy.outputs.supplied_files import (
     SuppliedFiles,
     SuppliedModel,
@@ -110,10 +113,15 @@ class Draft:
 
 @dataclass(frozen=True, slots=True)
 class Samples:
-    """A task's probe set and validation set; None where it names none."""
+    """A task's probe set and validation set; None where it names none.
+
+    Attributes:
+        sources: by setting, the whole file or folder that a set was drawn from, with its identifiers.
+    """
 
     probe: LabelledData | None
     validation: LabelledData | None
+    sources: Mapping[str, People] = field(default_factory=dict, compare=False, repr=False)
 
     @property
     def any(self) -> LabelledData | None:
@@ -159,15 +167,16 @@ def build_draft(
             order = resolve_settings(order.model_copy(update=declared.settings), PUBLISHED, rules)
         if not (order.initial or site.data):
             cautions += untried_loss_notes(order)
-        probe, validation = recipe_samples(order, folder, spec, progress, input_version)
-        try_samples(order, folder, site, start, {"probe": probe, "validation": validation})
+        probe, validation, sources = _recipe_samples(order, folder, spec, progress, input_version)
+        packed = {"probe": probe, "validation": validation}
+        try_samples(order, folder, site, start, packed)
         with explaining(declared):
             task = draft_recipe(order, spec, start.weights, validation, venue=venue, probe=probe)
-        packed = {"probe": probe, "validation": validation}
         people = [
-            (key, array_people(validation_arrays(packed[key]), path))
+            (key, form)
             for key, path in _sample_paths(order, folder)
             if packed[key]
+            for form in ([sources[key]] if key in sources else array_evidence(validation_arrays(packed[key]), path))
         ]
         supplied = SuppliedFiles(supplied_models(order, folder, start.weights), tuple(people))
         return replace(task, warnings=(*start.warnings, *cautions, *declared.notes), supplied=supplied)
@@ -211,7 +220,7 @@ def draft_with_samples(
     task = _draft(order.model_copy(update={"classes": names}), model, (initial.weights, probe, validation), venue)
     sets = {"probe": samples.probe if probe else None, "validation": samples.validation}
     people = tuple(
-        (key, sample_people(records, path, task.schema, preprocessing))
+        (key, samples.sources.get(key) or sample_people(records, path, task.schema, preprocessing))
         for key, path in _sample_paths(order, folder)
         if (records := sets[key]) is not None
     )
@@ -272,8 +281,15 @@ def recipe_samples(
     input_version: int = ANY_VERSION,
 ) -> tuple[bytes, bytes]:
     """A recipe's probe set and unsealed validation set; each is empty if the task has none. Raises `OrderError`."""
+    return _recipe_samples(settings, folder, spec, progress, input_version)[:2]
+
+
+def _recipe_samples(
+    settings: TaskSettings, folder: Path, spec: RecipeSpec, progress: Progress, input_version: int
+) -> tuple[bytes, bytes, Mapping[str, People]]:
+    """`recipe_samples`, and the `Samples.sources` of the sets that were imported."""
     if (module := spec.module) is None:
-        return b"", recipe_validation(settings, folder)
+        return b"", recipe_validation(settings, folder), {}
     settings = settings if needs_probe_set(settings) else settings.model_copy(update={"probe": ""})
     imported = Samples(None, None)
     if module.classes and not module.loads_data:  # read as the sites import their datasets
@@ -296,7 +312,7 @@ def recipe_samples(
         raise OrderError(
             f"validators accept {MAX_SAMPLE_FILES_BYTES >> 20} MiB of probe and validation samples: give fewer"
         )
-    return probe, validation
+    return probe, validation, imported.sources
 
 
 def _draft(settings: TaskSettings, model: TaskModel, files: tuple[bytes, bytes, bytes], venue: Venue) -> Draft:
@@ -380,22 +396,28 @@ def _read_samples(
     shape = architecture(order.architecture).input_shape if "/" in order.architecture else None
     options = replace(load_options(order, folder), input_shape=shape, progress=progress)
     options = replace(options, preprocessing=options.preprocessing.with_version(input_version))
+    options = replace(options, table=replace(options.table, shared_read=SharedRead(progress)))
+    sources: dict[str, People] = {}
 
-    def read(source: str, most: int, options: LoadOptions = options) -> LabelledData | None:
-        if not source:
+    def read(key: str, most: int, options: LoadOptions = options) -> LabelledData | None:
+        if not (source := getattr(order, key)):
             return None
-        shard, encode = open_dataset(*kind_and_place(source, folder), options)
+        kind, path = kind_and_place(source, folder)
+        people = file_people(kind, path, options.table)
+        shard, encode = open_dataset(kind, path, options)
+        stamp = options.preprocessing if options.preprocessing.encoder else shard.preprocessing  # it is not encoded yet
+        sources[key] = replace(people, shard=replace(shard, preprocessing=stamp))
         whole = joined(shard.train, shard.test)
         fitting = MAX_SAMPLE_FILES_BYTES // 2 // (whole.inputs[0].nbytes + whole.labels.itemsize)
         chosen = subset(whole, min(most, len(whole), most if order.encoder else fitting), order.seed)
         return encode(Shard(chosen, subset(chosen, 1, order.seed))).train  # a shard needs a test sample
 
-    probe = read(order.probe, MOST_PROBE_SAMPLES)
+    probe = read("probe", MOST_PROBE_SAMPLES)
     if probe is not None:  # the same shape and labels in both
         options = replace(options, input_shape=probe.input_shape)
         if probe.class_names != numbered_classes(probe.classes):
             options = replace(options, class_names=probe.class_names)
-    return Samples(probe, read(order.validation, MOST_VALIDATION_SAMPLES, options))
+    return Samples(probe, read("validation", MOST_VALIDATION_SAMPLES, options), sources)
 
 
 def _class_names(order: TaskSettings, samples: Samples, has_manifests: bool) -> tuple[str, ...]:

@@ -14,14 +14,15 @@ from bflnode.fl.data.overlap import shared_records
 from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.dp.former_people import Former
-from bflnode.fl.dp.linkage import linked_rows
+from bflnode.fl.dp.linkage import Tokens, linked_rows
 from bflnode.fl.dp.people import People
+from bflnode.fl.dp.row_matching import is_renumbered
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions, known_columns, read_mapping_file
 from bflnode.fl.tables.readers.reading import SharedRead
 from bflnode.fl.tables.schemas.mapping import answers_beside, parse_answers
 from bflnode.fl.tables.schemas.translation import without_left_out
 from bflnode.fl.tables.values.table import Table, name_key
-from bflnode.node.data.datasets import summary
+from bflnode.node.data.datasets import TABLE, summary
 
 from .store import DatasetStore
 
@@ -71,8 +72,14 @@ class Holder:
 
     def has_identifiers_of(self, new: People) -> bool:
         """Whether a file has this dataset's identifier column, with some of the same identifiers."""
-        found = new.column_identifiers(self.unit)
-        return self.people.has_any(found) or any(one.has_people(found) for one in self.former)
+        return self._has_held(new.column_identifiers(self.unit))
+
+    def identifies(self, new: People) -> bool:
+        """Whether all these records have this dataset's kind of identifier, which then tells who is among them."""
+        return self._has_held(new.complete_identifiers(self.unit)) and not is_renumbered(self.people, new)
+
+    def _has_held(self, identifiers: Tokens) -> bool:
+        return self.people.has_any(identifiers) or any(one.has_people(identifiers) for one in self.former)
 
     def match(self, new: People) -> Match:
         """Compare another dataset with this one."""
@@ -114,6 +121,13 @@ class Holder:
 def datasets_text(names: Sequence[str], conjunction: str = "and") -> str:
     """One or more datasets by name, for a message."""
     return f"datasets {', '.join(names[:-1])} {conjunction} {names[-1]}" if names[1:] else f"dataset {names[0]}"
+
+
+def file_people(kind: str, path: Path | None, options: TableOptions, labels: Path | None = None) -> People:
+    """The evidence in a source before it is encoded: its place, and all columns of its table or labels table."""
+    if kind == TABLE:
+        return People(table=source_table(path, options.answers, options.shared_read, options), path=path)
+    return People(table=source_table(labels, None), path=path)
 
 
 def source_table(

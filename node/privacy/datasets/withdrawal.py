@@ -1,11 +1,12 @@
-"""Withdrawals in the light of record linkage: imports that would undo one, and replacements that miss a dataset."""
+"""Withdrawals and record linkage: imports and samples that would undo one, and replacements that miss a dataset."""
 
 import shlex
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.data.splitting import held_out
 from bflnode.fl.dp.people import People
 from bflnode.fl.dp.replacement import Replacement
 from bflnode.fl.dp.row_matching import is_renumbered
@@ -13,8 +14,9 @@ from bflnode.node.privacy.policy import PolicyError
 
 from .people import Holder, Match, datasets_text
 from .store import DatasetStore
-from .withdrawal_checks import Filtered
+from .withdrawal_checks import Filtered, identified_keys, withdrawals
 from .withdrawal_list import load_withdrawals
+from .withdrawn_records import record_owners
 
 
 def require_identifiers(store: DatasetStore, new: People) -> None:
@@ -29,6 +31,26 @@ def require_identifiers(store: DatasetStore, new: People) -> None:
                 f"some of these records are of dataset {name}, from which people have withdrawn, and without "
                 f"identifiers they cannot be left out: give --unit {holder.unit}, with data that has this identifier"
             )
+
+
+def has_withdrawn_people(store: DatasetStore, new: People, holders: Sequence[Holder]) -> bool:
+    """Whether samples have somebody whom `data add` would leave out; `holders` are all datasets of the home.
+
+    Records are searched only where identifiers would otherwise clear the samples: a stranger can have an equal one.
+    """
+    if new.shard is None or not load_withdrawals(store.home).people:
+        return False
+    listed, units = withdrawals(store), [one.unit for one in holders if one.identifies(new)]
+    columns = dict.fromkeys((*listed.columns, *(one.unit for one in holders)))
+    identifiers = [
+        (new.shard.unit, new.units),
+        *((column, new.column_identifiers(column)) for column in columns),
+        *((unit, new.complete_identifiers(unit)) for unit in units),
+    ]
+    if any(any(listed.contains(store.person_keys(found).tolist(), name)) for name, found in identifiers if len(found)):
+        return True
+    keys = identified_keys(store, new.shard) or range(len(new.shard.train) + len(held_out(new.shard)))
+    return any(record_owners(listed, store.person_keys, replace(new.shard, unit=one), keys, new.table) for one in units)
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,6 +38,14 @@ def recognised_people(
     listed: WithdrawalList, keyed: Keyed, shard: Shard, keys: Sequence[int], source: Table | None
 ) -> dict[int, int]:
     """For each person key of an import that has a withdrawn person's record, that person's index in the list."""
+    found = record_owners(listed, keyed, shard, keys, source)
+    return {key: found[key] for key in keys if key in found}
+
+
+def record_owners(
+    listed: WithdrawalList, keyed: Keyed, shard: Shard, keys: Sequence[int], source: Table | None
+) -> dict[int, int]:
+    """As `recognised_people`, but also for the rows of `source` that `shard` lacks, or has under other keys."""
     wanted: dict[Columns, dict[int, int]] = defaultdict(dict)
     for index, person in enumerate(listed.people):
         for records in person.records:
@@ -53,4 +61,4 @@ def recognised_people(
         for hashes, row_keys in searched(columns):
             persons = {} if hashes is None else identifying_records(keyed(hashes), row_keys)
             found |= {persons[record]: index for record, index in owners.items() if record in persons}
-    return {key: found[key] for key in keys if key in found}
+    return found

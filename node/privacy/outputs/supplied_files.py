@@ -32,7 +32,7 @@ class SuppliedModel:
 
 @dataclass(frozen=True, slots=True)
 class SuppliedFiles:
-    """A task's supplied models, and its sample records by the setting that names them."""
+    """A task's supplied models, and its samples by the setting that names them, possibly in several forms."""
 
     models: tuple[SuppliedModel, ...] = ()
     samples: tuple[tuple[str, People], ...] = field(default=(), repr=False)

@@ -6,7 +6,7 @@ the gate before they are served. A file of unknown origin is its publisher's res
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.class_rates import POOLED, SITE
@@ -20,6 +20,7 @@ from bflnode.node.privacy.datasets.people import Holder, Match, datasets_text
 from bflnode.node.privacy.datasets.rebuilt_home import ON_HOLD, is_on_hold
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import UsedData
+from bflnode.node.privacy.datasets.withdrawal import has_withdrawn_people
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import PolicyError, load_policies
@@ -46,7 +47,8 @@ class SiteFile:
         kind: such as `local-only model`, or `sample of records`.
         datasets: all that it may come from.
         blob: the content id of a model.
-        since_ms: withdrawals from this time on may have missed the file; None if it is made of the present data.
+        since_ms: withdrawals from this time on may have missed the file; None if its people are known.
+        has_withdrawn_people: whether any of those is on the withdrawal list.
     """
 
     label: str
@@ -55,6 +57,7 @@ class SiteFile:
     blob: str = ""
     since_ms: int | None = None
     remedy: str = _MODEL_REMEDY
+    has_withdrawn_people: bool = False
 
     @property
     def text(self) -> str:
@@ -115,13 +118,23 @@ def released_update(store: DatasetStore, model: SuppliedModel) -> SiteFile | Non
 
 
 def site_samples(store: DatasetStore, supplied: SuppliedFiles) -> Iterator[SiteFile]:
-    """The sample sets with people who are, or were, in a dataset of this home."""
+    """The sample sets with people who are, or were, in a dataset of this home, or who have withdrawn."""
     holders = [Holder(store, name) for name in dict.fromkeys((*store.names(), *store.former_names()))]
-    for key, people in supplied.samples:
+    for key in dict(supplied.samples):
+        forms = [_comparable(store, people) for setting, people in supplied.samples if setting == key]
+        file = SiteFile(f"the {key} set", "sample of records", (), remedy=_SAMPLE_REMEDY)
+        is_listed = any(has_withdrawn_people(store, people, holders) for people in forms)
         for holder in holders:
-            if holder.match(people) in (Match.SAME, Match.FORMER):
-                since_ms = None if _holds_all(holder, people) else 0
-                yield SiteFile(f"the {key} set", "sample of records", (holder.name,), "", since_ms, _SAMPLE_REMEDY)
+            if shared := [people for people in forms if holder.match(people) in (Match.SAME, Match.FORMER)]:
+                is_known = any(holder.identifies(people) or _holds_all(holder, people) for people in shared)
+                yield replace(file, datasets=(holder.name,), since_ms=None if is_known else 0)
+        if is_listed:  # last, since leaving these people out would not overcome a policy
+            yield replace(file, remedy="leave these people out", has_withdrawn_people=True)
+
+
+def _comparable(store: DatasetStore, people: People) -> People:
+    shard = None if people.shard is None else store.comparable(people.shard)
+    return people if shard is people.shard else replace(people, shard=shard)
 
 
 def _holds_all(holder: Holder, people: People) -> bool:
@@ -151,6 +164,8 @@ def release_files(gate: Gate, context: Context, task: TaskView, files: Sequence[
 def _check_file(gate: Gate, context: Context, task: TaskView, file: SiteFile) -> None:
     if is_on_hold(gate.store.home):
         raise PolicyError(ON_HOLD)
+    if file.has_withdrawn_people:
+        raise PolicyError("it includes people who have withdrawn")
     if _may_hold_withdrawn(gate.store, file):
         raise PolicyError("it may include people who have withdrawn since")
     for entry in _entries(gate.store, file):

@@ -9,11 +9,11 @@ from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.dp.people import People
 from bflnode.fl.tables.views.content import has_same_rows
 from bflnode.fl.tables.views.keys import NO_IDENTIFIER_WARNING
-from bflnode.node.data.datasets import TABLE, summary
+from bflnode.node.data.datasets import summary
 from bflnode.node.data.ingest import Source
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.fitted_models import kept_model_warnings
-from bflnode.node.privacy.datasets.people import source_table
+from bflnode.node.privacy.datasets.people import file_people
 from bflnode.node.privacy.datasets.sent_data import sent_without_noise
 from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.datasets.table_content import with_view_digest
@@ -99,13 +99,9 @@ def store_dataset(
 
 
 def source_people(relatives: Relatives, name: str, source: Source) -> People:
-    """The evidence in a source before it is encoded: its place, and all columns of its table or labels table."""
+    """The `file_people` of an import. Its table is read only if there is a dataset to compare it with."""
     kind, path = source.data or ("", None)
-    if not relatives.others(name):
-        return People(path=path)
-    if kind == TABLE:
-        return People(table=source_table(path, source.table.answers, source.table.shared_read, source.table), path=path)
-    return People(table=source_table(source.labels.table, None), path=path)
+    return file_people(kind, path, source.table, source.labels.table) if relatives.others(name) else People(path=path)
 
 
 def with_inherited_unit(

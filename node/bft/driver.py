@@ -74,7 +74,7 @@ from bflnode.storage.signer_wal import SignerWal
 from .batching import COMPANY_S, LONGEST_COMPANY, collect_batch  # noqa: F401 - COMPANY_S was released here
 from .callbacks import Outlets
 from .late_precommits import PATIENCE_MS, DecidedVotes
-from .mempool import Mempool
+from .mempool import Mempool, by_priority
 from .message_filter import Judge, LatePrecommit, Reception
 from .quorum_wait import SHARE_FOR_GONE, Gathering, is_in_vain
 from .status_exchange import (  # noqa: F401 - the constants are as released, importable from here
@@ -532,8 +532,9 @@ class AgreementDriver:
         if self._is_over() or self._machine.round != round_:
             return
         self._mempool.drop_unwanted()
+        candidates = by_priority(self._mempool.candidates())
         block = self._chain.build(
-            self._account, round_=round_, time_ms=self.moment.proposed_ms(round_), candidates=self._mempool.candidates()
+            self._account, round_=round_, time_ms=self.moment.proposed_ms(round_), candidates=candidates
         )
         await self._send.send(BlockBuilt(block))
 

@@ -8,11 +8,12 @@ from contextlib import contextmanager
 
 from bflnode.consensus.chain.block import Proposal, ProposalMessage, Vote, VoteKind
 from bflnode.consensus.codec.types import AccountId, Signature
-from bflnode.node.p2p.messages import MAX_PUSH_BYTES, PROPOSALS, TRANSACTIONS, VOTES, Batch
+from bflnode.node.p2p.messages import MAX_PUSH_BYTES, PROPOSALS, VOTES, Batch
 from bflnode.node.p2p.network import Network, PeerId
 from bflnode.node.p2p.relays import Relays
 
 from .mempool import Mempool
+from .transaction_relay import push_transactions
 
 MAX_REMEMBERED = 4096
 """Slots of forwarded messages: eight rounds of the largest validator set."""
@@ -78,7 +79,5 @@ class Forwarder:
         unknown = {transaction.id: transaction for transaction in batch if transaction.id not in self._mempool}
         yield
         if accepted := tuple(filter(self._mempool.holds, unknown.values())):
-            forwarded = Batch(accepted).to_bytes()
-            for peer in self._relays.next_hops(leaders):
-                if peer != sender:
-                    self._network.push(peer, TRANSACTIONS, forwarded)
+            peers = [peer for peer in self._relays.next_hops(leaders) if peer != sender]
+            push_transactions(self._network, peers, accepted)

@@ -3,14 +3,26 @@
 A transaction is judged on arrival, its signature first. One that can never be valid is refused with its reason; one
 that is only early (a REVEAL that overtook the block that closes COMMIT) waits within bounds. After each block
 everything that waits is judged again. How transactions travel is `bft.transaction_relay`'s business.
+
+The limits of count and size apply separately to two lanes, users' transactions and nodes' duties, so that payments
+never take the room of a round.
 """
 
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from enum import Enum
 
-from bflnode.consensus.chain.transaction import FREE_KINDS, OFFERED_KINDS, AggregateBody, Evidence, Slot, Transaction
+from bflnode.consensus.chain.transaction import (
+    FREE_KINDS,
+    OFFERED_KINDS,
+    AggregateBody,
+    Evidence,
+    Kind,
+    Slot,
+    Transaction,
+)
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, TransactionId
 
@@ -18,18 +30,21 @@ from .rejection_text import drop_message, timeout_message
 
 _log = logging.getLogger(__name__)
 
+USER_KINDS = frozenset({Kind.TRANSFER, Kind.BOND, Kind.UNBOND, Kind.TASK_PUBLISH, Kind.TASK_CANCEL, Kind.ADMIT})
+"""The kinds that users send in any number. A node sends the others itself, often before a deadline."""
+
 MAX_WAITING = 5_000
-"""Transactions that wait at most: two and a half full blocks."""
+"""Transactions that wait in a lane at most: two and a half full blocks."""
 
 MAX_EARLY = MAX_WAITING // 2
 """Of these, that are only early: some eighty accounts could fill all places with what never becomes valid, and the
 rest of a network would wait outside. Of what is valid a sender has a few at a time, and blocks take them."""
 
 MAX_PER_SENDER = 64
-"""Transactions of one sender that wait at most: nobody fills the pool alone."""
+"""Transactions of one sender that wait in a lane at most: nobody fills the pool alone."""
 
 MAX_BYTES_PER_SENDER = 512 * 1024
-"""Bytes of one sender that wait at most: four of the largest AGGREGATE, and room for all else."""
+"""Bytes of one sender that wait in a lane at most: four of the largest AGGREGATE, and room for all else."""
 
 MAX_WAIT_S = 120.0
 """What found its way into no block for this long is forgotten; its sender sends again what it still owes. One of
@@ -55,6 +70,26 @@ class NoRoomError(Rejection):
     """A transaction was refused unseen because the pool has enough: nobody's fault, and nothing was spent on it."""
 
 
+class Lane(Enum):
+    """The classes of transactions that share no limit."""
+
+    DUTIES = "duties"
+    USERS = "users"
+
+    @classmethod
+    def of(cls, transaction: Transaction) -> "Lane":
+        """The lane of a transaction."""
+        return cls.USERS if transaction.kind in USER_KINDS else cls.DUTIES
+
+
+def by_priority(transactions: Iterable[Transaction]) -> list[Transaction]:
+    """The order in which to fill a block or a message: duties without a nonce first, and otherwise as given.
+
+    A duty with a nonce keeps its place, or it could take the nonce of an earlier payment.
+    """
+    return sorted(transactions, key=lambda one: one.has_nonce or Lane.of(one) is Lane.USERS)
+
+
 @dataclass(slots=True)
 class _Waiting:
     """A transaction that waits.
@@ -74,7 +109,7 @@ class _Waiting:
 
 @dataclass(slots=True)
 class _Share:
-    """What one sender occupies."""
+    """What one sender occupies in a lane."""
 
     count: int = 0
     size_bytes: int = 0
@@ -100,14 +135,15 @@ class Mempool:
         self._is_early = is_early
         self._clock = clock
         self._waiting: dict[TransactionId, _Waiting] = {}
-        self._shares: dict[AccountId, _Share] = {}
+        self._shares: dict[tuple[Lane, AccountId], _Share] = {}
         self._accused: set[AccountId] = set()
         self._aggregated: set[tuple[AccountId, Slot]] = set()
-        self._turned_away: Counter[AccountId] = Counter()
+        self._turned_away: Counter[tuple[Lane, AccountId]] = Counter()
         self._judged_wrong: dict[tuple[AccountId, Slot], None] = {}
         self._included: dict[TransactionId, None] = {}
         self._dropped: dict[TransactionId, str] = {}
-        self._ready = 0
+        self._counts: Counter[Lane] = Counter()
+        self._ready: Counter[Lane] = Counter()
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -147,11 +183,12 @@ class Mempool:
             return False
         if fault := self._objection(transaction):
             raise NoRoomError(Reason.BARRED, fault=fault)
-        self._require_room(transaction)
+        lane = Lane.of(transaction)
+        self._require_room(transaction, lane)
         is_ready = self._judge(transaction) is None
-        early = len(self._waiting) - self._ready
+        early = self._counts[lane] - self._ready[lane]
         if not is_ready and early >= MAX_EARLY:
-            self._turned_away[transaction.sender] += 1
+            self._turned_away[lane, transaction.sender] += 1
             raise NoRoomError(Reason.LIMIT, early=early)
         was_watched = self._dropped.pop(transaction.id, None) is not None
         self._waiting[transaction.id] = _Waiting(transaction, self._clock(), is_ready, is_watched=was_watched)
@@ -159,10 +196,11 @@ class Mempool:
             self._accused.add(transaction.body.offender)
         if isinstance(transaction.body, AggregateBody):
             self._aggregated.add((transaction.sender, transaction.body.slot))
-        share = self._shares.setdefault(transaction.sender, _Share())
+        share = self._shares.setdefault((lane, transaction.sender), _Share())
         share.count += 1
         share.size_bytes += len(transaction.encoded)
-        self._ready += is_ready
+        self._counts[lane] += 1
+        self._ready[lane] += is_ready
         return True
 
     def drop_unwanted(self) -> None:
@@ -193,7 +231,7 @@ class Mempool:
 
     def has_work(self) -> bool:
         """Whether something waits that was valid when it was last judged."""
-        return self._ready > 0
+        return self._ready.total() > 0
 
     def count_acts(self) -> int:
         """How many transactions without a fee wait that were valid when they were last judged: no payments."""
@@ -218,7 +256,7 @@ class Mempool:
                 self._drop(entry, timeout_message(obstacle, MAX_WAIT_S))
             else:
                 is_ready = obstacle is None
-                self._ready += is_ready - entry.is_ready
+                self._ready[Lane.of(entry.transaction)] += is_ready - entry.is_ready
                 entry.is_ready = is_ready
 
     def stale(self, age_s: float) -> tuple[Transaction, ...]:
@@ -236,7 +274,7 @@ class Mempool:
             if transaction.id in self._waiting:
                 self._waiting[transaction.id].is_gossiped = True
 
-    def _require_room(self, transaction: Transaction) -> None:
+    def _require_room(self, transaction: Transaction, lane: Lane) -> None:
         """Check the limits, and what needs no judgement any more.
 
         Of evidence against one account one is enough, and anybody could send it in many names. Of an aggregator one
@@ -251,10 +289,10 @@ class Mempool:
                 raise NoRoomError(Reason.DUPLICATE, sender=transaction.sender)
         if transaction.kind in OFFERED_KINDS and len(self.offered()) >= MAX_OFFERED:
             raise NoRoomError(Reason.LIMIT, kind=transaction.kind.name)
-        if len(self._waiting) >= MAX_WAITING:
-            raise NoRoomError(Reason.LIMIT, waiting=len(self._waiting))
-        share = self._shares.get(transaction.sender, _Share())
-        if share.count + self._turned_away[transaction.sender] >= MAX_PER_SENDER:
+        if self._counts[lane] >= MAX_WAITING:
+            raise NoRoomError(Reason.LIMIT, waiting=self._counts[lane])
+        share = self._shares.get((lane, transaction.sender), _Share())
+        if share.count + self._turned_away[lane, transaction.sender] >= MAX_PER_SENDER:
             raise NoRoomError(Reason.LIMIT, sender=transaction.sender, waiting=share.count)
         if share.size_bytes + len(transaction.encoded) > MAX_BYTES_PER_SENDER:
             raise NoRoomError(Reason.LIMIT, sender=transaction.sender, waiting_bytes=share.size_bytes)
@@ -290,13 +328,15 @@ class Mempool:
         entry = self._waiting.pop(identifier, None)
         if entry is None:
             return
-        self._ready -= entry.is_ready
+        lane = Lane.of(entry.transaction)
+        self._counts[lane] -= 1
+        self._ready[lane] -= entry.is_ready
         if isinstance(entry.transaction.body, Evidence):
             self._accused.discard(entry.transaction.body.offender)
         if isinstance(entry.transaction.body, AggregateBody):
             self._aggregated.discard((entry.transaction.sender, entry.transaction.body.slot))
-        share = self._shares[entry.transaction.sender]
+        share = self._shares[lane, entry.transaction.sender]
         share.count -= 1
         share.size_bytes -= len(entry.transaction.encoded)
         if not share.count:
-            del self._shares[entry.transaction.sender]
+            del self._shares[lane, entry.transaction.sender]

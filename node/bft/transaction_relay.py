@@ -5,6 +5,8 @@ taken after three seconds is gossiped, many in one message, since a leader may b
 for gossip (an AGGREGATE of many clients) is pushed to all peers instead, and by them to theirs. One of `OFFERED_KINDS`
 goes neither way: the next leaders are asked to take it. Followers take no part in gossip: they push what has missed its
 leaders to all validators.
+
+Duties come first in every message, and a congested peer is pushed nothing else.
 """
 
 import logging
@@ -32,7 +34,7 @@ from bflnode.node.p2p.transport.rate_limits import Rate, RateLimits
 from bflnode.storage.failpoints import Operation, after, before
 
 from .driver import AgreementDriver
-from .mempool import Mempool, NoRoomError
+from .mempool import Lane, Mempool, NoRoomError, by_priority
 
 _log = logging.getLogger(__name__)
 
@@ -116,13 +118,12 @@ class TransactionRelay:
         self.accept(transaction)
         if transaction.kind in OFFERED_KINDS:
             return
-        data = Batch((transaction,)).to_bytes()
         leaders = self._agreement.leader_accounts(LEADERS)
         if len(self._sent_to) > 2 * len(self._mempool):  # pruning then takes constant time per transaction
             self._sent_to = {sent: known for sent, known in self._sent_to.items() if sent in self._mempool}
         self._sent_to[transaction.id] = set(leaders)
         before(Operation.TRANSACTION_SEND)
-        self._push(self._relays.next_hops(leaders), data)
+        push_transactions(self._network, self._relays.next_hops(leaders), (transaction,))
         after(Operation.TRANSACTION_SEND)
 
     def follow_leader(self, leader: AccountId) -> None:
@@ -135,15 +136,13 @@ class TransactionRelay:
         for transaction in batch:
             self._sent_to[transaction.id].add(leader)
         if batch:
-            self._push(self._relays.next_hops((leader,)), Batch(batch).to_bytes())
+            push_transactions(self._network, self._relays.next_hops((leader,)), batch)
 
     def introduce(self, peer: PeerId) -> None:
         """Send what waits here to a new peer that leads soon."""
         known = self._peers.get(peer)
         if known is not None and known.account in self._agreement.leader_accounts(LEADERS):
-            waiting = _fitting(filter(_is_passed_on, self._mempool.candidates()))
-            if waiting:
-                self._network.push(peer, TRANSACTIONS, Batch(waiting).to_bytes())
+            push_transactions(self._network, (peer,), _fitting(filter(_is_passed_on, self._mempool.candidates())))
 
     def accept(self, transaction: Transaction) -> None:
         """Take a transaction into the mempool.
@@ -251,16 +250,26 @@ class TransactionRelay:
         direct = routes.transaction_peers() if routes else ()
         gossiping = routes.consensus_peers() if routes else self._peers.ids()
         for transaction in large:
-            self._push(dict.fromkeys((*direct, *gossiping)), Batch((transaction,)).to_bytes())
-        if small:
-            data = Batch(small).to_bytes()
-            self._push(direct, data)
-            if routes is None or not routes.is_following:
+            push_transactions(self._network, dict.fromkeys((*direct, *gossiping)), (transaction,))
+        push_transactions(self._network, direct, small)
+        if routes is None or not routes.is_following:
+            for data in _lane_messages(small).values():
                 await self._network.publish(transactions_topic(self._chain_id), data)
 
-    def _push(self, peers: Iterable[PeerId], data: bytes) -> None:
-        for peer in peers:
-            self._network.push(peer, TRANSACTIONS, data)
+
+def push_transactions(network: Network, peers: Iterable[PeerId], transactions: tuple[Transaction, ...]) -> None:
+    """Push a batch, but only its duties to a congested peer. The others are gossiped if no block takes them."""
+    messages = _lane_messages(transactions)
+    for peer in peers:
+        for lane, data in messages.items():
+            if lane is Lane.DUTIES or not network.is_congested(peer, TRANSACTIONS):
+                network.push(peer, TRANSACTIONS, data)
+
+
+def _lane_messages(transactions: tuple[Transaction, ...]) -> dict[Lane, bytes]:
+    """A message for each lane in a batch, duties first: a peer does not pass on gossip that it has no room for."""
+    batches = {lane: tuple(one for one in transactions if Lane.of(one) is lane) for lane in Lane}
+    return {lane: Batch(batch).to_bytes() for lane, batch in batches.items() if batch}
 
 
 def _is_passed_on(transaction: Transaction) -> bool:
@@ -268,10 +277,10 @@ def _is_passed_on(transaction: Transaction) -> bool:
 
 
 def _fitting(transactions: Iterable[Transaction]) -> tuple[Transaction, ...]:
-    """The transactions that fit in one message, in order; what doesn't is passed over."""
+    """The transactions that fit in one message, by priority; what doesn't is passed over."""
     chosen: list[Transaction] = []
     size_bytes = BATCH_OVERHEAD_BYTES
-    for transaction in transactions:
+    for transaction in by_priority(transactions):
         if len(chosen) == MAX_BATCH:
             break
         if size_bytes + len(transaction.encoded) <= MAX_GOSSIP_BYTES:

@@ -396,6 +396,10 @@ class Network:
             found = len(self._gossip.mesh.get(topic, ()))
             raise TransportError(f"mesh of {topic!r} has {found} peers after {timeout_s:g} s, not {peers}") from error
 
+    def is_congested(self, peer: PeerId, protocol: str) -> bool:
+        """Whether pushes to a peer are piling up, because of its rate limit or a slow link."""
+        return peer in self._sessions and self._sessions[peer].is_congested(protocol)
+
     def push(self, peer: PeerId, protocol: str, data: bytes) -> bool:
         """Queue a one-way message; never blocks. False when the peer is not connected or served, or its queue is full.
 

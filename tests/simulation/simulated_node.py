@@ -41,7 +41,7 @@ from bflnode.consensus.tendermint.messages import (
     WorkAvailable,
 )
 from bflnode.node.bft.late_precommits import PATIENCE_MS, DecidedVotes
-from bflnode.node.bft.mempool import Mempool
+from bflnode.node.bft.mempool import Mempool, by_priority
 from bflnode.node.bft.message_filter import Judge, LatePrecommit, Reception, verify_message
 from bflnode.node.bft.quorum_wait import SHARE_FOR_GONE, is_in_vain
 from bflnode.node.state.recovery import why_silent
@@ -501,7 +501,8 @@ class SimulatedNode:
         return self._moment().proposed_ms()
 
     def _new_block(self, round_: int) -> Block:
-        return self.chain.build(round_, self.account, self._moment().proposed_ms(round_), self._mempool.candidates())
+        candidates = by_priority(self._mempool.candidates())
+        return self.chain.build(round_, self.account, self._moment().proposed_ms(round_), candidates)
 
     def _apply(self, block: Block, commit: BlockCommit) -> None:
         """Make a block final: database, then mempool and log, then the next height."""

@@ -57,6 +57,9 @@ MAX_QUEUED_PUSHES = 1024
 MAX_QUEUED_PUSH_BYTES = 4 * 1024 * 1024
 """Pushes waiting for one peer and protocol. Beyond, the peer is too slow and has to pull what it misses."""
 
+CONGESTED_SHARE = 0.25
+"""From this share of either limit on, a queue counts as congested. The rest is room for urgent messages."""
+
 PUSH_BATCH_BYTES = 64_000
 """Small pushes are joined up to one yamux frame: a vote alone costs as much as twenty together."""
 
@@ -224,6 +227,11 @@ class Outbox:
         self._size_bytes = 0
         self._filled = trio.Event()
 
+    @property
+    def is_congested(self) -> bool:
+        """Whether the peer reads more slowly than frames are queued."""
+        return max(len(self._frames) / MAX_QUEUED_PUSHES, self._size_bytes / MAX_QUEUED_PUSH_BYTES) >= CONGESTED_SHARE
+
     def put(self, data: bytes) -> bool:
         """Queue a frame; False when full."""
         if len(self._frames) >= MAX_QUEUED_PUSHES or self._size_bytes + len(data) > MAX_QUEUED_PUSH_BYTES:
@@ -282,6 +290,10 @@ class PeerSession:
         except LIBRARY_FAILURES as failure:
             raise TransportError(f"the stream broke while opening: {_cause(failure)}") from failure
         return FrameStream(stream)
+
+    def is_congested(self, protocol: str) -> bool:
+        """See `Outbox.is_congested`."""
+        return self._outboxes[protocol].is_congested
 
     def push(self, protocol: str, data: bytes) -> bool:
         """Queue a frame for the peer; False when its queue is full or it is gone."""

@@ -21,7 +21,7 @@ from .installation import Installation, RecipeConfig, RecipeError
 from .process import RecipeProcess
 from .runner.channel import ALERT_PREFIX, AnyArrays, Arrays, Failure, Fault, OnSteps, PiecewiseArray
 from .settings import resolve_settings
-from .state import is_current, renew_state
+from .state import is_current, record_model_size, renew_state
 
 MAX_PROCESSES = 3
 """Kept at once, each with a model in memory: two tasks and a contribution evaluation."""
@@ -258,6 +258,7 @@ def _exchange(
         _last_gpu_test = str(response.pop("gpu", ""))
         if "fault" in response:
             raise Failure(Fault.__members__.get(str(response["fault"]), Fault.PROTOCOL))
+        record_model_size(installation, response.pop("model_bytes", None))
         result = parse(response, cast(Arrays, arrays))
     except BaseException as error:
         status = process.stop()

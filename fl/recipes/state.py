@@ -3,6 +3,7 @@
 STATE/            the folder that the recipe gets
 STATE@version     the dataset version that it belongs to; outside the folder, where a sandbox cannot change it
 STATE@previous/   the state of the version before, from which the owner can copy files back
+STATE@size        the bytes of the model that the recipe has built, with its frozen weights
 """
 
 import logging
@@ -38,6 +39,26 @@ def renew_state(installation: Installation) -> None:
         state.mkdir(mode=0o700)
         _log.warning("the dataset has changed, so the recipe starts with an empty state; the old one is %s", previous)
     _version_file(installation).write_text(installation.data_version)  # if this is lost, the state is renewed again
+
+
+def record_model_size(installation: Installation, size_bytes: object) -> None:
+    """Store the size that a recipe reports after training at a node; trials and experiments have no dataset version."""
+    path = Path(f"{installation.state}@size")
+    if installation.data_version and type(size_bytes) is int and size_bytes != _read_size(path):
+        path.write_text(str(size_bytes))
+
+
+def recorded_model_size(states: Path, prefix: str) -> int | None:
+    """The largest size that is stored for the state folders whose names have a prefix; None if there is none."""
+    sizes = map(_read_size, states.glob(f"{prefix}*@size"))
+    return max((size for size in sizes if size is not None), default=None)
+
+
+def _read_size(path: Path) -> int | None:
+    try:
+        return int(path.read_text())
+    except (OSError, ValueError):
+        return None
 
 
 def _recorded_version(installation: Installation) -> str | None:

@@ -32,6 +32,7 @@ from bflnode.fl.recipes.own_model import class_counts
 from bflnode.fl.recipes.process import interpreter
 from bflnode.fl.recipes.sandbox import require_sandbox
 from bflnode.fl.recipes.settings import declared_settings, resolve_settings
+from bflnode.fl.recipes.state import recorded_model_size
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration, shard_path
@@ -219,6 +220,10 @@ class RecipeStore:
         """What this site's training of a task has logged about its result. The texts are for the owner only."""
         logs = sorted((self.place(architecture_id) / "logs").glob(f"{task_id.hex()[:32]}-*.log"))
         return list(dict.fromkeys(text for log in logs for text in logged_alerts(log)))
+
+    def model_size(self, architecture_id: str, task_id: bytes) -> int | None:
+        """The bytes of a task's whole model, with its frozen weights; None until this site's training has told."""
+        return recorded_model_size(self.place(architecture_id) / "state", task_id.hex()[:32])
 
     def installation(
         self,

@@ -2,22 +2,21 @@
 
 While any task runs, a baseline gets only idle CPU time. One that would also take memory from training is deferred: it
 runs after its task's result is scored, and only while the site trains in no task. A baseline that is overdue or far
-behind gives way no longer, because tasks may follow each other for ever.
+behind gives way no longer, because tasks may follow each other for ever. One that a caller waits for is overdue at
+once, and goes before the others.
 """
 
 import math
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 
 import trio
 
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.codec.types import Hash
-from bflnode.fl.models.architectures import UnknownArchitecture
-from bflnode.node.data.task_models import model_of
+from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.privacy.context import TaskView
-from bflnode.storage.errors import MissingError
 
 from .context import Tools
 
@@ -31,18 +30,31 @@ OVERDUE_S = 60.0
 """A concurrent baseline is overdue this long after its task's last round. The final scores wait as long for it."""
 
 DEFERRED_OVERDUE_S = 3600.0
-"""The same for a deferred baseline, which the final scores never wait for."""
+"""The same for a deferred baseline, which the final scores never wait for. That of a cancelled task is never late."""
+
+WAITING_POLLS, MIN_POLL_GAP_S, MAX_POLL_GAP_S = 10, 1.0, 20.0
+"""A caller is waiting once it has made this many queries, with gaps within these limits. A program that only exports
+its results makes fewer. Programs of all releases wait by polling, so none has to announce it."""
 
 
 @dataclass(slots=True)
 class _Baseline:
-    """A task's unfinished baseline. `ended_s` is when the task was first seen to have stopped training."""
+    """A task's unfinished baseline. `ended_s` is when the task was first seen to have stopped training.
+
+    `polls` counts the current series of queries for its scores, and `polled_s` is the time of the last one counted.
+    """
 
     noted: TaskView | None = None
     rounds_left: int = 0
     is_deferred: bool | None = None
     ended_s: float = math.inf
     is_scored: bool = False
+    polls: int = 0
+    polled_s: float = -math.inf
+
+    @property
+    def has_waiting_caller(self) -> bool:
+        return self.polls >= WAITING_POLLS and trio.current_time() <= self.polled_s + MAX_POLL_GAP_S
 
 
 class BaselineSchedule:
@@ -73,6 +85,13 @@ class BaselineSchedule:
         if task in self._baselines:
             self._baselines[task].is_scored = True
 
+    def note_poll(self, task: Hash) -> None:
+        """Note the owner's query for a task's scores. Until the federated models have theirs, it may be for those."""
+        baseline, now_s = self._baselines.get(task), trio.current_time()
+        if baseline is not None and baseline.is_scored and now_s >= baseline.polled_s + MIN_POLL_GAP_S:
+            baseline.polls = 1 if now_s > baseline.polled_s + MAX_POLL_GAP_S else baseline.polls + 1
+            baseline.polled_s = now_s
+
     def next_task(self) -> TaskView | None:
         """The oldest task whose baseline may train now. Deferred ones come last, because they take longest."""
         tasks = filter(None, map(self._view, self._baselines))
@@ -82,6 +101,8 @@ class BaselineSchedule:
         """Whether the baseline may start, or continue."""
         if (view := self._view(task)) is None:
             return False
+        if wanted := [key for key, baseline in self._baselines.items() if baseline.has_waiting_caller]:
+            return task in wanted
         if self._is_overdue(view) or not self.is_deferred(view):
             return True
         return self._baselines[task].is_scored and not self._unscored and not self.is_site_training()
@@ -115,26 +136,35 @@ class BaselineSchedule:
         """Whether the baseline would compete with training for memory."""
         baseline = self._baselines.get(task.id) or _Baseline()
         if baseline.is_deferred is None:
-            baseline.is_deferred = task.specification.model_bytes > MAX_CONCURRENT_BYTES or self._has_frozen(task)
+            if (size_bytes := self._size_bytes(task)) is None:  # its own first round will tell
+                return True
+            baseline.is_deferred = size_bytes > MAX_CONCURRENT_BYTES
         return baseline.is_deferred or (task.profile.needs_code_approval and self._has_one_gpu())
 
     def avoids_gpu(self, task: TaskView) -> bool:
         """Whether a small built-in model leaves the only GPU to training. A recipe may not work on the CPU."""
         return self._has_one_gpu() and not self.is_deferred(task) and self.is_site_training()
 
-    def _has_frozen(self, task: TaskView) -> bool:
-        """Frozen weights count as large: they are usually a pretrained model, and a task does not state their size."""
-        if task.profile.trains_module:
-            with suppress(UnknownArchitecture, MissingError):  # the baseline's job reports these
-                module = model_of(task.specification, task.terms, self._tools.blobs.get).manifest.module
-                return module is not None and bool(module.frozen)
-        return False
+    def _size_bytes(self, task: TaskView) -> int | None:
+        """A task states only the exchanged bytes. None if the recipe has not reported the whole size here."""
+        exchanged = task.specification.model_bytes
+        if exchanged > MAX_CONCURRENT_BYTES or not task.profile.needs_code_approval:
+            return exchanged
+        return self._recipes.model_size(task.specification.architecture, task.id)
+
+    @cached_property
+    def _recipes(self) -> RecipeStore:
+        return RecipeStore(self._tools.open_gate().store.home)
 
     def _is_overdue(self, task: TaskView) -> bool:
         baseline, now_s = self._baselines[task.id], trio.current_time()
         if task.status not in (TaskStatus.REGISTRATION, TaskStatus.RUNNING):
             baseline.ended_s = min(baseline.ended_s, now_s)
-        return now_s >= baseline.ended_s + (DEFERRED_OVERDUE_S if self.is_deferred(task) else OVERDUE_S)
+        if baseline.has_waiting_caller:
+            return True
+        if not self.is_deferred(task):
+            return now_s >= baseline.ended_s + OVERDUE_S
+        return task.status is not TaskStatus.CANCELLED and now_s >= baseline.ended_s + DEFERRED_OVERDUE_S
 
     def _view(self, task: Hash) -> TaskView | None:
         baseline = self._baselines.get(task)

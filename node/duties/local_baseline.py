@@ -180,7 +180,7 @@ class Controls:
                 self._holds_large_model = True
                 _log.info("task %r: training round %d of the baseline", task.specification.name, pending.slot.number)
             if is_large and self.schedule.is_site_training():
-                _log.warning("the baseline of task %r is overdue, and trains beside a task", task.specification.name)
+                _log.warning("the baseline of task %r is due, and trains beside a task", task.specification.name)
             with trio.CancelScope() as scope:
                 self._current = task.id, scope
                 JOB_TASK.set(task.id)

@@ -2,6 +2,7 @@
 
 import json
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -24,7 +25,7 @@ from bflnode.node.api.site_model_text import (
 )
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, PERSONALISED
 from bflnode.node.api.site_scores import awaits_baseline
-from bflnode.node.api.wait_types import BASELINE, FINAL_SCORING, download_text, phase_text
+from bflnode.node.api.wait_types import FINAL_SCORING, download_text, phase_text
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import summary
@@ -39,6 +40,7 @@ from bflnode.node.privacy.outputs.personal_models import (
     read_latest_model,
 )
 from bflnode.node.queries.reader import Reader, open_reader
+from bflnode.node.runtime.health import Cause
 from bflnode.node.state.privacy_ledger import bound_dataset
 from bflnode.node.workers.worker_protocol import Memory
 from bflnode.storage.home_lock import running_pid
@@ -51,6 +53,15 @@ FETCH_WAIT_S = 10.0
 """How long a running node is given to fetch the model that it trains from next: a learning round has just ended."""
 
 POLL_S = 0.2
+
+BASELINE_POLL_S = 1.0
+"""Between two queries while a baseline trains. Each costs the node CPU time, and ten start a deferred baseline."""
+
+SCORING_S = 300.0
+"""How long a site may take to score its models once the baseline is trained. The training itself has no limit."""
+
+IDLE_S = 30.0
+"""A node that shows no work on pending scores for this long is not awaited. It pauses for twelve seconds at most."""
 
 
 def current_model(reader: Reader, **choice: Any) -> Model:
@@ -165,27 +176,96 @@ def baseline_progress(name: str, home: Home, task: str) -> str:
         working = reader.status().get("progress", ())
         if own := next((one for one in working if one["task"] == task), None):
             return printable(phase_text(own, name))
-        if training := [one["task_name"] for one in working if one["phase"] not in (BASELINE, FINAL_SCORING)]:
-            return printable(f"a large baseline does not train beside a task: wait for {training[0]!r}, or cancel it")
+        if others := [one["task_name"] for one in working]:
+            return printable(f"the baseline of {name} is waiting for its turn; the node is busy with {others[0]!r}")
     return ""
 
 
-def _await_baseline(home: Home, task: str, notify: Notify) -> None:
-    def line(left: int) -> str:
-        text = baseline_progress("this node", home, task)
-        return text and f"{text}; {left} round{'s' * (left > 1)} left"
+class _SiteWait:
+    """Follows one site's baseline and, `with_scores`, the final scoring after it."""
 
-    steps = PhaseLines(notify)
-    while (left := len(pending_rounds(home, task))) and running_pid(home.root) is not None:
-        steps.update(left, partial(line, left))
-        time.sleep(POLL_S)
+    def __init__(self, name: str, home: Home, task: str, *, with_scores: bool) -> None:
+        self.name, self.home, self.rounds_left = name, home, 0
+        self._task, self._with_scores = task, with_scores
+        self._trained_s = self._worked_s = time.monotonic()
+
+    def is_unfinished(self, warn: Notify) -> bool:
+        """Poll the node, which also starts a deferred baseline. False, with a warning, if waiting is of no use."""
+        self.rounds_left = len(pending_rounds(self.home, self._task))
+        if not (self.rounds_left or self._with_scores):
+            return False
+        try:
+            obstacle = self._obstacle()
+        except UnreachableError:
+            obstacle = "its node does not respond: see its log" if self._is_idle() else ""
+        except QuestionError:  # the site does not know the task
+            return False
+        if obstacle:
+            missing = "local-only baseline is" if self.rounds_left else "final scores are"
+            warn(printable(f"the {missing} unfinished at {self.name}, and {obstacle}"))
+        return obstacle == ""
+
+    def _obstacle(self) -> str | None:
+        """Why the work will not end; empty while it goes on, and None if nothing is left."""
+        stopped = f"its node is stopped: {self.home.how_to_start}" if self.rounds_left else None
+        if running_pid(self.home.root) is None:
+            return stopped
+        with open_reader(self.home) as reader:
+            site, now_s = reader.model(task=self._task).get("site"), time.monotonic()
+            if not reader.is_running:
+                return stopped
+            if site is None or not (self.rounds_left or site["status"] == "pending"):
+                return None
+            if self.rounds_left:
+                self._trained_s = self._worked_s = now_s
+            elif _may_be_scoring(reader):
+                self._worked_s = now_s
+            elif self._is_idle():
+                return f"its node is not working on them: {evaluation_failure(reader) or 'see its log'}"
+        return "its node is still scoring: try again later" if now_s > self._trained_s + SCORING_S else ""
+
+    def _is_idle(self) -> bool:
+        return time.monotonic() > self._worked_s + IDLE_S
+
+
+def _may_be_scoring(reader: Reader) -> bool:
+    """Tasks are scored one after the other, each after any download. A node before version 0.7 reports no phases."""
+    status = reader.status()
+    if "progress" not in status:
+        return True
+    return bool(status.get("downloads")) or any(one["phase"] == FINAL_SCORING for one in status["progress"])
+
+
+def evaluation_failure(reader: Reader) -> str:
+    """The node's warning that local metrics are missing; otherwise empty."""
+    warnings = reader.health().get("warnings", ())
+    return next((one["text"] for one in warnings if one["cause"] == Cause.EVALUATION.value), "")
+
+
+def wait_for_baselines(
+    homes: Mapping[str, Home], task: str, notify: Notify, warn: Notify, *, with_scores: bool = True
+) -> None:
+    """Return when each of the named sites has trained and scored its baseline, or will not; `warn` is told why not."""
+    sites = [_SiteWait(name, home, task, with_scores=with_scores) for name, home in homes.items()]
+    said, steps = 0, PhaseLines(notify)
+    while sites := [site for site in sites if site.is_unfinished(warn)]:
+        slowest = max(sites, key=lambda site: site.rounds_left)
+        left, names = slowest.rounds_left, printable(", ".join(site.name for site in sites))
+        if left and left != said:
+            notify(f"waiting for the local-only baseline of {names} ({left} round{'s' * (left > 1)} left)")
+        if left:
+            steps.update(left, partial(baseline_progress, slowest.name, slowest.home, task))
+        else:
+            steps.update(FINAL_SCORING, partial(str, f"waiting for the final scores of {names}"))
+        said = left
+        time.sleep(BASELINE_POLL_S if left else BASELINE_POLL_S / 2)
 
 
 def local_model(home: Home, found: Model, notify: Notify = ignore) -> tuple[StoredModel, bytes]:
     """`site_weights` of the local-only model, which must exist. After the task, this waits for its last round."""
     has_ended = "site" in found and found["site"]["status"] != "training"
     if has_ended:
-        _await_baseline(home, found["task"], notify)
+        wait_for_baselines({"this node": home}, found["task"], notify, notify, with_scores=False)
     if stored := site_weights(home, found, LOCAL_ONLY):
         return stored
     if "site" in found and found["site"]["status"] in ("training", "pending"):

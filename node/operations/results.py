@@ -1,6 +1,7 @@
 """Waits until the node has fetched a finished task's result from its peers."""
 
 import time
+from functools import partial
 
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.learning_types import Result
@@ -9,7 +10,7 @@ from bflnode.node.formatting import printable
 from bflnode.node.queries.reader import Reader
 
 from .errors import NotReadyError, OperationError
-from .waiting import POLL_S, Notify, ignore
+from .waiting import POLL_S, Notify, PhaseLines, ignore
 
 RESULT_WAIT_S = 300.0
 """How long a result is looked for among the peers."""
@@ -41,14 +42,14 @@ def fetch_analysis(reader: Reader, task: str = "", notify: Notify = ignore) -> A
     Raises:
         OperationError: it is still running, or the files do not arrive.
     """
-    deadline = time.monotonic() + RESULT_WAIT_S
+    deadline, steps = time.monotonic() + RESULT_WAIT_S, PhaseLines(notify)
     while (found := reader.analysis(task))["status"] == "unavailable":
         result = f"the result of {printable(found['task_name'])}"
         if not reader.is_running:
             raise OperationError(f"{result} is not on this disk: start the node, which will fetch it")
         if time.monotonic() > deadline:
             raise NotReadyError(f"no peer has {result} ({found['state']}): try again later")
-        notify(f"looking for {result}")
+        steps.update(result, partial(str, f"looking for {result}"))
         time.sleep(POLL_S)
     if found["status"] == "running":
         raise OperationError(

@@ -2,16 +2,18 @@
 
 import math
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
-from threading import Event, Thread
 from typing import TYPE_CHECKING, TypeVar
 
 from bflnode.node.api.errors import ElsewhereError, QuestionError, UnreachableError
 from bflnode.node.api.wait_types import TaskProgress, phase_text, wait_texts
 from bflnode.node.config.account_labels import account_label, with_names
-from bflnode.node.formatting import duration, printable
+from bflnode.node.formatting import printable
+from bflnode.node.wait_notices import Notify as Notify
+from bflnode.node.wait_notices import interval_s, with_elapsed
+from bflnode.node.wait_notices import long_step as long_step
 
 if TYPE_CHECKING:
     from bflnode.node.api.methods import Questions
@@ -29,46 +31,14 @@ LARGE_MODEL_BYTES = 64 * 2**20
 FIRST_LINE_S = 5.0
 """A shorter phase is not reported."""
 
-MIN_INTERVAL_S, MAX_INTERVAL_S = 15.0, 300.0
-"""Between two lines about one phase. Within these limits, the interval is a quarter of the phase's duration so far."""
-
 RECONNECT_S = 300.0
 """How long a wait outlasts a lost connection to the node: enough for a restart."""
 
 Outcome = TypeVar("Outcome")
 
-Notify = Callable[[str], object]
-"""Receives a line about the reason for a wait, while the wait lasts."""
-
 
 def ignore(_line: str) -> None:
     """The `Notify` of a caller that shows no progress."""
-
-
-def _interval_s(elapsed_s: float) -> float:
-    return min(max(MIN_INTERVAL_S, elapsed_s / 4), MAX_INTERVAL_S)
-
-
-def _with_elapsed(text: str, elapsed_s: float) -> str:
-    return f"{text}; {duration(round(1000 * elapsed_s))} so far"
-
-
-@contextmanager
-def long_step(notify: Notify, step: str) -> Iterator[None]:
-    """Report a blocking step from a thread, once it has lasted `MIN_INTERVAL_S` and then at growing intervals."""
-    ended, began_s = Event(), time.monotonic()
-
-    def report() -> None:
-        while not ended.wait(_interval_s(time.monotonic() - began_s)):
-            notify(_with_elapsed(step, time.monotonic() - began_s))
-
-    reporter = Thread(target=report, daemon=True)
-    reporter.start()
-    try:
-        yield
-    finally:
-        ended.set()
-        reporter.join()
 
 
 class PhaseLines:
@@ -90,11 +60,11 @@ class PhaseLines:
             self._phase, self._began_s, self._due_s, self._said = phase, now_s, now_s + FIRST_LINE_S, None
         if phase is None or now_s < self._due_s:
             return
-        self._due_s = now_s + _interval_s(now_s - self._began_s)
+        self._due_s = now_s + interval_s(now_s - self._began_s)
         earlier, text = self._said, line()
         self._said = text
         if text and text == earlier:
-            text = _with_elapsed(text, now_s - self._began_s)
+            text = with_elapsed(text, now_s - self._began_s)
         if sentences := [one for one in (text, "" if earlier is None else reason()) if one]:
             self._notify(". ".join(sentences))
 

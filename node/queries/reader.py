@@ -19,6 +19,8 @@ from bflnode.node.api.errors import NOT_FOUND, ElsewhereError, InspectionError, 
 from bflnode.node.api.learning_types import ENDED, NO_CLIENT, Rewards, RoundPayout, SettledRound, Task
 from bflnode.node.api.methods import Questions
 from bflnode.node.config.home import Home, HomeError, expanded
+from bflnode.node.formatting import printable
+from bflnode.node.wait_notices import Notify, long_step, to_stderr
 from bflnode.storage.errors import InUseError
 from bflnode.storage.home_lock import find_holder, is_node, is_read_only, lock_to_read, running_pid
 from bflnode.storage.known_process import KnownProcess
@@ -86,8 +88,10 @@ class Reader(Questions, Protocol):
         answers = [self.rewards(settled["number"], owner) for settled in self.rounds(owner)]
         return [row for answer in answers for row in _payouts(answer) if chosen in (None, row["account"])]
 
-    def wait_for_round(self, number: int, task: int | str = "", *, timeout_s: float = math.inf) -> SettledRound:
-        """Wait until a learning round is over: settled, or void in every attempt.
+    def wait_for_round(
+        self, number: int, task: int | str = "", *, timeout_s: float = math.inf, report: Notify = to_stderr
+    ) -> SettledRound:
+        """Wait until a learning round is over: settled, or void in every attempt. `report` is told of a long wait.
 
         Raises:
             TimeoutError: it isn't in that time.
@@ -95,23 +99,31 @@ class Reader(Questions, Protocol):
             RpcError, InspectionError: the task has no such learning round.
         """
         deadline, owner = time.monotonic() + timeout_s, self.task(task)
-        while True:
-            if number > owner["rounds"]:
-                message = _beyond_last_round(number, owner)
-                raise RpcError(NOT_FOUND, message) if self.is_running else InspectionError(message)
-            if number < owner["round"] or owner["status"] in ENDED:
-                found = self.round(number, owner["id"])
-                if found["status"] != "running":
-                    return found
-            if not self.is_running:
-                raise UnreachableError(f"learning round {number} isn't over, and this node is stopped: start it first")
-            if time.monotonic() > deadline:
-                raise TimeoutError(
-                    f"learning round {number} of task {owner['name']} isn't over after {timeout_s:g} s, the task is in "
-                    f"round {owner['round']}: `bflnode health` says whether something is wrong"
-                )
-            time.sleep(ROUND_POLL_S)
-            owner = self.task(owner["id"])
+        with long_step(report, f"waiting for round {number}", lambda: _task_stage(owner)):
+            while True:
+                if number > owner["rounds"]:
+                    message = _beyond_last_round(number, owner)
+                    raise RpcError(NOT_FOUND, message) if self.is_running else InspectionError(message)
+                if number < owner["round"] or owner["status"] in ENDED:
+                    found = self.round(number, owner["id"])
+                    if found["status"] != "running":
+                        return found
+                if not self.is_running:
+                    raise UnreachableError(
+                        f"learning round {number} isn't over, and this node is stopped: start it first"
+                    )
+                if time.monotonic() > deadline:
+                    raise TimeoutError(
+                        f"learning round {number} of task {owner['name']} isn't over after {timeout_s:g} s, the task "
+                        f"is in round {owner['round']}: `bflnode health` says whether something is wrong"
+                    )
+                time.sleep(ROUND_POLL_S)
+                owner = self.task(owner["id"])
+
+
+def _task_stage(task: Task) -> str:
+    stage = f"is in round {task['round']}" if task["status"] == "running" else f"has the status {task['status']}"
+    return printable(f" of task {task['name']}, which {stage}")
 
 
 def _beyond_last_round(number: int, task: Task) -> str:

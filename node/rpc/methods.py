@@ -152,6 +152,13 @@ class RpcMethods:
             return await trio.to_thread.run_sync(lambda: inspection(self._inspector, **values), limiter=self._reading)
         return await self._in_turn(lambda: inspection(self._inspector, **values))
 
+    async def call_for_owner(self, method: str, params: dict[str, Any]) -> Any:
+        """`call` for the owner's programs, whose polling starts a deferred baseline. An open dashboard must not."""
+        answer = await self.call(method, params)
+        if method == "model" and params.get("task", "") != "" and "baseline_rounds_left" in answer.get("site", ()):
+            self._node.participant.note_baseline_poll(Hash(bytes.fromhex(answer["task"])))
+        return answer
+
     async def call_for_others(self, method: str, params: dict[str, Any]) -> Any:
         """`call` for somebody who is not the owner: without the journal entries that the privacy gate withholds."""
         answer = await self.call(method, params)

@@ -294,7 +294,7 @@ def make_application(methods: RpcMethods, token: str | None = None, host_names: 
             return Response(status_code=400)
         if body is None:
             return PlainTextResponse(f"a request has at most {MAX_REQUEST_BYTES} bytes\n", status_code=413)
-        allowed = methods.call if is_owner(request) else methods.call_for_others
+        allowed = methods.call_for_owner if is_owner(request) else methods.call_for_others
         answer = await answer_request(allowed if may_write(request) else without_writes(allowed), body)
         return Response(status_code=204) if answer is None else Response(encoded(answer), media_type="application/json")
 

@@ -1,8 +1,7 @@
 """Hands a training task's models to a program, with the class rates that it has."""
 
-import time
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -10,7 +9,7 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import BFLN_TERMS, SECOND_TRAINING_VERSION, terms_in_force, training_version
 from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE, ClassRates, GivenRates, equal_rates_notice
 from bflnode.fl.data.samples import DatasetError
-from bflnode.node.api.errors import QuestionError, UnreachableError
+from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.selection_types import BEST
 from bflnode.node.api.site_model_types import BEST_MODEL, CHOICES, GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
@@ -18,12 +17,12 @@ from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.model_files import complete_description, load_model, own_module, with_description
 from bflnode.node.formatting import printable, size_text
 from bflnode.node.operations.local_models import (
-    baseline_progress,
     chosen_kind,
     column_mapping,
     current_model,
     stored_path,
     task_records,
+    wait_for_baselines,
 )
 from bflnode.node.operations.own_predictor import (
     exported_kind,
@@ -35,22 +34,15 @@ from bflnode.node.operations.own_predictor import (
 )
 from bflnode.node.operations.results import fetch_result
 from bflnode.node.operations.site_models import record_export
-from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, PhaseLines, ignore
+from bflnode.node.operations.waiting import LARGE_MODEL_BYTES, ignore
 from bflnode.node.queries.reader import open_reader
-from bflnode.storage.home_lock import running_pid
 
 from .errors import SettingsError, StudyError
 from .sites import Sites
-from .task import POLL_S, Report
+from .task import Report
 
 if TYPE_CHECKING:
     from bflnode.fl.serving.loaded_model import LoadedModel
-
-SCORING_S = 300.0
-"""How long a site may take to score its models once the baseline is trained. The training itself has no limit."""
-
-BASELINE_POLL_S = 2.0
-"""Between two queries while a baseline trains. Each costs the node CPU time."""
 
 
 def final_scores(sites: Sites, task: str) -> dict[str, SiteModels]:
@@ -74,30 +66,8 @@ def _site_models(sites: Sites, task: str) -> list[tuple[str, SiteModels]]:
 
 def await_baselines(sites: Sites, task: str, report: Report, only: Home | None = None) -> None:
     """Return when each running site, or the given one, has trained and scored its baseline."""
-    waiting = {name: home for name, home in sites.homes.items() if only in (None, home)}
-    said, steps, deadline = 0, PhaseLines(report), time.monotonic() + SCORING_S
-    while time.monotonic() < deadline:
-        found = {name: site for name, home in waiting.items() if (site := _unfinished(home, task))}
-        if not (waiting := {name: waiting[name] for name in found}):
-            return
-        if left := max(site.get("baseline_rounds_left", 0) for site in found.values()):
-            deadline = time.monotonic() + SCORING_S
-            if left != said:
-                rounds = f"{left} round{'s' * (left > 1)} left"
-                report(printable(f"waiting for the local-only baseline of {', '.join(found)} ({rounds})"))
-            steps.update(left, partial(baseline_progress, *next(iter(waiting.items())), task))
-        said = left
-        time.sleep(BASELINE_POLL_S if left else POLL_S)
-
-
-def _unfinished(home: Home, task: str) -> SiteModels | None:
-    """A running site's models, if their final scores are still to come."""
-    if running_pid(home.root) is not None:
-        with suppress(QuestionError, UnreachableError), open_reader(home) as reader:
-            site = reader.model(task=task).get("site")
-            if site is not None and site["status"] == "pending" and reader.is_running:
-                return site
-    return None
+    homes = {name: home for name, home in sites.homes.items() if only in (None, home)}
+    wait_for_baselines(homes, task, report, lambda text: report(f"Warning: {text.removesuffix('.')}."))
 
 
 class Delivery:

@@ -21,12 +21,11 @@ from bflnode.node.config.account_names import known_names, with_names
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.formatting import printable
-from bflnode.node.operations.local_models import current_model, recipe_cautions, task_records
+from bflnode.node.operations.local_models import current_model, evaluation_failure, recipe_cautions, task_records
 from bflnode.node.operations.results import download_progress
 from bflnode.node.operations.waiting import PhaseLines
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.reports.result_table import ResultTable
-from bflnode.node.runtime.health import Cause
 from bflnode.node.task_profile import task_profile
 from bflnode.node.testnets.run import MEASURING_DEADLINE_S
 from bflnode.storage.durable import atomic_file
@@ -115,11 +114,11 @@ class TrainingTask(PublishedTask):
                 return "its node is stopped, so start it and call wait() again"
             while not problem and not _has_measured(reader, self.id, trains_baseline):
                 overdue = "it is still evaluating, so call wait() again" if time.monotonic() > deadline else ""
-                problem = _evaluation_failure(reader) or overdue
+                problem = evaluation_failure(reader) or overdue
                 self._last_phases.update(FINAL_SCORING, self._scoring_text)
                 time.sleep(0 if problem else POLL_S)
             if not problem and trains_baseline and _lacks_baseline(reader, self.id):
-                problem = _evaluation_failure(reader) or _BASELINE_LOST
+                problem = evaluation_failure(reader) or _BASELINE_LOST
             if reader.journal(1, self.id):
                 current_model(reader, task=self.id)
         return problem
@@ -167,11 +166,6 @@ class TrainingTask(PublishedTask):
             if values := [one[metric] for one in scores if one.get(metric) is not None]:
                 return f"; test {metric} {format_metric(metric, fmean(values))} (personalised)"
         return ""
-
-
-def _evaluation_failure(reader: Reader) -> str:
-    warnings = reader.health().get("warnings", ())
-    return next((one["text"] for one in warnings if one["cause"] == Cause.EVALUATION.value), "")
 
 
 def _has_measured(reader: Reader, identifier: str, trains_baseline: bool) -> bool:

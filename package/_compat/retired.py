@@ -489,6 +489,14 @@ RETIRED = {
         "RUN_FOLDER": "node.testnets.folder",
         "load_testnet": "node.testnets.folder",
     },
+    "node.operations.waiting": {
+        "MAX_INTERVAL_S": "node.wait_notices",
+        "MIN_INTERVAL_S": "node.wait_notices",
+    },
+    "node.studies.delivery": {
+        "BASELINE_POLL_S": "node.operations.local_models",
+        "SCORING_S": "node.operations.local_models",
+    },
     "node.testnets.demo": {
         "ALPHA": "_compat.names.node.testnets_demo",
         "LEARNING_RATE_MICRO": "_compat.names.node.testnets_demo",

@@ -20,6 +20,7 @@ from .adapter import Adapter, Config, exchanged, seed_all
 from .apps import is_nvflare
 from .channel import MAX_MODELS, Arrays, Channel, Failure, Fault, NoEvaluation, OnSteps, OwnedArrays
 from .library import use_library
+from .local_tensors import size_in_memory
 from .native import NativeRecipe, NativeSite
 from .splits import reseed_generators
 
@@ -91,7 +92,10 @@ def _answer(
             settings["precision"] = "float32"
         loading = Batching(**settings, start_worker=lambda _: reseed_generators(sys.modules["recipe"]))
         with batching(loading), counting_steps(on_steps):
-            return module.answer(request, tensors, config)
+            response, arrays = module.answer(request, tensors, config)
+        if request["action"] == "train":
+            response = {**response, "model_bytes": size_in_memory(module.network.template)}
+        return response, arrays
     if isinstance(adapter := _adapter(), NativeRecipe):
         return _native_answer(adapter, request, tensors)
     if request.get("function"):
@@ -115,6 +119,8 @@ def _native_answer(
     response, arrays = _adapter_answer(recipe, request, tensors)
     if request["action"] == "describe":
         response["loop"] = recipe.description
+    elif request["action"] == "train":
+        response["model_bytes"] = recipe.model_bytes()
     elif request["action"] == "evaluate" and response.get("metrics"):
         response["samples"] = recipe.test_samples
         if parts := request["arguments"].get("parts"):

@@ -9,6 +9,7 @@ import sys
 import zipfile
 import zlib
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -91,6 +92,23 @@ def is_dense(value: Any) -> bool:
         return False
     is_special = value.is_quantized or value.is_meta or value.is_nested or value.is_complex()
     return value.layout == torch.strided and not is_special
+
+
+def size_in_memory(model: Any) -> int:
+    """The bytes of all tensors of a module or a dict, whether they are exchanged or not; 0 for another model."""
+    values = list(model.values()) if isinstance(model, dict) else []
+    if "torch" in sys.modules and isinstance(model, sys.modules["torch"].nn.Module):
+        values = [*model.state_dict(keep_vars=True).values(), *model.buffers()]
+    # A quantised layer has its weights in a tuple. Tied tensors count once.
+    tensors = {id(one): one for value in values for one in (value if isinstance(value, tuple) else (value,))}
+    return sum(map(_tensor_bytes, tensors.values()))
+
+
+def _tensor_bytes(value: Any) -> int:
+    if hasattr(value, "element_size"):
+        with suppress(RuntimeError, ValueError):  # a lazy layer that has never run has no size
+            return int(value.numel() * value.element_size())
+    return value.nbytes if isinstance(value, np.ndarray) else 0
 
 
 def checksum(value: Any) -> int:

@@ -15,7 +15,7 @@ from .adapter import Config, check_exchange, exchanged, placeholders, seed_all, 
 from .channel import Arrays, Failure, Fault, OwnedArrays, require_like, warn
 from .generators import warn_of_reseeding
 from .library import use_library
-from .local_tensors import LocalTensors
+from .local_tensors import LocalTensors, size_in_memory
 from .splits import Split, Splits
 from .subsets import sample_count, subset
 
@@ -137,6 +137,10 @@ class NativeRecipe:
             warn(f"evaluate gives no loss or accuracy on parts of the test split ({error!r}): no models are compared")
             return {}
         return {"losses": np.array(losses, "<f4")}
+
+    def model_bytes(self) -> int:
+        """The size of the model that was used last, with the tensors that are not exchanged."""
+        return size_in_memory(self._model)
 
     def loaded_model(self, tensors: OwnedArrays, config: Config) -> Any:
         """The model in evaluation mode, with these tensors and the local ones in `config.state`."""

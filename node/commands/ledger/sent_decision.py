@@ -9,8 +9,9 @@ import click
 
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import CommandError, reading
-from bflnode.node.commands.console.output import emit, printable
+from bflnode.node.commands.console.output import emit, notify, printable
 from bflnode.node.formatting import short
+from bflnode.node.wait_notices import long_step
 
 if TYPE_CHECKING:
     from bflnode.node.api.decision_types import Decision, Decisions
@@ -128,7 +129,7 @@ def await_outcome(home: "Home", file: "DecisionFile") -> dict[str, Any]:
 
     store, deadline_s = SentDecisions(home), time.monotonic() + WAIT_S
     sent = SentDecision(file, file.decision.number, home.load_account())
-    with reading(home) as reader:
+    with reading(home) as reader, long_step(notify, "waiting for a block with the decision"):
         while True:
             sent = store.get(sent.key) or sent
             obstacle = reader.check_decision(sent.file.decision.to_bytes().hex())["obstacle"]

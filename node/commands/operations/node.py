@@ -28,8 +28,9 @@ from bflnode.node.commands.console.options import (
     reading_options,
     rpc_url,
 )
-from bflnode.node.commands.console.output import emit, facts, paragraph, printable
+from bflnode.node.commands.console.output import emit, facts, notify, paragraph, printable
 from bflnode.node.config.account_labels import with_names
+from bflnode.node.wait_notices import long_step
 
 from .new_home import JoinRequest, flag, warn_of_safeguards
 from .start_join import (
@@ -317,7 +318,8 @@ def _start_in_background(home: "Home", chosen: StartOptions) -> "RunningNode":
             start_new_session=True,
         )
     try:
-        return _wait_until_up(home, process, log_start)
+        with long_step(notify, f"waiting for the node to start (log: {home.log_file})"):
+            return _wait_until_up(home, process, log_start)
     except KeyboardInterrupt:  # a session of its own doesn't hear of it
         process.terminate()
         raise
@@ -382,7 +384,7 @@ def stop(home: "Home", timeout: float) -> None:
     process = find_node(home.require())
     if process is None:
         raise CommandError(f"no node runs on {home.root}", UNREACHABLE)
-    with process:
+    with process, long_step(notify, f"waiting for the node to exit (process {process.pid})"):
         _end_process(process, timeout)
     click.echo(f"the node on {home.root} has stopped (process {process.pid})")
 

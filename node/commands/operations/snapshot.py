@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Any, Protocol
 import click
 
 from bflnode.node.commands.console.options import asking, examples, reading_options, writing_options
-from bflnode.node.commands.console.output import emit, facts, size_text, table
+from bflnode.node.commands.console.output import emit, facts, notify, size_text, table
 from bflnode.node.formatting import moment
+from bflnode.node.wait_notices import long_step
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types
@@ -72,7 +73,7 @@ def snapshot_create(home: "Home", as_json: bool) -> None:
     A running node creates the snapshot without pausing. The setting sync.snapshots_kept limits how many recent
     snapshots are kept.
     """
-    with _opened(home) as snapshots:
+    with _opened(home) as snapshots, long_step(notify, "writing the snapshot"):
         answer = snapshots.create_snapshot()
     emit(answer, as_json, _render_created)
 

@@ -20,6 +20,7 @@ from bflnode.node.commands.console.terminal import wrap_words
 from bflnode.node.commands.datasets.data_source import source_options
 from bflnode.node.commands.datasets.data_tables import offer_options
 from bflnode.node.config.default_home import DEFAULT_GUEST, DEFAULT_TESTNET
+from bflnode.node.wait_notices import long_step
 
 from .invitation import join_by_invitation
 from .new_home import JoinRequest, describe_home, host_only, note_existing_home, show_home, show_home_terms
@@ -186,6 +187,7 @@ def _start_from_snapshot(home: "Home", peer: "Home") -> None:
     with asking(peer) as client:
         if client is None:  # it has just stopped, and block sync works too
             return
-        snapshot = client.create_snapshot()
+        with long_step(notify, f"waiting for a snapshot from {peer.root.name}"):
+            snapshot = client.create_snapshot()
     change_settings(home, {"sync": {"state_sync": f"{snapshot['height']}:{snapshot['block']}"}})
     notify(f"The node starts from a snapshot of block {snapshot['height']}.")

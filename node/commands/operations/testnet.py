@@ -20,8 +20,9 @@ from bflnode.node.commands.console.options import (
     full_option,
     json_option,
 )
-from bflnode.node.commands.console.output import emit, facts, paragraph, reading_bar, table
+from bflnode.node.commands.console.output import emit, facts, notify, paragraph, reading_bar, table
 from bflnode.node.config.default_home import DEFAULT_TESTNET
+from bflnode.node.wait_notices import long_step
 
 if TYPE_CHECKING:
     from bflnode.node.testnets.folder import Testnet
@@ -193,7 +194,8 @@ def up(directory: Path, name: str | None, **values: str) -> None:
         _require_settings(loaded, values)
         if is_default:
             remember_testnet(loaded)
-        found = processes.up(loaded, _names(name))
+        with long_step(notify, "waiting for the nodes to start"):
+            found = processes.up(loaded, _names(name))
     if is_new:
         click.echo(f"next: bflnode start --join {directory}, or in a browser {found[0].rpc}/")
         return
@@ -282,7 +284,8 @@ def down(directory: Path, name: str | None) -> None:
         loaded = _load(directory)
         homes = loaded.homes if name is None else (loaded.home(name),)
         running = sum(running_pid(home.root) is not None for home in homes)
-        killed = processes.down(loaded, _names(name))
+        with long_step(notify, "waiting for the nodes to exit"):
+            killed = processes.down(loaded, _names(name))
     for node in killed:
         click.echo(f"{node} ignored SIGTERM and was killed", err=True)
     if running:
@@ -383,7 +386,8 @@ def add(directory: Path) -> None:
         name = home.root.name
         click.echo(f"made {home.root}: admitted with 5 tokens, its data in {home.shard}")
         if is_up:
-            (node,) = processes.up(grown, (name,))
+            with long_step(notify, f"waiting for {name} to start"):
+                (node,) = processes.up(grown, (name,))
             click.echo(f"{name} runs: process {node.pid}, RPC {node.rpc}")
     if not is_up:
         click.echo(f"next: bflnode testnet up {shlex.quote(str(directory))} {name}")

@@ -230,7 +230,7 @@ def test_damaged_chain_fails_verification_with_code_4(faulty: tuple[Path, Harnes
 
 
 def test_a_long_verification_says_so_on_standard_error(learned: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bflnode.node.operations.waiting.MIN_INTERVAL_S", 0)
+    monkeypatch.setattr("bflnode.node.wait_notices.NOTICE_S", 0)
     result = run("chain", "verify", "--reexecute", "--home", learned, "--json")
     assert json.loads(result.stdout)["is_valid"]
     assert result.stderr.startswith("verifying the blocks, and recomputing every round's aggregation; ")

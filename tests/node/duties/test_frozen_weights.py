@@ -22,14 +22,16 @@ class Net(nn.Sequential):
         return outputs
 
 def build_model():
-    return Net(nn.Flatten(), nn.Linear(64, 32).requires_grad_(False), nn.Linear(32, 10))
+    net = Net(nn.Flatten(), nn.Linear(64, 32).requires_grad_(False), nn.Linear(32, 10))
+    net.backbone = nn.Parameter(torch.zeros(2**22), requires_grad=False)
+    return net
 
 INPUT_SHAPE = (1, 8, 8)
 """
 
 
 @pytest.mark.slow
-async def test_the_baseline_loads_frozen_weights_only_after_the_task_is_done_with_them(tmp_path, monkeypatch):
+async def test_the_baseline_loads_large_frozen_weights_only_after_the_task_is_done_with_them(tmp_path, monkeypatch):
     monkeypatch.setattr(pool, "RELOAD_S", 600)
     homes, folder = small_network(tmp_path, validators=2, control=True).homes, write_recipe(tmp_path / "own", RECIPE)
     change_settings(homes[0], {"training": {"precision": "bfloat16"}})

@@ -219,7 +219,9 @@ async def test_an_export_that_waits_for_the_baseline_shows_its_steps(tmp_path, m
     async with running([home]) as [node]:
         await eventually(node.baseline_job)
         waited = await by_command(node, "model", "get", "--which", "local-only", "-o", tmp_path / "local")
-    assert re.search(r"local-only baseline; this node: training.*; 1 round left", waited.stderr)
+    assert re.search(
+        r"baseline of this node \(1 round left\)\n.*local-only baseline; this node: training", waited.stderr
+    )
 
 
 def priority(process):

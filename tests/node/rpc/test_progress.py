@@ -88,7 +88,7 @@ def test_a_blocking_step_is_reported_only_if_it_is_long(monkeypatch):
         pass
     assert said == []
 
-    monkeypatch.setattr(waiting, "MIN_INTERVAL_S", 0.01)
+    monkeypatch.setattr("bflnode.node.wait_notices.NOTICE_S", 0.01)
     with long_step(lambda line: (said.append(line), heard.set()), "counting"):
         assert heard.wait(DEADLINE_S)
     assert said[0].startswith("counting; ")

@@ -37,7 +37,7 @@ def test_an_interrupted_site_is_named_and_not_awaited():
 
 
 FROZEN_AND_HELD = """
-import os, pathlib, time
+import os, pathlib, time, torch
 from torch import nn
 
 class Net(nn.Sequential):
@@ -47,7 +47,9 @@ class Net(nn.Sequential):
         return super().forward(inputs)
 
 def build_model():
-    return Net(nn.Flatten(), nn.Linear(2, 8).requires_grad_(False), nn.Linear(8, 2))
+    net = Net(nn.Flatten(), nn.Linear(2, 8).requires_grad_(False), nn.Linear(8, 2))
+    net.backbone = nn.Parameter(torch.zeros(2**22), requires_grad=False)
+    return net
 
 INPUT_SHAPE, CLASSES = (1, 1, 2), ["ill", "well"]
 """

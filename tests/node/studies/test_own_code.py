@@ -137,7 +137,7 @@ def test_all_trials_of_a_model_share_a_process_unless_one_may_use_a_gpu(
     monkeypatch.setattr(trial_steps, "gpu_devices", list)
     monkeypatch.setattr(trial_steps, "visible_gpus", lambda: gpus)
     read("data", "add", "rows", "rows.npz")
-    monkeypatch.setattr("bflnode.node.operations.waiting.MIN_INTERVAL_S", 0.01)
+    monkeypatch.setattr("bflnode.node.wait_notices.NOTICE_S", 0.01)
     log, said, earlier = Path("builds").absolute(), [], set(calls._processes)
     code = notebook(COUNTING.replace("LOG", repr(str(log))))
 

@@ -98,7 +98,7 @@ def test_recipe_counts_the_samples_of_a_folder_dataset(store, folder, tmp_path, 
     (tmp_path / "scans").mkdir()
     shutil.copy(store.dataset_file("mine"), tmp_path / "scans" / "data.npz")
     read("data", "add", "scans", f"folder:{tmp_path}/scans")
-    monkeypatch.setattr("bflnode.node.operations.waiting.MIN_INTERVAL_S", 0.01)
+    monkeypatch.setattr("bflnode.node.wait_notices.NOTICE_S", 0.01)
     added = run("recipe", "add", folder, "--data", "scans", "--json")
     assert json.loads(added.stdout)["datasets"] == {"scans": 1438}
     assert "running it to count the samples; " in added.stderr

@@ -12,7 +12,7 @@ from bflnode.node.api.methods import Questions
 from bflnode.node.api.nonces import with_unused_nonce
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import Reader
-from bflnode.node.state.unconfirmed import attempts_at
+from bflnode.node.state.unconfirmed import IsAttempt, attempts_at, unconfirmed_payments
 
 from .errors import NodeStoppedError, NotReadyError, OperationError
 from .waiting import WAIT_S, Notify, ignore
@@ -38,6 +38,8 @@ def send(
     wait_s: float | None = WAIT_S,
     notify: Notify = ignore,
     prepare: Callable[[Transaction], None] | None = None,
+    is_attempt: IsAttempt | None = None,
+    follow: Callable[[Sent], object] | None = None,
 ) -> Sent:
     """Sign a body as the home's account, send it, and wait for its block.
 
@@ -52,6 +54,8 @@ def send(
         wait_s: the time-out for the block; None returns without waiting.
         notify: is told that an earlier payment is resumed.
         prepare: is called with each newly signed transaction before it is sent, and may raise to prevent that.
+        is_attempt: recognises the earlier attempts of a request whose body depends on defaults.
+        follow: the caller's last step before it reports the payment, which stays unconfirmed if that step raises.
 
     Raises:
         NotReadyError: no block has the transaction in time.
@@ -60,7 +64,7 @@ def send(
     """
     own, chain = account or reader.account(), reader.status()
     now_ms = max(chain["head_time_ms"], time.time_ns() // 1_000_000)
-    with attempts_at(home, chain["chain_id"], body) as attempts:
+    with attempts_at(home, chain["chain_id"], body, is_attempt) as attempts:
 
         def attempt(nonce: int) -> Sent:
             key, chain_id = home.load_account_key(), ChainId(bytes.fromhex(chain["chain_id"]))
@@ -85,24 +89,40 @@ def send(
             )
             if wait_s is not None:
                 answer = wait_for_block(reader, answer["id"], wait_s)
+        if follow is not None:
+            follow(answer)
         if answer["status"] == "included" or not attempts.earlier:
             attempts.clear()
         return answer
 
 
+def included_payments(reader: Questions, home: Home) -> list[Body]:
+    """The unconfirmed payments that are in a block. `send` with such a body confirms it, and pays nothing.
+
+    They have changed the balance and the stake already, so a command must not check its request against those.
+    """
+    sent = unconfirmed_payments(home, reader.status()["chain_id"])
+    return [one.body for one in sent if (found := _find(reader, one)) and found["status"] == "included"]
+
+
 def _resume(reader: Questions, earlier: Sequence[Transaction], nonce: int, now_ms: int) -> Sent | None:
     """An earlier transaction that is or may still get in a block. `nonce` is the account's, read before this call."""
     for transaction in earlier:
-        try:
-            found = reader.tx(reference=transaction.id.hex())
-        except (RpcError, InspectionError) as error:
-            if isinstance(error, RpcError) and error.code != NOT_FOUND:
-                raise
-            if transaction.nonce >= nonce and transaction.valid_until_ms >= now_ms:  # peers may still have it
-                return submit(reader, transaction, wait_s=None)
-        else:
-            return {"id": found["id"], "status": found["status"], "height": found["height"]}
+        if found := _find(reader, transaction):
+            return found
+        if transaction.nonce >= nonce and transaction.valid_until_ms >= now_ms:  # peers may still have it
+            return submit(reader, transaction, wait_s=None)
     return None
+
+
+def _find(reader: Questions, transaction: Transaction) -> Sent | None:
+    try:
+        found = reader.tx(reference=transaction.id.hex())
+    except (RpcError, InspectionError) as error:
+        if isinstance(error, RpcError) and error.code != NOT_FOUND:
+            raise
+        return None
+    return {"id": found["id"], "status": found["status"], "height": found["height"]}
 
 
 def submit(reader: Questions, transaction: Transaction, wait_s: float | None = WAIT_S) -> Sent:

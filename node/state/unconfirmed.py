@@ -1,20 +1,21 @@
 """Payments whose command ended without a confirmation, so that repeating the command does not pay twice.
 
 `data/unconfirmed/` has a file for each such payment, with its signed transactions in hexadecimal, one per line.
+Its name has the hash of the first transaction's body, which only keeps payments apart. A body may depend on defaults,
+so a repeated request finds its file by the transactions in it.
 """
 
 import fcntl
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import BinaryIO
 
-from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB
 from bflnode.consensus.chain.transaction import Body, Bond, TaskPublish, Transaction, Transfer, Unbond
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import ChainId
 from bflnode.node.config.home import Home
 from bflnode.storage.durable import sync_folder
 from bflnode.storage.errors import disk_errors
@@ -22,16 +23,16 @@ from bflnode.storage.errors import disk_errors
 PAYMENTS = (Transfer, Bond, Unbond, TaskPublish)
 """The transactions that move tokens each time; the chain itself refuses a repetition of the others."""
 
+IsAttempt = Callable[[Transaction], bool]
+"""Whether an unconfirmed transaction was signed for the present request."""
+
 
 class Attempts:
     """The transactions that were signed for one payment. Without a file, nothing is remembered."""
 
     def __init__(self, file: BinaryIO | None = None) -> None:
         self._file = file
-        self.earlier: list[Transaction] = []
-        for line in file.read().split() if file else ():
-            with suppress(ValueError, Rejection):  # cut off by a crash, and so never sent
-                self.earlier.append(Transaction.from_bytes(bytes.fromhex(line.decode()), max_bytes=len(line)))
+        self.earlier: list[Transaction] = _transactions(file.read()) if file else []
 
     def add(self, transaction: Transaction) -> None:
         """Store a transaction before it is sent."""
@@ -50,12 +51,17 @@ class Attempts:
 
 
 @contextmanager
-def attempts_at(home: Home, chain_id: str, body: Body) -> Iterator[Attempts]:
-    """The unconfirmed attempts at a payment. An equal command that is still running makes a separate payment."""
+def attempts_at(home: Home, chain_id: str, body: Body, is_attempt: IsAttempt | None = None) -> Iterator[Attempts]:
+    """The unconfirmed attempts at a payment, by default those with this body.
+
+    An equal command that is still running makes a separate payment.
+    """
     if not isinstance(body, PAYMENTS):
         yield Attempts()
         return
-    path = _path(home, chain_id, body)
+    matches = is_attempt or (lambda transaction: transaction.body == body)
+    earlier = (path for path, transaction in _stored(home, chain_id) if matches(transaction))
+    path = next(earlier, payment_file(home, chain_id, type(body), body.to_bytes()))
     with disk_errors(path, "recording the payment"):
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         file = path.open("a+b")
@@ -66,21 +72,48 @@ def attempts_at(home: Home, chain_id: str, body: Body) -> Iterator[Attempts]:
             attempts = Attempts(file)
         except BlockingIOError:
             attempts = Attempts()
+        attempts.earlier = list(filter(matches, attempts.earlier))
         yield attempts
+
+
+def unconfirmed_payments(home: Home, chain_id: str) -> list[Transaction]:
+    """The payments that the home's account has sent to this chain without learning their outcome."""
+    return [transaction for _, transaction in _stored(home, chain_id)]
 
 
 def is_unconfirmed(home: Home, chain_id: str, body: Body) -> bool:
     """Whether an earlier command has sent this payment without learning its outcome."""
-    try:
-        return _path(home, chain_id, body).stat().st_size > 0  # empty if the command failed before it signed
-    except OSError:
-        return False
+    return any(transaction.body == body for transaction in unconfirmed_payments(home, chain_id))
 
 
-def _path(home: Home, chain_id: str, body: Body) -> Path:
-    if isinstance(body, TaskPublish):  # each draft seals its validation set with a new key
-        body = TaskPublish(
-            replace(body.specification, validation_set=NO_BLOB), replace(body.terms, seal=BFLN_TERMS.seal)
-        )
-    name = tagged_hash("unconfirmed", bytes.fromhex(chain_id), home.load_account(), body.to_bytes()).hex()
-    return home.root / "data" / "unconfirmed" / f"{type(body).__name__.lower()}-{name}"
+def payment_file(home: Home, chain_id: str, kind: type[Body], content: bytes) -> Path:
+    """The file for a payment of this kind, which `content` tells from others."""
+    name = tagged_hash("unconfirmed", bytes.fromhex(chain_id), home.load_account(), content).hex()
+    return _folder(home) / f"{kind.__name__.lower()}-{name}"
+
+
+def _folder(home: Home) -> Path:
+    return home.root / "data" / "unconfirmed"
+
+
+def _stored(home: Home, chain_id: str) -> Iterator[tuple[Path, Transaction]]:
+    """A home that has changed its key or its chain also has transactions that it can no longer resume."""
+    for path in (path for kind in PAYMENTS for path in sorted(_folder(home).glob(f"{kind.__name__.lower()}-*"))):
+        content = b""
+        with disk_errors(path, "reading an unconfirmed payment"), suppress(FileNotFoundError):  # confirmed just now
+            content = path.read_bytes()
+        for transaction in _transactions(content):
+            try:
+                transaction.verify_signature(ChainId(bytes.fromhex(chain_id)))
+            except Rejection:
+                continue
+            if transaction.sender == home.load_account():
+                yield path, transaction
+
+
+def _transactions(content: bytes) -> list[Transaction]:
+    transactions = []
+    for line in content.split():
+        with suppress(ValueError, Rejection):  # cut off by a crash, and so never sent
+            transactions.append(Transaction.from_bytes(bytes.fromhex(line.decode()), max_bytes=len(line)))
+    return transactions

@@ -24,6 +24,7 @@ from bflnode.node.formatting import task_label
 from .round_text import STOPPED, task_command
 
 if TYPE_CHECKING:
+    from bflnode.consensus.codec.types import AccountId
     from bflnode.node.api import chain_types
     from bflnode.node.config.home import Home
     from bflnode.node.queries.reader import Reader
@@ -332,11 +333,25 @@ def _send(reader: "Reader", home: "Home", recipient: str, micro_tokens: int, *, 
     from bflnode.consensus.chain.transaction import Transfer
     from bflnode.consensus.codec.keys import parse_account
     from bflnode.node.formatting import tokens_text
+    from bflnode.node.operations.sending import included_payments
     from bflnode.node.state.decision_file import MORE_TOKENS
 
     own, to = reader.account(), reader.account(reference=recipient)
+    for body in included_payments(reader, home):
+        if isinstance(body, Transfer) and body.amount == micro_tokens and _is_key_of(reader, body.to, to["account"]):
+            return send(reader, home, body, own, wait=wait)
     if own["balance"] < micro_tokens:
         free, wanted = tokens_text(own["balance"]), tokens_text(micro_tokens)
         shortfall = f"{free} are available, the transfer needs {wanted}"
         raise CommandError(f"insufficient-funds: {shortfall}: send less. {MORE_TOKENS}")
     return send(reader, home, Transfer(parse_account(to["account"]), micro_tokens), own, wait=wait)
+
+
+def _is_key_of(reader: "Reader", key: "AccountId", account_id: str) -> bool:
+    """Whether a key is an account's, or was so until a decision replaced it."""
+    from bflnode.consensus.codec.keys import account_text
+
+    if account_text(key) == account_id:
+        return True
+    members = reader.decisions()["members"]
+    return any(one["account"] == account_id and account_text(key) in one["earlier_keys"] for one in members)

@@ -1,15 +1,13 @@
 """The commands `decision draft`, `add`, `approve`, `apply`, `discard` and `list`."""
 
-import shlex
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from bflnode.node.commands.console.advice import with_home
-from bflnode.node.commands.console.members import find_member, member_names
+from bflnode.node.commands.console.members import member_names
 from bflnode.node.commands.console.options import (
     CommandError,
     OwnPath,
@@ -21,10 +19,12 @@ from bflnode.node.commands.console.options import (
     require_terminal,
     rpc_url,
 )
-from bflnode.node.commands.console.output import emit, facts, printable, table
+from bflnode.node.commands.console.output import emit, facts, notify, printable, table
 from bflnode.node.commands.console.sending import hand_in, require_running, sending_options
 from bflnode.node.formatting import moment, percent, short
 
+from .decision_actions import EQUAL as EQUAL
+from .decision_actions import drafted_actions
 from .joint_approval import find_admissions, grouped_codes, resolved_warnings, show_outcomes
 from .sent_decision import (
     AlreadyAppliedError,
@@ -47,13 +47,10 @@ if TYPE_CHECKING:
     from bflnode.consensus.chain.transaction import Action
     from bflnode.node.api.decision_types import Decisions
     from bflnode.node.config.home import Home
-    from bflnode.node.queries.reader import Reader
     from bflnode.node.state.decision_file import DecisionFile
+    from bflnode.node.stewardship.unconfirmed_draft import UnconfirmedDraft
 
 FILE = OwnPath(dir_okay=False)
-
-EQUAL = "equal"
-"""As a stake: the median of the other validators' stakes, weighted by stake."""
 
 
 @click.group(
@@ -139,6 +136,7 @@ def draft(out: Path | None, force: bool, home: "Home", as_json: bool, **given: A
     from bflnode.consensus.codec.types import ChainId
     from bflnode.node.state.decision_file import DecisionFile
     from bflnode.node.stewardship.decisions import consortium, review
+    from bflnode.node.stewardship.unconfirmed_draft import UnconfirmedDraft
 
     if out is None and not given.get("send"):
         raise click.UsageError("give --send to send the draft to the members, or --output FILE to write it to a file.")
@@ -146,9 +144,17 @@ def draft(out: Path | None, force: bool, home: "Home", as_json: bool, **given: A
         raise click.UsageError("--send signs with a home's key: give --home instead of --rpc.")
     if out is not None:
         require_free(out, force)
+    asks, attempt = sys.stdin.isatty() and not given.get("yes"), None
+    if given.get("send"):
+        omitted = ("send", "yes", *["valid_blocks"] * (given["valid_blocks"] == VALID_BLOCKS))
+        arguments = {key: value for key, value in given.items() if value and key not in omitted}
+        with reading(home) as reader:
+            attempt = UnconfirmedDraft(home, consortium(reader), arguments)
+        if _resume(home, attempt, out, asks=asks, as_json=as_json):
+            return
     with reading(home) as reader:
         chain = consortium(reader)
-        actions = tuple(_actions(reader, chain, member_names(home, chain), given))
+        actions = tuple(drafted_actions(reader, chain, member_names(home, chain), given))
         if not 1 <= len(actions) <= MAX_ACTIONS:
             raise click.UsageError(f"give 1 to {MAX_ACTIONS} actions, such as --add-member or --remove.")
         body = Decide(len(chain["decisions"]) + 1, chain["height"] + given["valid_blocks"], actions)
@@ -160,7 +166,7 @@ def draft(out: Path | None, force: bool, home: "Home", as_json: bool, **given: A
                 "gives the member a vote, unless it also has --remove-vote."
             )
     if out is None or given.get("send"):
-        _sign_and_send(home, file, out, asks=sys.stdin.isatty() and not given.get("yes"), as_json=as_json)
+        _sign_and_send(home, file, out, asks=asks, as_json=as_json, attempt=attempt)
         return
     _write(out, file)
     emit(answer | {"file": str(out)}, as_json, _show)
@@ -169,89 +175,29 @@ def draft(out: Path | None, force: bool, home: "Home", as_json: bool, **given: A
         click.echo(f"wrote {out}: each {voter} runs `bflnode decision approve {out.name} -o ITS-NAME.json`")
 
 
+def _resume(home: "Home", attempt: "UnconfirmedDraft", out: Path | None, *, asks: bool, as_json: bool) -> bool:
+    """Finish the decision that an equal command has sent without a confirmation; False if there is none."""
+    if (file := attempt.earlier()) is None:
+        return False
+    notify(
+        f"an earlier command sent this as decision {file.code} and got no confirmation: resuming it. To decide it a "
+        "second time, repeat the command once it is applied."
+    )
+    if (outcome := attempt.outcome(file)) is None:
+        _sign_and_send(home, file, out, asks=asks, as_json=as_json, attempt=attempt)
+        return True
+    if out is not None:
+        _write(out, file)
+    emit(outcome, as_json, _show_applied)
+    attempt.clear()
+    return True
+
+
 def _forgets_no_vote(chain: "Decisions", actions: tuple["Action", ...]) -> bool:
     from bflnode.consensus.chain.transaction import ActionKind
 
     kinds = {action.kind for action in actions}
     return not chain["has_member_votes"] and kinds.isdisjoint({ActionKind.REMOVE_VOTE, ActionKind.MEMBER_VOTES})
-
-
-def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given: dict[str, Any]) -> Iterator["Action"]:
-    from bflnode.consensus.chain.edition import rules_of
-    from bflnode.consensus.chain.transaction import Action, ActionKind
-    from bflnode.consensus.codec.keys import account_text
-    from bflnode.consensus.codec.types import Hash
-    from bflnode.node.config.account_names import name_fault, namesakes
-    from bflnode.node.stewardship.decisions import equal_stake
-
-    if given.get("no_vote") and not given["add_member"]:
-        raise click.UsageError("--no-vote is for --add-member.")
-    for name, reference, stake in given["add_member"]:
-        account = find_member(reference, names, chain)
-        if fault := name_fault(name):
-            raise click.BadParameter(fault, param_hint="--add-member")
-        if taken := [other for other in namesakes(name, names) if names[other] != account_text(account)]:
-            raise CommandError(
-                f"another member is named {taken[0]}: choose another name. If it has lost its home, run "
-                f"`bflnode invite {shlex.quote(taken[0])} --replace`, or use --replace-key"
-            )
-        names[name] = account_text(account)
-        amount = equal_stake(chain, names[name]) if stake == EQUAL else _tokens(stake, "--add-member")
-        yield Action(ActionKind.ADD_MEMBER, account, amount, name)
-        if amount and given.get("no_vote"):
-            raise click.UsageError("stake comes with a vote: give --add-member the stake 0, or leave out --no-vote.")
-        if not amount and (chain["has_member_votes"] or given.get("member_votes")) and not given.get("no_vote"):
-            yield Action(ActionKind.GIVE_VOTE, account)
-        withholds_vote = given.get("no_vote") and not chain["has_member_votes"]
-        if withholds_vote and rules_of(reader.edition()["edition"]).removes_votes:
-            yield Action(ActionKind.REMOVE_VOTE, account)
-    for reference in given.get("remove_vote", ()):
-        yield Action(ActionKind.REMOVE_VOTE, find_member(reference, names, chain))
-    yield from _validator_changes(chain, names, given)
-    for reference in given["remove"]:
-        yield Action(ActionKind.REMOVE_MEMBER, find_member(reference, names, chain))
-    for reference, heir in given["replace_key"]:
-        yield Action(ActionKind.REPLACE_KEY, find_member(reference, names, chain), heir=find_member(heir, names, chain))
-    for reference, tokens in given["grant"]:
-        yield Action(ActionKind.GRANT, find_member(reference, names, chain), _tokens(tokens, "--grant"))
-    for reference in given["stop_task"]:
-        if not reference.strip():  # the node would choose the current task
-            raise click.BadParameter("give the task's number, name or id", param_hint="--stop-task")
-        yield Action(ActionKind.STOP_TASK, task=Hash(bytes.fromhex(reader.task(reference)["id"])))
-    if given["retire_admission"]:
-        yield Action(ActionKind.RETIRE_ADMISSION)
-    if given.get("member_votes"):
-        yield Action(ActionKind.MEMBER_VOTES)
-
-
-def _validator_changes(chain: "Decisions", names: dict[str, str], given: dict[str, Any]) -> Iterator["Action"]:
-    """ADD_MEMBER without a name, which only sets the stake of an account that has a vote already."""
-    from bflnode.consensus.chain.transaction import Action, ActionKind
-    from bflnode.consensus.codec.keys import account_text
-    from bflnode.node.stewardship.decisions import equal_stake, is_awaited
-
-    members = {one["account"]: one for one in chain["members"]}
-    for option, is_added in (("add_validator", True), ("remove_validator", False)):
-        for reference in given.get(option, ()):
-            account = find_member(reference, names, chain)
-            member = members.get(account_text(account))
-            if member is None or (chain["has_member_votes"] and not member["votes"] and not is_awaited(member)):
-                remedy = "--add-member gives it a vote and sets its stake, and --remove expels it"
-                raise CommandError(f"{printable(reference)} is not a member with a vote: {remedy}")
-            if bool(member["stake"]) == is_added:
-                raise CommandError(
-                    f"{printable(reference)} has {'stake already' if is_added else 'no stake'}: leave it out"
-                )
-            yield Action(ActionKind.ADD_MEMBER, account, equal_stake(chain, member["account"]) if is_added else 0)
-
-
-def _tokens(text: str, option: str) -> int:
-    from bflnode.node.formatting import parse_tokens
-
-    try:
-        return parse_tokens(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error), param_hint=option) from error
 
 
 def _show(answer: dict[str, Any], *, err: bool = False, title: str = "") -> None:
@@ -385,13 +331,26 @@ def _admit_together(home: "Home", codes: list[str], *, asks: bool, as_json: bool
     emit({"status": status, "decisions": outcomes}, as_json, show_outcomes)
 
 
-def _sign_and_send(home: "Home", file: "DecisionFile", out: Path | None, *, asks: bool, as_json: bool) -> None:
+def _sign_and_send(
+    home: "Home",
+    file: "DecisionFile",
+    out: Path | None,
+    *,
+    asks: bool,
+    as_json: bool,
+    attempt: "UnconfirmedDraft | None" = None,
+) -> None:
+    """A decision that has enough approvals and no block yet stays in `attempt`."""
     require_sendable(home, file)
     file, effects = _review_and_sign(home, file, asks=asks, as_json=as_json)
     if out is not None:
         _write(out, file)
+    if attempt is not None:
+        attempt.store(file)
     answer = send_approved(home, file) | {"effects": effects}
     emit(answer, as_json, _show_applied if answer["status"] == "included" else show_sent)
+    if attempt is not None and (answer["status"] == "included" or answer["obstacle"]):
+        attempt.clear()
 
 
 def _review_and_sign(

@@ -104,13 +104,14 @@ def bond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
     """
     from bflnode.consensus.chain.transaction import Bond
     from bflnode.node.formatting import tokens_text
+    from bflnode.node.operations.sending import included_payments
     from bflnode.node.state.decision_file import MORE_TOKENS
 
     micro_tokens = _amount(amount)
     with reading(home) as reader:
         require_running(reader, home)
         own = reader.account()
-        if own["balance"] < micro_tokens:
+        if own["balance"] < micro_tokens and Bond(micro_tokens) not in included_payments(reader, home):
             free, wanted = tokens_text(own["balance"]), tokens_text(micro_tokens)
             raise CommandError(
                 f"insufficient-funds: {free} are available, the bond needs {wanted}: bond less. {MORE_TOKENS}"
@@ -129,25 +130,35 @@ def unbond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
     offline, the amount is limited so that the online validators keep a quorum.
     """
     from bflnode.consensus.chain.transaction import Unbond
-    from bflnode.node.formatting import tokens_text
-    from bflnode.node.state.decision_file import outage_warning
+    from bflnode.node.operations.sending import included_payments
 
     wanted_tokens = None if amount == ALL else _amount(amount)
     with reading(home) as reader:
         require_running(reader, home)
         stake = reader.validator()["stake"]
-        if not stake:
-            raise CommandError("insufficient-stake: this node has no bonded stake")
-        micro_tokens = stake if wanted_tokens is None else wanted_tokens
-        if stake < micro_tokens:
-            bonded, wanted = tokens_text(stake), tokens_text(micro_tokens)
-            raise CommandError(f"insufficient-stake: {bonded} are bonded, {wanted} were requested: unbond less")
-        active = [one for one in reader.validators() if one["index"] is not None]
-        left = [one["stake"] - (micro_tokens if one["is_own"] else 0) for one in active]
-        if warning := outage_warning([one["stake"] for one in active], [amount for amount in left if amount]):
-            click.echo(f"warning: {warning}", err=True)
-        answer = send(reader, home, Unbond(micro_tokens), reader.account(), wait=wait)
+        earlier = (one for one in included_payments(reader, home) if isinstance(one, Unbond))
+        resumed = (one for one in earlier if one.amount == wanted_tokens or (wanted_tokens is None and not stake))
+        body = next(resumed, None) or Unbond(_unbonded_amount(reader, stake, wanted_tokens))
+        answer = send(reader, home, body, reader.account(), wait=wait)
     emit_sent(answer, as_json)
+
+
+def _unbonded_amount(reader: "Reader", stake: int, wanted_tokens: int | None) -> int:
+    """The amount, by default the whole stake. Warns if the chain would tolerate fewer outages."""
+    from bflnode.node.formatting import tokens_text
+    from bflnode.node.state.decision_file import outage_warning
+
+    if not stake:
+        raise CommandError("insufficient-stake: this node has no bonded stake")
+    micro_tokens = stake if wanted_tokens is None else wanted_tokens
+    if stake < micro_tokens:
+        bonded, wanted = tokens_text(stake), tokens_text(micro_tokens)
+        raise CommandError(f"insufficient-stake: {bonded} are bonded, {wanted} were requested: unbond less")
+    active = [one for one in reader.validators() if one["index"] is not None]
+    left = [one["stake"] - (micro_tokens if one["is_own"] else 0) for one in active]
+    if warning := outage_warning([one["stake"] for one in active], [amount for amount in left if amount]):
+        click.echo(f"warning: {warning}", err=True)
+    return micro_tokens
 
 
 @validator.command(epilog=examples("bflnode validator unjail", "bflnode validator unjail --json"))

@@ -1,0 +1,65 @@
+"""A decision whose command ended without showing the outcome, so that repeating the command does not apply it twice.
+
+A draft has the chain's height and decision number, and may have the members' stakes and keys. So it is found again by
+the command's arguments. Its file is in `data/unconfirmed/`.
+"""
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from bflnode.consensus.chain.transaction import Decide
+from bflnode.consensus.codec.record_json import format_record
+from bflnode.consensus.codec.types import ChainId
+from bflnode.node.api.decision_types import Decision, Decisions
+from bflnode.node.config.home import Home
+from bflnode.node.state.decision_file import DecisionFile, read_decision
+from bflnode.node.state.unconfirmed import payment_file
+from bflnode.storage.durable import write_durably
+from bflnode.storage.errors import disk_errors
+
+from .decisions import applied_as, described, next_steps
+from .sent_decisions import APPLIED, SentDecisions, sent_key
+
+
+class UnconfirmedDraft:
+    """The draft that these arguments, without any default, have sent before."""
+
+    def __init__(self, home: Home, chain: Decisions, arguments: Mapping[str, Any]) -> None:
+        self._home, self._chain, self._sent = home, chain, SentDecisions(home)
+        self._path = payment_file(home, chain["chain_id"], Decide, json.dumps(arguments, sort_keys=True).encode())
+
+    def earlier(self) -> DecisionFile | None:
+        """Its latest version, if that is pending or applied."""
+        if not self._path.exists():
+            return None
+        file = read_decision([self._path], ChainId(bytes.fromhex(self._chain["chain_id"])))
+        if (sent := self._sent.get(sent_key(file))) is None:
+            return file if self._applied(file) else None
+        return sent.file if sent.is_listed or self._applied(sent.file) else None
+
+    def outcome(self, file: DecisionFile) -> dict[str, Any] | None:
+        """The command's answer for that version; None while it is pending."""
+        if (one := self._applied(file)) is None:
+            return None
+        block = {"id": one["transaction"], "number": one["number"], "height": one["height"], "trust": one["trust"]}
+        steps = [*next_steps(self._home, file)]
+        return described(file) | block | {"status": "included", "effects": [], "next_steps": steps}
+
+    def _applied(self, file: DecisionFile) -> Decision | None:
+        """Another draft may have done this one's work, and has then given it its number."""
+        sent, number = self._sent.get(sent_key(file)), file.decision.number
+        is_done = sent is not None and sent.ending == APPLIED
+        alike = (one for one in self._chain["decisions"] if is_done and one["number"] == number)
+        return applied_as(self._chain, file) or next(alike, None)
+
+    def store(self, file: DecisionFile) -> None:
+        """Keep a draft before it is sent."""
+        with disk_errors(self._path, "recording the decision"):
+            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            write_durably(self._path, format_record(file).encode())
+
+    def clear(self) -> None:
+        """Forget the draft, whose outcome the user now knows."""
+        with disk_errors(self._path, "recording the decision"):
+            self._path.unlink(missing_ok=True)

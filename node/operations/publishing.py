@@ -4,6 +4,8 @@ draft_task -> review_draft -> require_publishable -> publish_draft -> wait_for_a
 """
 
 import time
+from collections.abc import Callable
+from functools import partial
 
 from bflnode.consensus.chain.transaction import TaskCancel, Transaction
 from bflnode.consensus.codec.types import Hash
@@ -14,12 +16,13 @@ from bflnode.node.config.home import Home
 from bflnode.node.duties.requester import SealKeys
 from bflnode.node.formatting import size_text
 from bflnode.node.queries.reader import Reader
+from bflnode.node.state.unconfirmed import IsAttempt
 from bflnode.node.tasks.publish import Draft
 from bflnode.storage.blob_store import BlobStore
 
 from .errors import OperationError
 from .quote import Plan
-from .review import is_resumed
+from .review import is_resumed, publishes_draft
 from .sending import require_running, send
 from .site_files import review_files
 from .waiting import LARGE_MODEL_BYTES, POLL_S, WAIT_S, Notify, PhaseLines, ignore
@@ -28,17 +31,30 @@ ACCEPTANCE_WAIT_S = 60.0
 """How long publishing waits for validators: they fetch the task's files, which takes seconds where these are small."""
 
 
-def require_publishable(reader: Reader, home: Home, order: Draft, plan: Plan) -> None:
+def require_publishable(
+    reader: Reader, home: Home, order: Draft, plan: Plan, is_attempt: IsAttempt | None = None
+) -> None:
     """Raise `OperationError` if the node is stopped, or if the chain would refuse the reviewed task."""
     require_running(reader, home)
-    if plan["obstacle"] and not is_resumed(reader, home, order):
+    if plan["obstacle"] and not is_resumed(reader, home, order, is_attempt):
         raise OperationError(plan["obstacle"])
 
 
 def publish_draft(
-    reader: Reader, home: Home, order: Draft, *, wait_s: float | None = WAIT_S, notify: Notify = ignore
+    reader: Reader,
+    home: Home,
+    order: Draft,
+    *,
+    wait_s: float | None = WAIT_S,
+    notify: Notify = ignore,
+    is_attempt: IsAttempt | None = None,
+    record: Callable[[str], None] | None = None,
+    follow: Callable[[Sent], object] | None = None,
 ) -> Sent:
     """Serve a task's files and pay for the task. The transaction's id is the task's.
+
+    `record` gets the id of each new transaction before it is sent, so that `is_attempt` can recognise it later. Without
+    them, only an attempt with the draft's own settings is resumed. `follow` is as in `send`.
 
     Raises as `send`, and `PolicyError` if the gate refuses a file that comes from this site's data.
     """
@@ -50,8 +66,13 @@ def publish_draft(
     def serve_files(transaction: Transaction) -> None:
         files.release(Hash(transaction.id))
         _keep_files(home, order)
+        if record is not None:
+            record(transaction.id.hex())
 
-    return send(reader, home, order.body, wait_s=wait_s, notify=notify, prepare=serve_files)
+    matches = is_attempt or partial(publishes_draft, order)
+    return send(
+        reader, home, order.body, wait_s=wait_s, notify=notify, prepare=serve_files, is_attempt=matches, follow=follow
+    )
 
 
 def _keep_files(home: Home, order: Draft) -> None:

@@ -2,12 +2,13 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.specification import unsupported_choice
 from bflnode.consensus.chain.terms import INITIAL_MODEL, WHOLE, task_files, terms_in_force
-from bflnode.consensus.chain.transaction import TaskPublish
+from bflnode.consensus.chain.transaction import TaskPublish, Transaction
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.rounds.publication import price_factor
 from bflnode.fl.formulas.plan import Plan as AnalysisPlan
@@ -25,7 +26,7 @@ from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
 from bflnode.node.privacy.guarantee import privacy_text
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state.decision_file import MORE_TOKENS
-from bflnode.node.state.unconfirmed import is_unconfirmed
+from bflnode.node.state.unconfirmed import IsAttempt, unconfirmed_payments
 from bflnode.node.task_profile import profile_of, training_text
 from bflnode.node.tasks.builder import unsupported_setting
 from bflnode.node.tasks.conflicts import missing_rule
@@ -38,13 +39,13 @@ from .site_files import review_files
 from .training_review import training_notes
 
 
-def review_draft(reader: Reader, home: Home, order: Draft) -> Plan:
+def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt | None = None) -> Plan:
     """The cost, conditions and warnings of publishing a task from this home now."""
     plan = plan_for(reader, order, load_configuration(home).storage.keep_rounds)
     candidates = {one["account"] for one in plan["candidates"]}
     plan["candidate_names"] = {account: name for name, account in known_names(home).items() if account in candidates}
     review_files(reader, home, order).amend(plan)
-    if is_resumed(reader, home, order):
+    if is_resumed(reader, home, order, is_attempt):
         return plan
     if warning := name_in_use_warning(reader, plan["name"]):
         plan["notes"].append(warning)
@@ -53,9 +54,20 @@ def review_draft(reader: Reader, home: Home, order: Draft) -> Plan:
     return plan
 
 
-def is_resumed(reader: Reader, home: Home, order: Draft) -> bool:
-    """Whether publishing would resume an unconfirmed payment for this task."""
-    return is_unconfirmed(home, reader.status()["chain_id"], order.body)
+def is_resumed(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt | None = None) -> bool:
+    """Whether publishing would resume an unconfirmed payment for this task; `is_attempt` is as in `publish_draft`."""
+    sent = unconfirmed_payments(home, reader.status()["chain_id"])
+    return any(map(is_attempt or partial(publishes_draft, order), sent))
+
+
+def publishes_draft(order: Draft, transaction: Transaction) -> bool:
+    """Whether a transaction has a draft's settings, apart from those that each draft or the chain sets anew."""
+    if not isinstance(body := transaction.body, TaskPublish):
+        return False
+    sent, wanted = (
+        _settings(record_to_json(one.specification), record_to_json(one.terms)) for one in (body, order.body)
+    )
+    return sent == wanted
 
 
 def equal_open_task(reader: Reader, body: TaskPublish) -> str:
@@ -70,17 +82,14 @@ def equal_open_task(reader: Reader, body: TaskPublish) -> str:
 
 def has_settings_of(task: Task, body: TaskPublish) -> bool:
     """Whether a task on the chain has a draft's settings, apart from those that each draft or the chain sets anew."""
-
-    def settings(specification: dict[str, Any], terms: dict[str, Any] | None) -> dict[str, Any]:
-        return {
-            **specification,
-            **(terms or {}),
-            **dict.fromkeys(("validation_set", "seal", "has_fixed_delta", "input_version")),
-        }
-
     stored = (terms_in_force(body.terms, rules_of(edition)) for edition in range(1, LATEST_EDITION + 1))
-    wanted = [settings(record_to_json(body.specification), record_to_json(terms)) for terms in stored if terms]
-    return settings(task["specification"], task["terms"]) in wanted
+    wanted = [_settings(record_to_json(body.specification), record_to_json(terms)) for terms in stored if terms]
+    return _settings(task["specification"], task["terms"]) in wanted
+
+
+def _settings(specification: dict[str, Any], terms: dict[str, Any] | None) -> dict[str, Any]:
+    omitted = dict.fromkeys(("validation_set", "seal", "has_fixed_delta", "input_version"))
+    return {**specification, **(terms or {}), **omitted}
 
 
 def duplicate_warning(task: str) -> str:

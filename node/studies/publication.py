@@ -1,16 +1,18 @@
 """Publishes a study's task as `task publish` does, but only once: repeating a request finds the earlier task."""
 
 import hashlib
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from pydantic import ValidationError
 
+from bflnode.consensus.chain.transaction import TaskPublish, Transaction
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import TOKEN
+from bflnode.fl.sums.plans.keys import ANALYSIS_KEYS
 from bflnode.node.api.learning_types import Task, TaskLine
 from bflnode.node.config.home import Home
 from bflnode.node.config.toml_file import first_fault
@@ -22,11 +24,16 @@ from bflnode.node.operations.quote import Plan, plan_text
 from bflnode.node.operations.review import has_settings_of, review_draft
 from bflnode.node.privacy.disclosure.on_chain import chain_notice
 from bflnode.node.queries.reader import Reader, open_reader
+from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.publish import Draft
 from bflnode.node.tasks.recipe_task import RecipeSite
 from bflnode.node.tasks.task_file import Order
 
 from .errors import PublicationError, SettingsError, translated
+from .repeats.call import Call
+from .repeats.identity import request_identity, with_contents
+from .repeats.matching import Repetition, is_cancelled
+from .repeats.older_tasks import analysis_query
 from .sites import Sites
 from .task import AnalysisTask, Report
 
@@ -36,8 +43,8 @@ HASH_DIGITS = 8
 MAX_NAME = 64
 """The length of a task's name on the chain."""
 
-_QUERY_FIELDS = ("method", "plan", "columns", "has_site_effects", "report_times_milli")
-"""The fields of `SumTerms` that the analyses determine, whatever the chain's edition and members."""
+_QUERY_KEYS = ("name", "schema", "epsilon", "analyses", *ANALYSIS_KEYS)
+"""The settings that identify a request for analyses. Others, such as the reward, do not change its result."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -74,6 +81,8 @@ class Request:
     is_named: bool
     sites: Sites | None = None
     recipe_site: RecipeSite | None = None
+    call: Call | None = None
+    """The caller's part of the settings; by default those of the analyses."""
     resolved: Mapping[str, str] = field(default_factory=dict, kw_only=True)
     """Settings in which a task's id replaces its name for drafting. The request's identity keeps the name."""
 
@@ -107,12 +116,28 @@ class Request:
                 self._report_reuse(found, order)
         return found
 
+    def _repetition(self, order: Draft) -> Repetition:
+        return Repetition(self.home, self.call or self._analysis_call(order), order)
+
+    def _analysis_call(self, order: Draft) -> Call:
+        """The model of a task that `propensity` names counts as the content of a file does."""
+        assert order.settings is not None, "a draft keeps its settings"
+        if order.settings.has_model:
+            return Call(self.settings)
+        given = {key: value for key, value in self.settings.items() if key in _QUERY_KEYS}
+        weights = [order.settings.weights, *(one.get("weights") for one in order.settings.analyses)]
+        models = [one for one in weights if isinstance(one, Mapping)]
+        contents = {**with_contents(given, Path()), "is_named": self.is_named, "propensity_models": models}
+        return Call(given, identity=request_identity(contents))
+
     def _report_reuse(self, found: Task, order: Draft) -> None:
+        repetition = self._repetition(order)
+        repetition.record_reuse(found["id"])
         self.report(
             f"Reusing task {found['name']} (number {found['number']}), and paying nothing. "
             f"{self._REPEATING}, give another name."
         )
-        if warning := self._difference(found, order):
+        for warning in filter(None, (repetition.weights_warning(found), self._difference(found, order))):
             self.report(warning)
 
     def _difference(self, found: Task, order: Draft) -> str:
@@ -122,8 +147,10 @@ class Request:
         return "Warning: it keeps its own settings, such as reward and participants, which differ."
 
     def _send(self, reader: Reader, order: Draft) -> Task:
-        plan = review_draft(reader, self.home, order)
-        require_publishable(reader, self.home, order, plan)
+        repetition = self._repetition(order)
+        is_attempt = partial(self._is_attempt, reader, order, repetition)
+        plan = review_draft(reader, self.home, order, is_attempt)
+        require_publishable(reader, self.home, order, plan, is_attempt)
         for note in plan["notes"]:
             if note.startswith("Warning") or note in order.warnings:
                 self.report(note)
@@ -132,16 +159,33 @@ class Request:
         if self.sites is not None:
             self.sites.prepare(order, self.recipe_site.readable if self.recipe_site else ())
         try:
-            sent = publish_draft(reader, self.home, order, notify=self.report)
+            sent = publish_draft(
+                reader, self.home, order, notify=self.report, is_attempt=is_attempt, record=repetition.record_attempt
+            )
         except KeyboardInterrupt:
             self.report("Interrupted. The task may have been published: repeat the call, which does not pay twice.")
             raise
         found = reader.task(reference=sent["id"])
+        if not repetition.has_signed(found["id"]):
+            self._report_reuse(found, order)
+            return found
         self.report(
             f"Published task {found['name']} (number {found['number']}) for {tokens_text(plan['cost'])}. Unspent "
             f"escrow is refunded. {plan['start']}"
         )
         return found
+
+    def _is_attempt(self, reader: Reader, order: Draft, repetition: Repetition, transaction: Transaction) -> bool:
+        """Whether an unconfirmed transaction is this request's. Its task may have been cancelled since."""
+        body, wanted, task = transaction.body, order.body, transaction.id.hex()
+        if not isinstance(body, TaskPublish):
+            return False
+        if not profile_of(wanted).has_model:
+            is_namesake = body.specification.name == wanted.specification.name
+            return repetition.is_logged(task) or (is_namesake and _query(body) == _query(wanted))
+        if not repetition.is_attempt(transaction):
+            return False
+        return not any(line["id"] == task and is_cancelled(reader.task(reference=task)) for line in reader.tasks())
 
     def _draft(self) -> Draft:
         try:
@@ -158,23 +202,26 @@ class Request:
         return replace(order, body=replace(order.body, specification=replace(order.body.specification, name=name)))
 
     def _identity(self, order: Draft) -> str:
-        return _query(record_to_json(order.body.terms))
+        return _query(order.body)
 
     def _earlier_task(self, reader: Reader, order: Draft) -> Task | None:
-        """This account's newest task that has the draft's name, and that the draft repeats."""
-        wanted = reader.account()["account"], order.body.specification.name
-        namesakes = (line for line in reversed(reader.tasks()) if (line["requester"], line["name"]) == wanted)
-        return next(filter(None, (self._repeated(reader, line, order) for line in namesakes)), None)
+        """This account's newest task that has answered this request, or that has the draft's name and query."""
+        account, repetition = reader.account()["account"], self._repetition(order)
+        for line in reversed(reader.tasks()):
+            if repetition.is_logged(line["id"]):
+                return reader.task(reference=line["id"])
+            is_namesake = (line["requester"], line["name"]) == (account, order.body.specification.name)
+            if is_namesake and (found := self._repeated(reader, line, order)):
+                return found
+        return None
 
     def _repeated(self, reader: Reader, line: TaskLine, order: Draft) -> Task | None:
         """The task, if it has the draft's query, in whatever state."""
         if line["has_model"]:
             return None
         found = reader.task(reference=line["id"])
-        return found if found["terms"] is not None and _query(found["terms"]) == self._identity(order) else None
+        return found if found["terms"] is not None and analysis_query(found["terms"]) == _query(order.body) else None
 
 
-def _query(terms: Mapping[str, Any]) -> str:
-    """The terms that decide a result: the schema, the analyses and the privacy budget."""
-    sums = terms["sums"]
-    return json.dumps([terms.get("schema"), terms.get("epsilon_milli"), *(sums.get(key) for key in _QUERY_FIELDS)])
+def _query(body: TaskPublish) -> str:
+    return analysis_query(record_to_json(body.terms))

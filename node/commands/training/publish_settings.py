@@ -18,6 +18,8 @@ from bflnode.node.config.toml_file import TomlFileError, first_fault, parse_tabl
 from bflnode.node.data.datasets import summary
 from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary, founding_schema
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.studies.repeats.call import Call
+from bflnode.node.studies.repeats.identity import request_identity, with_contents
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.initial_model import default_model
 from bflnode.node.tasks.publish import with_absolute_paths
@@ -31,10 +33,37 @@ _INPUT_KEYS = frozenset({"schema", "encoder", "recipe", "evaluate"})
 """Settings that define a task's inputs themselves."""
 
 
+def file_table(file: Path | None) -> dict[str, Any]:
+    """The content of the task file, if there is one; raises `HomeError`."""
+    return {} if file is None else parse_table(read_bytes(file, "task"), file, "task")
+
+
+def publish_call(table: Mapping[str, Any], folder: Path, options: Mapping[str, Any]) -> Call:
+    """What the user gave to `task publish`: the valid `file_table` of a file in `folder`, and the options."""
+    assigned = dict(map(parse_assignment, options["assignments"])) | (
+        {"name": options["name"]} if options["name"] else {}
+    )
+    given = merge_settings(table, nest(assigned))
+    kept = {key: value for key, value in table.items() if key not in assigned}
+    others = {key: options[key] for key in ("python", "recipe_data", "node_config") if options[key]}
+    if options["dataset"] and given.keys() & _COLUMN_KEYS and not given.keys() & _INPUT_KEYS:
+        others["data"] = options["dataset"]  # otherwise it only concerns --approve
+    contents = {**with_contents(kept, folder), **with_contents(assigned, Path()), **others}
+    return Call(given, identity=request_identity(contents))
+
+
 def publish_settings(
-    home: Home, file: Path | None, assignments: Sequence[str], name: str | None, dataset: str = ""
+    home: Home,
+    file: Path | None,
+    assignments: Sequence[str],
+    name: str | None,
+    dataset: str = "",
+    *,
+    content: Mapping[str, Any] | None = None,
 ) -> Order:
-    """The task's settings. `dataset` is the registered table whose dictionary is the default.
+    """The task's settings.
+
+    `dataset` is the registered table whose dictionary is the default. `content` is the `file_table`, if it is known.
 
     Raises:
         click.UsageError: an option is invalid.
@@ -43,7 +72,8 @@ def publish_settings(
     assigned = _assigned(home, assignments, name)
     if file is None and "name" not in assigned:
         raise click.UsageError("give a task file, or --name NAME and the settings with --set KEY=VALUE.")
-    table = {"reward": DEFAULT_REWARD, **merge_settings(_file_settings(home, file, assigned), nest(assigned))}
+    written = _file_settings(home, file, dict(file_table(file) if content is None else content), assigned)
+    table = {"reward": DEFAULT_REWARD, **merge_settings(written, nest(assigned))}
     if table.keys() & _COLUMN_KEYS and not table.keys() & _INPUT_KEYS and not isinstance(table.get("columns"), Mapping):
         table = _with_default_schema(home.require(), table, dataset)
     if file is None and not table.keys() & {"architecture", *_INPUT_KEYS}:
@@ -101,10 +131,9 @@ def _assigned(home: Home, assignments: Sequence[str], name: str | None) -> dict[
     return {**assigned, "name": name}
 
 
-def _file_settings(home: Home, file: Path | None, assigned: Mapping[str, Any]) -> dict[str, Any]:
+def _file_settings(home: Home, file: Path | None, table: dict[str, Any], assigned: Mapping[str, Any]) -> dict[str, Any]:
     if file is None:
         return {}
-    table = parse_table(read_bytes(file, "task"), file, "task")
     if assigned and isinstance(table.get("times"), list) and "report_times" not in table:
         table["report_times"] = table.pop("times")  # otherwise `--set times.training` would replace them
     kept = {key: value for key, value in table.items() if key not in assigned}

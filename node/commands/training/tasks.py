@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types
     from bflnode.node.config.home import Home
     from bflnode.node.queries.reader import Reader
+    from bflnode.node.studies.repeats.matching import Repetition
     from bflnode.node.tasks.publish import Draft
     from bflnode.node.tasks.task_file import TaskSettings
 
@@ -194,22 +195,25 @@ def task_publish(
     If the file names a recipe's folder, this command runs that code to build the initial model, also with --dry-run.
     """
     from bflnode.node.commands.console.task_report import render_plan
-    from bflnode.node.operations.publishing import publish_draft, require_publishable, wait_for_acceptance
+    from bflnode.node.operations.publishing import require_publishable
     from bflnode.node.operations.quote import unprotected_text
     from bflnode.node.operations.review import review_draft
     from bflnode.node.privacy.disclosure.on_chain import chain_notice
+    from bflnode.node.studies.repeats.matching import Repetition
 
-    from .publish_settings import publish_settings
+    from .publish_settings import file_table, publish_call, publish_settings
 
     if as_json and not (yes or dry_run):
         raise click.UsageError("--json cannot prompt for confirmation: give --yes, or --dry-run.")
     approval = _approval_options(home, options, wait=wait)
-    settings = publish_settings(home, file, options["assignments"], options["name"], approval["name"])
-    order = draft_for_chain(settings, file.parent if file else Path(), home, dry_run, options)
+    content, folder = file_table(file), file.parent if file else Path()
+    settings = publish_settings(home, file, options["assignments"], options["name"], approval["name"], content=content)
+    order = draft_for_chain(settings, folder, home, dry_run, options)
+    repetition = Repetition(home, publish_call(content, folder, options), order)
     if options["approve"]:
         _require_consent(order, approval)
     with reading(home) as reader:
-        plan = review_draft(reader, home, order)
+        plan = review_draft(reader, home, order, repetition.is_attempt)
         if dry_run:
             from bflnode.node.operations.outlook import outlook_notes
             from bflnode.node.operations.plan_trial import trial_notes
@@ -217,7 +221,7 @@ def task_publish(
             plan["notes"] += [*outlook_notes(home, order), *trial_notes(home, order)]
             emit(plan, as_json, render_plan)
             return
-        require_publishable(reader, home, order, plan)
+        require_publishable(reader, home, order, plan, repetition.is_attempt)
         if not yes:
             require_terminal("review the task with --dry-run, then give --yes")
             render_plan(plan)
@@ -227,14 +231,38 @@ def task_publish(
             for line in (*unprotected, *chain_notice(plan["on_chain"]), *plan["notes"]):
                 click.echo(line, err=True)
             click.echo(plan["start"], err=True)
-        sent = publish_draft(reader, home, order, wait_s=wait_seconds(wait), notify=notify)
-        answer = {**sent, "task": wait_for_acceptance(reader, sent["id"], notify)} if wait else {**sent}
+        answer = _publish(reader, home, order, repetition, wait=wait)
     answer |= {"start": plan["start"], "on_chain": plan["on_chain"]}
     answer |= {"notes": plan["notes"]} if plan["notes"] else {}
     if options["approve"]:
         _emit_and_approve(answer, home, as_json, yes=yes, **approval)
     else:
         emit(answer, as_json, _render_published)
+
+
+def _publish(reader: "Reader", home: "Home", order: "Draft", repetition: "Repetition", *, wait: bool) -> dict[str, Any]:
+    """Pay or resume, and wait for the validators. An interrupt of that wait leaves the payment unconfirmed."""
+    from bflnode.node.operations.publishing import publish_draft, wait_for_acceptance
+
+    accepted: dict[str, learning_types.Task] = {}
+
+    def follow(sent: "chain_types.Sent") -> None:
+        accepted["task"] = found = wait_for_acceptance(reader, sent["id"], notify)
+        if not repetition.has_signed(sent["id"]):
+            for warning in filter(None, (repetition.weights_warning(found), repetition.settings_warning(found))):
+                notify(warning)
+
+    sent = publish_draft(
+        reader,
+        home,
+        order,
+        wait_s=wait_seconds(wait),
+        notify=notify,
+        is_attempt=repetition.is_attempt,
+        record=repetition.record_attempt,
+        follow=follow if wait else None,
+    )
+    return {**sent, **accepted}
 
 
 def _approval_options(home: "Home", options: dict[str, Any], *, wait: bool) -> dict[str, Any]:

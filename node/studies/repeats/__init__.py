@@ -1,1 +1,1 @@
-"""Finds the task that an earlier, equal call of `Node.train` has published, whatever the defaults were then."""
+"""Finds the task that an earlier, equal call or command has published, whatever the defaults were then."""

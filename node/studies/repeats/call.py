@@ -1,4 +1,4 @@
-"""The arguments of a call of `Node.train` before any default, and the record of the calls that each task answered."""
+"""The arguments of a request for a task before any default, and the records of calls that version 0.7.0 kept."""
 
 import hashlib
 import json
@@ -25,11 +25,20 @@ class Call:
         settings: spelled as in a task file. The schema, the encoder and the recipe are compared by content instead.
         data: the dataset's name, if the caller gave one.
         code: the caller's own model, if it was given as objects.
+        identity: the `request_identity` of all arguments and files. Without one, the call is not logged.
+        dataset: a hash of the input shape, classes and dictionary of the home's dataset, if the task follows them.
     """
 
     settings: Mapping[str, Any]
     data: str = ""
     code: OwnCode | None = None
+    identity: str = ""
+    dataset: str = ""
+
+    @property
+    def is_named(self) -> bool:
+        """Whether the caller chose the task's name."""
+        return bool(self.settings.get("name"))
 
     def gives(self, key: str) -> bool:
         """Whether the caller chose the setting with this dotted key, or any setting of this section."""
@@ -37,7 +46,10 @@ class Call:
 
 
 class CallRecords:
-    """A file for each published task, with the hash of each call that returned it. Versions up to 0.6.0 kept none."""
+    """A file for each training task, with the hash of each call that returned it. Versions up to 0.6.0 kept none.
+
+    The hash leaves out the call's files, so it only decides for tasks that were published before the `RequestLog`.
+    """
 
     def __init__(self, home: Home) -> None:
         self._drafts = home.root / DRAFTS

@@ -1,50 +1,32 @@
-"""Decides whether a call of `Node.train` repeats the call that published an earlier task.
+"""Decides whether a request repeats the one that published an earlier task, or that left an unconfirmed attempt.
 
-Both must have the same inputs: code, schema, classes, initial weights and probe set. Their other arguments are compared
-by the task's record. Without a record, an unnamed task has a hash of its arguments in its name, and a named task
-shows them in its settings.
+The `RequestLog` decides for the tasks of version 0.8.0 and later, and `OlderTasks` for the others. A recipe may read a
+checkpoint that no argument names, so other initial weights make a new request, unless an update may have caused them.
 """
 
-import hashlib
-import json
-import re
-from collections.abc import Mapping
-from functools import cached_property
-from pathlib import Path
-from tempfile import TemporaryDirectory
-from typing import Any
+from dataclasses import replace
+from importlib.metadata import version
 
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.sum_terms import SECOND_TREE_VERSION
-from bflnode.consensus.chain.terms import NO_BLOB, RECIPE_PREFIX, Terms, tree_version
-from bflnode.consensus.codec.blob import manifest_of
-from bflnode.consensus.codec.types import BlobId
-from bflnode.fl.data.manifest import TaskManifest, recipe_architecture
-from bflnode.fl.models.architectures import architecture
-from bflnode.fl.models.forest import TREES
-from bflnode.fl.recipes.folder import recipe_digest
-from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.fl.tables.views.roles import with_indicators
+from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.chain.transaction import TaskPublish, Transaction
 from bflnode.node.api.learning_types import Task
 from bflnode.node.config.home import Home
 from bflnode.node.operations.local_models import task_records
-from bflnode.node.operations.review import has_settings_of
+from bflnode.node.operations.review import has_settings_of, publishes_draft
 from bflnode.node.queries.reader import Reader
 from bflnode.node.tasks.publish import Draft
-from bflnode.storage.blob_store import BlobStore
-from bflnode.storage.errors import MissingError
 
 from .call import Call, CallRecords
-from .first_recipe import first_recipe_text
-from .task_values import NETWORK_KEYS, RELEASED_REWARD, released_architecture, released_defaults, task_values
+from .identity import LoggedRequest, RequestLog
+from .older_tasks import OlderTasks
+from .older_tasks import name_identity as name_identity
+from .task_values import differing_keys
 
-_DERIVED_NAME = re.compile(r"(?P<label>.+)-(?P<digits>[0-9a-f]{8})")
 
-
-def name_identity(settings: Mapping[str, Any], specification: TaskSpecification, manifest: bytes, schema: bytes) -> str:
-    """The text whose hash completes the name of an unnamed task. It must stay as it is since version 0.5.0."""
-    files = [specification.initial_model.hex(), specification.probe_set.hex(), manifest, schema]
-    return json.dumps([settings, files], sort_keys=True, default=str)
+def is_cancelled(task: Task) -> bool:
+    """Whether a task was cancelled, even if its last round is still running."""
+    return task["status"] == "cancelled" or task["is_cancelled"]
 
 
 class Repetition:
@@ -53,146 +35,118 @@ class Repetition:
     def __init__(self, home: Home, call: Call, draft: Draft) -> None:
         assert draft.settings is not None, "a draft keeps its settings"
         self._home, self._call, self._draft, self._settings = home, call, draft, draft.settings
-        self._records = CallRecords(home)
+        self._log, self._older = RequestLog(home), OlderTasks(home, call, draft)
+        weights = draft.body.specification.initial_model.hex()
+        self._entry = LoggedRequest(call.identity, call.dataset, version("bflnode"), weights, "", is_new=False)
+        self._signed: set[str] = set()
+        entries = self._log.entries() if call.identity else []
+        self._logged_tasks = {one.task for one in entries if one.is_new}
+        self._earlier = [one for one in entries if one.identity == call.identity]
 
     def earlier_task(self, reader: Reader) -> Task | None:
-        """The newest uncancelled task that this call has returned before, or else the newest that equals the draft."""
-        account, digest, equal = reader.account()["account"], self._records.digest(self._call), None
+        """The newest uncancelled training task that answers this call, or else the newest that equals the draft.
+
+        A task with the draft's initial weights comes before one for which another version has built other weights.
+        """
+        account, rebuilt, equal = reader.account()["account"], None, None
         for line in reversed(reader.tasks()):
-            if line["requester"] != account or not line["has_model"] or not self._fits_name(line["name"]):
-                continue
-            recorded = self._records.digests(line["id"])
-            is_namesake = line["name"] == self._draft.body.specification.name
-            if recorded and digest not in recorded and not is_namesake:
+            if line["requester"] != account or not line["has_model"] or not self._may_answer(line["id"], line["name"]):
                 continue
             task = reader.task(reference=line["id"])
             specification, terms = task_records(task)
-            if terms is None or task["status"] == "cancelled" or task["is_cancelled"]:
+            if terms is None or is_cancelled(task):
                 continue
-            is_same_call = digest in recorded if recorded else self._shows_arguments(specification, terms)
-            if is_same_call and self._has_same_inputs(specification, terms):
-                return task
-            if equal is None and is_namesake and self._equals_draft(task, is_recorded=bool(recorded)):
+            if self._answers(task["id"], specification, terms):
+                if self._has_weights(task["id"], specification):
+                    return task
+                if self._is_first_in_version:
+                    rebuilt = rebuilt or task
+            elif equal is None and self._equals_draft(task):
                 equal = task
-        return equal
+        return equal or rebuilt
+
+    def is_logged(self, task: str) -> bool:
+        """Whether the log has this request with the task of this id. A dataset that only one of them had is ignored."""
+        datasets = {one.dataset for one in self._earlier if one.task == task}
+        return bool(datasets & {"", self._call.dataset} if self._call.dataset else datasets)
+
+    def is_attempt(self, transaction: Transaction) -> bool:
+        """Whether an unconfirmed transaction was signed for this request."""
+        if not isinstance(body := transaction.body, TaskPublish):
+            return False
+        task = transaction.id.hex()
+        if task not in self._logged_tasks:
+            is_same = publishes_draft(self._draft, transaction) or self._older.is_attempt(body)
+        else:
+            is_same = self.is_logged(task)
+        if is_same:
+            return self._has_weights(task, body.specification) or self._is_first_in_version
+        return publishes_draft(self._draft, transaction) and not self._call.gives("validation")
+
+    def record_attempt(self, task: str) -> None:
+        """Log the id of a new transaction for this request, before it is sent."""
+        self._signed.add(task)
+        if self._call.identity:
+            self._log.add(replace(self._entry, task=task, is_new=True))
+
+    def record_reuse(self, task: str) -> None:
+        """Log that an earlier task answers this request, whatever its defaults become."""
+        entry = replace(self._entry, task=task)
+        if self._call.identity and entry not in (replace(one, is_new=False) for one in self._earlier):
+            self._log.add(entry)
+
+    def has_signed(self, task: str) -> bool:
+        """Whether the task with this id is new, and not an earlier attempt that was resumed."""
+        return task in self._signed
+
+    def weights_warning(self, task: Task) -> str:
+        """A warning if the recipe now builds other initial weights than a reused task has; otherwise empty."""
+        if not self._settings.needs_code_approval or task["specification"]["initial_model"] == self._entry.weights:
+            return ""
+        return (
+            "Warning: it keeps the initial weights that another version of bflnode built, and your code now gives "
+            "others. If you have changed a checkpoint or the seed, publish under another name."
+        )
+
+    def settings_warning(self, task: Task) -> str:
+        """A warning if a reused task has other settings than the draft; otherwise empty."""
+        specification, terms = task_records(task)
+        assert terms is not None, "it was published"
+        keys = differing_keys(specification, terms, self._draft.body)
+        return f"Warning: it keeps its own settings, and a new task would differ in: {', '.join(keys)}." if keys else ""
 
     def first_recipe(self, task: Task) -> str:
         """The task's recipe.py, if version 0.5.0 wrote it for this call's code; otherwise empty."""
-        return self._first_recipe[1] if task["architecture"] == self._first_recipe[0] else ""
+        return self._older.first_recipe(task)
 
-    def _fits_name(self, name: str) -> bool:
-        return name == self._call.settings["name"] if self._is_named else bool(_DERIVED_NAME.fullmatch(name))
+    def _may_answer(self, task: str, name: str) -> bool:
+        """Spares reading the tasks of other calls."""
+        if self.is_logged(task) or name == self._draft.body.specification.name:
+            return True
+        return task not in self._logged_tasks and self._older.may_answer(task, name)
+
+    def _answers(self, task: str, specification: TaskSpecification, terms: Terms) -> bool:
+        """Whether a task on the chain has the call's arguments and files."""
+        if task in self._logged_tasks or any(one.task == task for one in self._earlier):
+            return self.is_logged(task)
+        return self._older.answers(task, specification, terms)
+
+    def _has_weights(self, task: str, specification: TaskSpecification) -> bool:
+        """Whether a recipe, which may read a checkpoint, builds the same weights as for that task before."""
+        if not self._settings.needs_code_approval or specification.initial_model.hex() == self._entry.weights:
+            return True
+        return any(one.task == task and one.weights == self._entry.weights for one in self._earlier)
 
     @property
-    def _is_named(self) -> bool:
-        return bool(self._call.settings.get("name"))
+    def _is_first_in_version(self) -> bool:
+        """Whether this version has not built the request's model before, so that an update may explain new weights."""
+        return bool(self._call.identity) and all(one.version != self._entry.version for one in self._earlier)
 
-    def _equals_draft(self, task: Task, *, is_recorded: bool) -> bool:
+    def _equals_draft(self, task: Task) -> bool:
         """Whether other arguments have given the same task. A sealed validation set cannot be compared."""
-        if not self._is_named:
-            return True  # its name has the hash of the settings and files
+        if task["name"] != self._draft.body.specification.name:
+            return False
+        if not self._call.is_named:  # its name has the hash of the settings and files
+            return not (task["id"] in self._logged_tasks and self._call.gives("validation"))
+        is_recorded = task["id"] in self._logged_tasks or bool(CallRecords(self._home).digests(task["id"]))
         return has_settings_of(task, self._draft.body) and not (is_recorded and self._call.gives("validation"))
-
-    def _shows_arguments(self, specification: TaskSpecification, terms: Terms) -> bool:
-        if self._is_named:
-            return self._has_given_values(specification, terms)
-        return self._has_released_name(specification, terms)
-
-    def _has_given_values(self, specification: TaskSpecification, terms: Terms) -> bool:
-        """Whether the task differs from the draft only where neither call chose a value."""
-        given = {**self._call.settings, "encoder": self._settings.encoder}
-        defaults = released_defaults(specification, terms, given)
-        wanted = task_values(self._draft.body.specification, self._draft.body.terms)
-        for key, value in task_values(specification, terms).items():
-            was_default = key in NETWORK_KEYS or value in defaults.get(key, ())
-            if value != wanted[key] and (self._call.gives(key) or not was_default):
-                return False
-        return True
-
-    def _has_released_name(self, specification: TaskSpecification, terms: Terms) -> bool:
-        """Whether a release derived the task's name from this call's arguments and its own defaults."""
-        name = _DERIVED_NAME.fullmatch(specification.name)
-        assert name is not None, "only such names fit an unnamed call"
-        settings = {"name": name["label"], "reward": RELEASED_REWARD, **self._call.settings}
-        if not (self._settings.needs_code_approval or self._settings.encoder or self._draft.schema):
-            settings.setdefault("architecture", released_architecture(self._draft.body.specification.architecture))
-        variants = [settings]
-        if self._settings.classes:  # from the dataset
-            variants.append({"classes": list(self._settings.classes), **settings})
-        if self._home.is_in_testnet():  # whose `Testnet` object gave the number of its sites
-            variants += [{"participants": self._draft.body.specification.clients_start, **one} for one in variants]
-        manifest, schema = self._file(terms.manifest), self._file(terms.schema)
-        identities = (name_identity(one, specification, manifest, schema) for one in variants)
-        return any(hashlib.sha256(text.encode()).hexdigest().startswith(name["digits"]) for text in identities)
-
-    def _has_same_inputs(self, specification: TaskSpecification, terms: Terms) -> bool:
-        wanted = self._draft.body.specification
-        if specification.probe_set != wanted.probe_set or not self._has_same_initial_model(specification):
-            return False
-        if self._involves_code(specification):
-            return self._has_same_recipe(specification, terms)
-        if self._draft.schema:
-            return self._has_same_schema(terms)
-        own = self._draft.body.terms
-        has_same_shape = specification.architecture.partition("/")[2] == wanted.architecture.partition("/")[2]
-        has_same_files = (terms.manifest, terms.schema) == (own.manifest, own.schema)
-        return has_same_shape and has_same_files and terms.class_names == own.class_names
-
-    def _involves_code(self, specification: TaskSpecification) -> bool:
-        """Whether the call or the earlier task has a recipe."""
-        return self._settings.needs_code_approval or specification.architecture.startswith(RECIPE_PREFIX)
-
-    def _has_same_initial_model(self, specification: TaskSpecification) -> bool:
-        wanted = self._draft.body.specification
-        if specification.initial_model == wanted.initial_model:
-            return True
-        if self._settings.initial or self._involves_code(specification):
-            return False
-        if self._settings.grows_trees:  # empty trees, whose number follows the rounds
-            return True
-        weights = architecture(specification.architecture).initial_weights(self._settings.seed)
-        return specification.initial_model == manifest_of([weights]).id
-
-    def _has_same_schema(self, terms: Terms) -> bool:
-        """From edition 6 on, trees get missing-value indicators by default."""
-        if terms.schema == self._draft.body.terms.schema:
-            return True
-        if self._settings.model_kind != TREES or tree_version(terms) >= SECOND_TREE_VERSION:
-            return False
-        content = self._file(terms.schema)
-        return bool(content) and with_indicators(Schema.from_bytes(content)).to_bytes() == self._draft.schema
-
-    def _has_same_recipe(self, specification: TaskSpecification, terms: Terms) -> bool:
-        """The rest of a manifest describes the code, in as much detail as the version and the edition allow."""
-        if specification.architecture != self._draft.body.specification.architecture and (
-            terms.serves_best_model or specification.architecture != self._first_recipe[0]
-        ):
-            return False
-        if not (content := self._file(terms.manifest)):
-            return False
-        earlier, wanted = TaskManifest.from_bytes(content), self._draft.model.manifest
-        if earlier.recipe_settings != wanted.recipe_settings:
-            return False
-        if earlier.module is None or wanted.module is None:
-            return True
-        names = [one.class_names or one.labels for one in (earlier.module, wanted.module)]
-        has_same_classes = names[0] == names[1] or not all(names)
-        return has_same_classes and (earlier.module.input_shape == wanted.module.input_shape or not self._call.data)
-
-    @cached_property
-    def _first_recipe(self) -> tuple[str, str]:
-        """The architecture id and the text of the recipe that version 0.5.0 wrote; both are empty without one."""
-        if self._call.code is None or not (text := first_recipe_text(self._call.code)):
-            return "", ""
-        with TemporaryDirectory(prefix="bflnode-") as folder:
-            Path(folder, "recipe.py").write_bytes(text.encode())
-            return recipe_architecture(recipe_digest(Path(folder))), text
-
-    def _file(self, blob: BlobId) -> bytes:
-        """An earlier task's manifest or schema; empty if it has none, or if neither the draft nor the home has it."""
-        own = self._draft.body.terms
-        known = {own.manifest: self._draft.manifest, own.schema: self._draft.schema, NO_BLOB: b""}
-        try:
-            return known[blob] if blob in known else BlobStore(self._home.blobs, is_shared=True).get(blob)
-        except MissingError:
-            return b""

@@ -18,6 +18,7 @@ from bflnode.consensus.chain.terms import (
     Screen,
     Terms,
 )
+from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.node.task_profile import task_profile
 
 NETWORK_KEYS = frozenset(
@@ -28,6 +29,8 @@ NETWORK_KEYS = frozenset(
 
 RELEASED_REWARD = 0.01
 """Tokens per round."""
+
+RELEASED_SEED = 1
 
 _ADAPTIVE = "adaptive"
 
@@ -112,6 +115,13 @@ def task_values(specification: TaskSpecification, terms: Terms) -> dict[str, obj
         "centres": terms.centres,
         "split": (terms.value, terms.reputation, terms.aggregator, terms.centre),
     }
+
+
+def differing_keys(specification: TaskSpecification, terms: Terms, draft: TaskPublish) -> list[str]:
+    """The keys of `task_values` in which a task differs from a draft, except those that the chain would fill in."""
+    kept, wanted = task_values(specification, terms), task_values(draft.specification, draft.terms)
+    unset = (LocalTraining.UNSET, Screen.UNSET)
+    return [key for key, value in wanted.items() if value != kept[key] and not any(value is one for one in unset)]
 
 
 def released_architecture(architecture: str) -> str:

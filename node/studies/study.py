@@ -25,6 +25,7 @@ from bflnode.node.tasks.task_file import merge_settings, setting_schemas
 from .errors import SettingsError, StudyError, translated
 from .own_code import CODE_KEYS, KEY_ADVICE, RECIPE_FUNCTIONS, SPELLINGS
 from .publication import Quote, Request
+from .repeats.training_identity import with_identity
 from .sites import Sites
 from .task import AnalysisTask, Report
 from .task_references import TaskReferences
@@ -191,6 +192,10 @@ class Node:
             resolved |= {key: table[key] for key in names}
             table |= names
             call = training_call(model, data, given, table)
+            with translated():
+                call = with_identity(
+                    call, self.home, model, given | {"initial": initial_task} if initial_task else given, table
+                )
             request = TrainingRequest(
                 self.home, table, self.report, is_named, self.sites, site, call, resolved=resolved
             )

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 from bflnode.consensus.chain.edition import rules_of
-from bflnode.consensus.chain.terms import LocalTraining, Screen
 from bflnode.fl.data.samples import load_shard, numbered_classes, save_shard
 from bflnode.fl.loaders.arrays import as_array, input_array, labelled_arrays
 from bflnode.fl.loaders.options import split_off_tests
@@ -19,7 +18,6 @@ from bflnode.node.api.learning_types import Task
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.datasets import NEEDS_OWN_MODEL, summary
 from bflnode.node.founding.network_file import fitting_model
-from bflnode.node.operations.local_models import task_records
 from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary
 from bflnode.node.operations.waiting import ignore
 from bflnode.node.privacy.datasets.store import DatasetStore
@@ -41,7 +39,6 @@ from .publication import HASH_DIGITS, Request
 from .repeats.call import DRAFTS as DRAFTS
 from .repeats.call import Call, CallRecords
 from .repeats.matching import Repetition, name_identity
-from .repeats.task_values import task_values
 from .task import Report
 
 SAMPLE_KEYS = ("probe", "validation")
@@ -101,12 +98,7 @@ class TrainingRequest(Request):
         return name_identity(settings, order.body.specification, order.manifest, order.schema)
 
     def _difference(self, found: Task, order: Draft) -> str:
-        specification, terms = task_records(found)
-        assert terms is not None, "it was published"
-        kept, wanted = task_values(specification, terms), task_values(order.body.specification, order.body.terms)
-        unset = (LocalTraining.UNSET, Screen.UNSET)  # the chain fills these in
-        keys = [key for key, value in wanted.items() if value != kept[key] and not any(value is one for one in unset)]
-        return f"Warning: it keeps its own settings, and a new task would differ in: {', '.join(keys)}." if keys else ""
+        return self._repetition(order).settings_warning(found)
 
 
 def training_call(

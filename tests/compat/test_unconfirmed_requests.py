@@ -7,7 +7,7 @@ from bflnode.studies import connect
 from tests.node.command_line import read
 from tests.node.paying import cancel_all, paying_home, published, with_default
 
-from .released import FORMAT_7, Released, has
+from .released import FORMAT_7, FORMAT_8, Released, has
 
 pytestmark = pytest.mark.slow
 
@@ -38,7 +38,7 @@ def home(tmp_path_factory):
         yield home
 
 
-@pytest.mark.parametrize(("commit", "seed"), [(FORMAT_7, 6), ("591df464", 7)])
+@pytest.mark.parametrize(("commit", "seed"), [(FORMAT_7, 6), (FORMAT_8, 7)])
 def test_each_request_is_paid_once_although_members_and_defaults_have_changed(
     home, commit, seed, tmp_path, monkeypatch
 ):

@@ -178,7 +178,7 @@ class Request:
     def _is_attempt(self, reader: Reader, order: Draft, repetition: Repetition, transaction: Transaction) -> bool:
         """Whether an unconfirmed transaction is this request's. Its task may have been cancelled since."""
         body, wanted, task = transaction.body, order.body, transaction.id.hex()
-        if not isinstance(body, TaskPublish):
+        if not isinstance(body, TaskPublish) or profile_of(body).has_model != profile_of(wanted).has_model:
             return False
         if not profile_of(wanted).has_model:
             is_namesake = body.specification.name == wanted.specification.name

@@ -7,7 +7,7 @@ derives may enter it. Later versions must compute the same hash, or they would p
 import hashlib
 import json
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -51,16 +51,14 @@ def _content(key: str, value: object, folder: Path) -> object:
     kind, _, place = value.partition(":")
     if key not in _SAMPLE_KEYS or kind not in KINDS:
         kind, place = "", value
-    if not place or key not in (*_SAMPLE_KEYS, *_FILE_KEYS, "encoder", "recipe"):
+    if not place or key not in (*_FILE_KEYS, *_FOLDER_DIGESTS):
         return value
     with suppress(OSError, RecipeError):  # drafting reports a file that the task needs and that cannot be read
         path = folder / expanded(place)
-        if key == "recipe":
-            return recipe_digest(path)
         if path.is_file():
             return [kind, _file_digest(path)]
-        if path.is_dir() and key not in _FILE_KEYS:
-            return [kind, request_identity(dict(_folder_digests(path)))]
+        if path.is_dir() and key in _FOLDER_DIGESTS:
+            return [kind, _FOLDER_DIGESTS[key](path)]
     return value
 
 
@@ -75,7 +73,18 @@ def _file_digest(path: Path) -> str:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
-def _folder_digests(top: Path) -> Iterator[tuple[str, str]]:
+def _folder_digest(top: Path) -> str:
+    return request_identity(dict(_file_digests(top)))
+
+
+_FOLDER_DIGESTS: Mapping[str, Callable[[Path], str]] = {
+    **dict.fromkeys((*_SAMPLE_KEYS, "encoder"), _folder_digest),
+    "recipe": recipe_digest,
+}
+"""The settings that may name a folder. A recipe's own hash leaves out the files that tools create."""
+
+
+def _file_digests(top: Path) -> Iterator[tuple[str, str]]:
     """The hash of each file by its relative path, without hidden ones. A linked folder is read once."""
     visited = set()
     for place, folders, names in os.walk(top, followlinks=True):

@@ -54,7 +54,7 @@ _QUERY_FIELDS = ("method", "plan", "columns", "has_site_effects", "report_times_
 
 def analysis_query(terms: Mapping[str, Any]) -> str:
     """The terms that decide the result of an analysis: the schema, the analyses and the privacy budget."""
-    sums = terms.get("sums") or {}
+    sums = terms["sums"]
     return json.dumps([terms.get("schema"), terms.get("epsilon_milli"), *(sums.get(key) for key in _QUERY_FIELDS)])
 
 

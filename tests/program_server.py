@@ -168,7 +168,8 @@ class _Popen(subprocess.Popen):  # type: ignore[type-arg]
     """Forks this process where it would start Python anew. With several threads that isn't safe: the server does it."""
 
     def __init__(self, args: Any, **options: Any) -> None:
-        if args[0] == sys.executable and threading.active_count() == 1:
+        is_isolated = list(args[1:2]) == ["-I"]  # a recipe's supervisor, which needs a real interpreter
+        if args[0] == sys.executable and threading.active_count() == 1 and not is_isolated:
             environment = options.get("env") or dict(os.environ)
             program = (args[0], args[1:], options.get("cwd") or ".", environment)
             # It is called in the child, after all else is as it was asked for.

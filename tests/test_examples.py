@@ -1,6 +1,7 @@
 """What stands in `examples/` runs: the notebook on a stored network, each experiment in a small version.
 
-Orders are tried in `node/test_orders`, the tables of hospitals in `e2e/test_hospitals`.
+Task files are tried in `node/tasks/test_publish`, the hospitals' tables in `e2e/test_hospitals`, and the commands of
+each README by `e2e/manual.py`.
 """
 
 import json
@@ -74,6 +75,19 @@ def test_a_notebook_is_kept_without_what_it_has_shown(notebook: Path) -> None:
     cells = json.loads(notebook.read_text(encoding="utf-8"))["cells"]
 
     assert [cell["id"] for cell in cells if cell.get("outputs") or cell.get("execution_count")] == []
+
+
+@pytest.mark.slow
+def test_the_colon_trials_sites_can_found_a_network_from_its_file(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    network, names = EXAMPLES / "colon" / "network.toml", ("north", "east", "south", "west")
+    subprocess.run([sys.executable, EXAMPLES / "colon" / "tables.py", "sites"], check=True)
+    for port, name in enumerate(names, 24_001):
+        site = ("--name", name, "--data", f"table:sites/{name}.csv", "--port", port, "--home", name)
+        read("init", "--network", network, *site)
+    read("found", network, *(f"{name}/{name}.member" for name in names))
+
+    assert read("join", "genesis.json", "--home", "north", "--yes")["rounds"] == 1
 
 
 def small(path: Path, folder: Path) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The colon trial's notebook on four real nodes, compared with R on the pooled rows."""
+"""The tutorial of the four hospitals on real nodes, and its notebook compared with R on the pooled rows."""
 
 import json
 import re
@@ -9,28 +9,72 @@ import numpy as np
 import pytest
 
 from bflnode.client import connect
+from bflnode.node.testnets.folder import free_ports
 from tests.e2e import notebook
-from tests.e2e.tutorial import ROOT, SCRIPTS, run_founding
+from tests.e2e.manual import PORTS, missing_samples, request_code, run_page, until
+from tests.e2e.tutorial import ROOT
 
 R = json.loads((ROOT / "tests/data/clinical/colon_notebook.json").read_text())
 CELLS = notebook.cells(ROOT / "examples/colon/colon.ipynb")
+PAGE = "docs/tutorials/hospitals.md"
+
+EARLY_WAIT = "bflnode task result risk --wait -o early 2> progress & until test -s progress; do sleep 0.2; done; "
+
+NOTEBOOK = f"""
+cp ../examples/colon/colon.ipynb .
+{sys.executable} -P {notebook.__file__} colon.ipynb publish
+for name in north south east west; do
+  {until("task pending --home homes/$name", "pending .*paper")}bflnode task approve paper --exact --home homes/$name
+done
+{sys.executable} -P {notebook.__file__} colon.ipynb all
+"""
+"""It needs one approval per site, and no override. A forked interpreter would have torch already."""
 
 
-def test_the_notebook_needs_one_import_one_approval_and_no_override() -> None:
-    script = (SCRIPTS / "colon_trial.sh").read_text()
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    """The folder in which the tutorial's commands ran, with their `output`."""
 
-    assert [script.count(text) for text in ("--data ", "data add", "approve", "--exact", "--allow")] == [1, 0, 1, 1, 0]
+    def after_arrival(command, task, site="$name"):
+        return command, until(f"task pending --home homes/{site}", f"pending .*{task}") + command
+
+    made = tmp_path_factory.mktemp("colon")
+    output = run_page(
+        "docs/tutorials/hospitals.md",
+        made,
+        ("--start", f"--start {PORTS}"),
+        ("--background", f"--background {PORTS}"),
+        ("bflnode decision list", until("decision list", "named .west") + "bflnode decision list"),
+        ("a6d2 f38b 8db7", " ".join(map(request_code, ("south", "east", "west")))),
+        ("bflnode task pending", f"{EARLY_WAIT}bflnode task pending"),
+        after_arrival("bflnode task pending", "risk", "south"),
+        after_arrival("bflnode task approve risk", "risk"),
+        after_arrival("bflnode task approve effect", "effect"),
+        ("bflnode data report -o", f"{NOTEBOOK}bflnode data report -o"),
+        before=f"port={free_ports(0, 5)[0]}",
+    )
+    (made / "output").write_text(output)
+    return made
 
 
-def test_the_notebook_gives_the_results_of_r_and_pays_once(tmp_path: Path, monkeypatch, capsys) -> None:
-    run = f"{sys.executable} -P {notebook.__file__} colon.ipynb"  # a forked interpreter would have torch already
-    output = run_founding("colon_trial.sh", tmp_path, notebook=run)
+def test_invited_hospitals_get_a_model_and_the_hazard_ratio_on_the_page(folder: Path) -> None:
+    output = (folder / "output").read_text()
+    (estimate,) = re.findall(r"arm = Lev\+5FU .*", (ROOT / PAGE).read_text())
+
+    assert missing_samples(PAGE, output) == []
+    assert "waiting for sites to register" in (folder / "trial/progress").read_text()
+    assert ", aggregated from 4 clients" in output
+    assert output.count(estimate) == 2, "once in the result, and once in the proof"
+
+
+def test_the_notebook_gives_the_results_of_r_and_pays_once(folder: Path, monkeypatch, capsys) -> None:
+    output = (folder / "output").read_text()
 
     assert (output.count("Published task paper"), output.count("Reusing task paper")) == (1, 1)
-    awaited = r"0 of 4 sites have registered; .* `bflnode task approve 1 --exact` at (.*?)\. The task goes on"
+    awaited = r"0 of 4 sites have registered; .* `bflnode task approve 2 --exact` at (.*?)\. The task goes on"
     assert re.findall(r"(\w+) \(", re.search(awaited, output)[1]) == ["east", "north", "south", "west"]
 
-    monkeypatch.chdir(tmp_path / "trial")
+    monkeypatch.chdir(folder / "trial")
     names = {}
     shown = [notebook.run_cell(cell, names) for cell in CELLS]  # from the stopped home
     results = names["results"]
@@ -38,8 +82,8 @@ def test_the_notebook_gives_the_results_of_r_and_pays_once(tmp_path: Path, monke
     assert results.failures == {}
     with connect("homes/west") as node:
         rounds = [len(node.rounds(task["id"])) for task in node.tasks()]
-    assert rounds == [1, results.rounds + results.stages]
-    assert sum(rounds) <= 16
+    assert rounds[2:] == [results.rounds + results.stages]
+    assert rounds[2] <= 15
 
     assert results.keys() == ["baseline", *R["models"]]
     for name, expected in R["models"].items():

@@ -1,8 +1,8 @@
-"""Runs a tutorial's commands or a script in a shell, with real nodes."""
+"""Runs a script in a shell, with real nodes."""
 
 import os
-import re
 import shlex
+import shutil
 import signal
 import subprocess
 from pathlib import Path
@@ -18,23 +18,6 @@ SCRIPTS = Path(__file__).parent / "scripts"
 SITES = 4
 
 
-def commands(page: str) -> list[str]:
-    """The lines after `$`, with their continuations after `>`."""
-    text = (ROOT / "docs" / "tutorials" / page).read_text(encoding="utf-8")
-    blocks = re.findall(r"```console\n(.*?)```", text, flags=re.DOTALL)
-    found = re.findall(r"^\$ (.*(?:\n> .*)*)", "\n".join(blocks), flags=re.MULTILINE)
-    return [line.replace("\n> ", "\n") for line in found]
-
-
-def run_tutorial(page: str, folder: Path, *changes: tuple[str, str]) -> str:
-    """Run the page's commands with these replacements, and return their output."""
-    script = "\n".join(commands(page))
-    for old, new in changes:
-        assert script.count(old) == 1, old
-        script = script.replace(old, new)
-    return run_script(script, folder)
-
-
 def run_founding(name: str, folder: Path, **variables: str) -> str:
     """Run a file of SCRIPTS with these shell variables, and with free ports above `$port`."""
     variables["port"] = str(free_ports(0, 2 * SITES + 1)[0])
@@ -43,19 +26,24 @@ def run_founding(name: str, folder: Path, **variables: str) -> str:
 
 
 def run_script(script: str, folder: Path) -> str:
-    """Run shell commands in the folder, and return their output. They must stop their nodes."""
-    (folder / "examples").symlink_to(ROOT / "examples")
-    (folder / "bin").mkdir()
+    """Run shell commands in the folder, and return their output. They must stop their nodes.
+
+    The folder stands in for the checkout and for the user's home.
+    """
+    shutil.copytree(ROOT / "examples", folder / "examples")
+    (folder / "tests").symlink_to(ROOT / "tests")  # an example reads its data there
+    programs = folder / "bin"
+    programs.mkdir()
     for name, words in (("python", [ready_python()]), ("bflnode", command())):
-        program = folder / "bin" / name
-        program.write_text(f'#!/bin/sh\nexec {" ".join(words)} "$@"\n')
-        program.chmod(0o755)
+        (programs / name).write_text(f'#!/bin/sh\nexec {" ".join(words)} "$@"\n')
+        (programs / name).chmod(0o755)
     try:
         with forking():
             finished = subprocess.run(
                 ["bash", "-eux", "-o", "pipefail", "-c", script],
                 cwd=folder,
-                env={**os.environ, "PATH": f"{folder / 'bin'}:{os.environ['PATH']}"},
+                env={**os.environ, "HOME": str(folder), "PATH": f"{programs}:{os.environ['PATH']}"},
+                stdin=subprocess.DEVNULL,
                 capture_output=True,
                 text=True,
                 timeout=4 * DEADLINE_S,

@@ -1,0 +1,102 @@
+"""The README's commands on real nodes. They run once, in the page's order."""
+
+import json
+import re
+
+import pytest
+
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.node.formatting import percent
+from bflnode.node.state.stored_chain import open_store
+from tests.e2e.manual import missing_samples, run_page
+from tests.e2e.network import Network, checks, run_program
+from tests.e2e.tutorial import ROOT
+from tests.screens import assert_fits, on_terminal
+
+JOIN = "bflnode start --join testnet"
+PAID = "until grep -q 'local-only.*guest1' first-terminal; do sleep 0.5; done; cat first-terminal"
+SCORING = "import torch\nprint((model(torch.Tensor(digits.data / 16)).argmax(1).numpy() == digits.target).mean())"
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    """The folder in which the commands ran, with their `output`."""
+    made = tmp_path_factory.mktemp("readme")
+    demo = re.search(r"\ndemo:.*\n\t\$\(BIN\)/(.*)\n\n", (ROOT / "Makefile").read_text())[1]
+    output = run_page(
+        "README.md",
+        made,
+        ("make demo", f"{demo} --keep demo > demo.txt"),
+        (JOIN, f"{JOIN} > first-terminal & {PAID}"),
+        ("bflnode testnet down", "bflnode stop; wait; bflnode testnet down"),
+        ("--probe-mode aggregator", "--probe-mode aggregator --rounds 2 --keep bfln"),
+        ("--tasks 3", "--tasks 3 --rounds 2 --keep wang"),
+        ("\nEND\n", f"\n{SCORING}\nEND\n"),
+    )
+    (made / "output").write_text(output)
+    return made
+
+
+def report_in(network):
+    return json.loads((network / "report.json").read_text())
+
+
+def test_the_sample_output_is_printed(folder):
+    assert missing_samples("README.md", (folder / "output").read_text()) == []
+
+
+def test_the_own_model_learns(folder):
+    assert float((folder / "output").read_text().split()[-1]) > 0.9
+
+
+def test_the_method_of_bfln_finds_two_clusters(folder):
+    report = report_in(folder / "bfln")
+
+    assert set(checks(report).values()) == {True}
+    assert [len(line["clusters"]) for line in report["rounds"]] == [2, 2]
+
+
+def test_the_demo_finds_the_groups_beats_a_trained_baseline_and_catches_a_faulty_node(folder):
+    kept, summary, report = folder / "demo", (folder / "demo.txt").read_text(), report_in(folder / "demo")
+
+    (caught,) = [line for line in report["screening"] if line["left_out"]]
+    assert (caught["node"], caught["left_out"], caught["pay"]) == ("node4", caught["screened"], 0)
+    assert "The two groups are constructed: node1 and node3 see the digits rotated. So is the fault" in summary
+    assert "It earned nothing for them, and was expelled from the task." in summary
+    assert "[node0 node2] [node1 node3]" in summary
+    assert len({line["aggregator"] for line in report["rounds"]}) > 2
+    together, alone = map(float, re.search(r"([0-9.]+) % together and ([0-9.]+) % alone", summary).groups())
+    baselines = [line["control_accuracy"] for line in report["rounds"] if line["control_accuracy"]]
+    assert together > alone >= 100 * max(baselines) - 0.05
+    assert baselines[0] > 0.75, "the baseline is trained from the first round on"
+    assert_fits(on_terminal("testnet", "report", kept), lines=45)
+    text = run_program("testnet", "report", str(kept), "--full")
+    home, model = str(kept / "node0"), folder / "result.safetensors"
+    run_program("task", "result", "digits", "--home", home, "-o", str(model))
+    assert model.exists()
+    assert list(report["models"]) == ["node0", "node1", "node2", "node3"]
+    scores = report["models"]["node0"]["scores"]
+    assert [one["kind"] for one in scores] == ["global", "shared", "local-only"]
+    assert all(one["command"] in text for one in scores)
+    assert " ".join(percent(one["metrics"]["accuracy"]) for one in scores) in " ".join(text.split())
+    assert json.loads(run_program("queue", "--home", home, "--json"))["queue"]
+
+
+def test_reputation_from_earlier_tasks_weighs_the_race(folder):
+    kept, report = folder / "wang", report_in(folder / "wang")
+
+    kinds = [one["kind"] for one in report["models"]["node0"]["scores"]]
+    assert kinds == ["global", "global", "personalised", "local-only"]
+    faulty = report["balances"][4]["account"]
+    races = {line["task"]: {one["account"]: one for one in line["election"]["candidates"]} for line in report["rounds"]}
+    assert [race[faulty]["reputation"] for race in races.values()] == [2, -2, -5.5]
+    assert len({one["weight"] for one in races[0].values()}) == 1
+    for race in (races[1], races[2]):
+        assert race.pop(faulty)["weight"] < min(one["weight"] for one in race.values())
+    with open_store(Network(kept).testnet.homes[0]) as store:
+        tasks = all_tasks(store.history(store.load_state()))
+    assert len({task.requester for task in tasks}) == 1
+    assert len({task.specification.validation_set for task in tasks}) == 3
+    shown = on_terminal("testnet", "report", kept)
+    assert re.search(r"\n 2 +reputation .* -5.5 *\n +race weight .* 5 *\n", shown)
+    assert_fits(shown, lines=45)

@@ -214,7 +214,7 @@ class DecisionRelay:
 
     async def _refresh(self) -> None:
         pending, revocations, revoked = {}, {}, []
-        for stored in await trio.to_thread.run_sync(self._store.of_chain, self._chain.genesis.chain_id):
+        for stored in await trio.to_thread.run_sync(self._store.snapshot, self._chain.genesis.chain_id):
             sent = stored if stored.ending else brought_up_to_date(stored, next_workspace(self._chain))
             if sent != stored:
                 await trio.to_thread.run_sync(self._store.update, stored, sent)

@@ -164,28 +164,44 @@ class SentDecisions(RecordFolder[SentDecision]):
         """Whether a member may sponsor another decision."""
         return sum(sent.is_listed and sent.sponsor == sponsor for sent in self.of_chain(chain_id)) < MAX_PER_SPONSOR
 
+    def snapshot(self, chain_id: ChainId) -> list[SentDecision]:
+        """`of_chain`, with all or none of the approvals that `add_together` is storing."""
+        with self.locked():
+            return self.of_chain(chain_id)
+
     def add(self, new: SentDecision) -> bool:
         """Store a decision, or merge it with its stored copy. False if its sponsor has no room."""
         with self.locked():
-            known = self.get(new.key)
-            if known is not None and known.revocation is not None:
-                return True
-            is_new = known is None or bool(known.ending)
-            if is_new and not self.has_room(new.file.chain_id, new.sponsor):
-                return False
-            if known is None or (known.ending and new.file.decision.number > known.file.decision.number):
-                self.save(new.key, new)
-            else:
-                self.save(new.key, known.merged(new.file))
-        return True
+            return self._add(new)
 
     def add_approvals(self, file: DecisionFile) -> bool:
         """Add the approvals that this member brings, and list the decision again. False if it is not a sent one."""
         if self.copy_of(file) is None:
             return False
         with self.locked():
-            if known := self.copy_of(file):
-                self.save(known.key, replace(known.merged(file), is_discarded=False))
+            return self._add_approvals(file)
+
+    def add_together(self, decisions: Sequence[SentDecision]) -> bool:
+        """Store this member's signed decisions under one lock. False if their sponsor has no room."""
+        with self.locked():
+            return all(self._add_approvals(sent.file) or self._add(sent) for sent in decisions)
+
+    def _add(self, new: SentDecision) -> bool:
+        known = self.get(new.key)
+        if known is not None and known.revocation is not None:
+            return True
+        is_new = known is None or bool(known.ending)
+        if is_new and not self.has_room(new.file.chain_id, new.sponsor):
+            return False
+        if known is None or (known.ending and new.file.decision.number > known.file.decision.number):
+            self.save(new.key, new)
+        else:
+            self.save(new.key, known.merged(new.file))
+        return True
+
+    def _add_approvals(self, file: DecisionFile) -> bool:
+        if known := self.copy_of(file):
+            self.save(known.key, replace(known.merged(file), is_discarded=False))
         return known is not None
 
     def discard(self, file: DecisionFile) -> None:

@@ -107,11 +107,9 @@ def hand_to_node(home: "Home", files: Sequence["DecisionFile"], *, is_join_reque
     """Store signed decisions in the folder from which the node sends them."""
     from bflnode.node.stewardship.sent_decisions import SentDecision, SentDecisions
 
-    store = SentDecisions(home)
-    for file in files:
-        sent = SentDecision(file, file.decision.number, home.load_account(), is_join_request)
-        if not (store.add_approvals(file) or store.add(sent)):
-            raise CommandError("this member has too many pending decisions: see `bflnode decision discard`")
+    decisions = [SentDecision(file, file.decision.number, home.load_account(), is_join_request) for file in files]
+    if not SentDecisions(home).add_together(decisions):
+        raise CommandError("this member has too many pending decisions: see `bflnode decision discard`")
 
 
 def send_approved(home: "Home", file: "DecisionFile") -> dict[str, Any]:

@@ -1,6 +1,7 @@
 """Invitations and sent decisions between whole nodes in this process."""
 
 import json
+import time
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -26,7 +27,7 @@ from bflnode.node.privacy.datasets.rebuilt_home import is_on_hold
 from bflnode.node.runtime.node import Node
 from bflnode.node.state.decision_file import DecisionFile
 from bflnode.node.stewardship import sent_decisions
-from bflnode.node.stewardship.decision_relay import DecisionOffer
+from bflnode.node.stewardship.decision_relay import POLL_S, DecisionOffer, DecisionRelay
 from bflnode.node.stewardship.sent_decisions import SentDecisions
 from bflnode.node.stewardship.waiting import waiting
 from bflnode.node.testnets.folder import free_ports
@@ -337,6 +338,31 @@ async def test_one_approval_admits_several_sites(founder: Home) -> None:
         assert str(answer).count("is NOT connected") == (3 if is_old else 0)
         assert [one["state"] for one in await command(north, "invite")] == ["admitted"] * 3
         assert (await command(north, *printed, "--yes"))["status"] == "included"
+
+
+@pytest.mark.slow
+async def test_a_slow_disk_does_not_split_the_admissions_of_one_approval(founder: Home, monkeypatch) -> None:
+    """The first newcomer's vote would otherwise begin before the second admission, which then lacks a quorum."""
+    save, submit, signed = SentDecisions.save, DecisionRelay._submit, []
+
+    def save_slowly(store, key, sent):
+        save(store, key, sent)
+        if sent.approvers and not sent.ending:
+            time.sleep(3 * POLL_S)
+
+    async def count_and_submit(relay):
+        signed.append(sum(bool(sent.approvers) for sent in relay._pending.values()))
+        await submit(relay)
+
+    async with running([founder], **IDLE) as (north,):
+        for name in ("south", "east"):
+            await join(name, await invite(north, name))
+        monkeypatch.setattr(SentDecisions, "save", save_slowly)
+        monkeypatch.setattr(DecisionRelay, "_submit", count_and_submit)
+
+        await command(north, "decision", "approve", *(code[:4] for code in codes(founder).values()), "--yes")
+
+    assert next(filter(None, signed)) == 2
 
 
 @pytest.mark.slow

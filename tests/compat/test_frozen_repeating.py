@@ -1,4 +1,4 @@
-"""A repeating testnet of 0.6.0 opens whole, verifies and keeps repeating (see `repeating`)."""
+"""A repeating testnet of 0.6.0 or 0.7.0 opens whole, verifies and keeps repeating (see `repeating`)."""
 
 import pytest
 
@@ -15,9 +15,14 @@ from .test_frozen_invited import set_clock_back
 from .test_frozen_studies import assert_same_values
 
 
+@pytest.fixture(params=[7, 8])
+def edition(request):
+    return request.param
+
+
 @pytest.fixture
-def repeating(short_path):
-    return unpack("7/repeating", short_path)
+def repeating(edition, short_path):
+    return unpack(f"{edition}/repeating", short_path)
 
 
 def test_the_archive_has_two_repetitions_with_the_planted_groups(repeating):
@@ -47,14 +52,14 @@ def test_the_chain_verifies_by_executing_everything_again(repeating):
 
 
 @pytest.mark.slow
-def test_the_task_repeats_after_the_update_and_after_an_upgrade(repeating):
+def test_the_task_repeats_after_the_update_and_after_an_upgrade(edition, repeating):
     network, home = awake(repeating), ("--home", repeating / "node0")
 
     network.up()
     try:
         with connect(repeating / "node0") as node:
             eventually("the next task has begun", lambda: len(node.tasks()) > TASKS)
-            if LATEST_EDITION > 7:
+            if edition < LATEST_EDITION:
                 applied = upgrade(network.testnet, repeating)
                 assert applied.exit_code == 0, applied.output
                 eventually("it is upgraded", lambda: node.edition()["edition"] == LATEST_EDITION)

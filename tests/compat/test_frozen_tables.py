@@ -75,7 +75,7 @@ def test_a_private_task_in_progress_finishes_at_the_agreed_epsilon(tabular: Path
     assert [task["reexecuted"] for task in verified["reexecution"]] == [2, 1, 4]
 
 
-@pytest.mark.parametrize("archive", [f"{number}/founders" for number in (3, 4, 5, 6, 7)])
+@pytest.mark.parametrize("archive", [f"{number}/founders" for number in (3, 4, 5, 6, 7, 8)])
 @pytest.mark.slow
 def test_founders_join_a_genesis_of_the_release_and_learn(archive: str, short_path: Path) -> None:
     folder = unpack(archive, short_path)

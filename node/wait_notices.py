@@ -18,7 +18,7 @@ Notify = Callable[[str], object]
 """Receives a line about the reason for a wait, while the wait lasts."""
 
 
-def to_stderr(line: str) -> None:
+def print_to_stderr(line: str) -> None:
     """The `Notify` of a caller that has named none. Standard output may be JSON."""
     print(line, file=sys.stderr, flush=True)
 

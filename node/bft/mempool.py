@@ -109,7 +109,7 @@ class _Waiting:
 
 @dataclass(slots=True)
 class _Share:
-    """What one sender occupies in a lane."""
+    """The count and size of one sender's waiting transactions in a lane."""
 
     count: int = 0
     size_bytes: int = 0

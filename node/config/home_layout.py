@@ -3,6 +3,8 @@
 from dataclasses import dataclass
 from pathlib import Path
 
+DRAFTS = "drafts"
+
 
 @dataclass(frozen=True, slots=True)
 class HomeLayout:
@@ -218,7 +220,7 @@ class HomeLayout:
     @property
     def drafts(self) -> Path:
         """Folder of the code that a program has given as objects, and of the records of its calls."""
-        return self.root / "drafts"
+        return self.root / DRAFTS
 
     @property
     def run(self) -> Path:

@@ -2,8 +2,8 @@
 
 While any task runs, a baseline gets only idle CPU time. One that would also take memory from training is deferred: it
 runs after its task's result is scored, and only while the site trains in no task. A baseline that is overdue or far
-behind gives way no longer, because tasks may follow each other for ever. One that a caller waits for is overdue at
-once, and goes before the others.
+behind does not give way, because tasks may follow each other for ever. A baseline that a caller waits for is overdue
+at once, and goes before the others.
 """
 
 import math

@@ -20,7 +20,7 @@ from bflnode.node.api.learning_types import ENDED, NO_CLIENT, Rewards, RoundPayo
 from bflnode.node.api.methods import Questions
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.formatting import printable
-from bflnode.node.wait_notices import Notify, long_step, to_stderr
+from bflnode.node.wait_notices import Notify, long_step, print_to_stderr
 from bflnode.storage.errors import InUseError
 from bflnode.storage.home_lock import find_holder, is_node, is_read_only, lock_to_read, running_pid
 from bflnode.storage.known_process import KnownProcess
@@ -89,7 +89,7 @@ class Reader(Questions, Protocol):
         return [row for answer in answers for row in _payouts(answer) if chosen in (None, row["account"])]
 
     def wait_for_round(
-        self, number: int, task: int | str = "", *, timeout_s: float = math.inf, report: Notify = to_stderr
+        self, number: int, task: int | str = "", *, timeout_s: float = math.inf, report: Notify = print_to_stderr
     ) -> SettledRound:
         """Wait until a learning round is over: settled, or void in every attempt. `report` is told of a long wait.
 

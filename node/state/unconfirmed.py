@@ -81,11 +81,6 @@ def unconfirmed_payments(home: Home, chain_id: str) -> list[Transaction]:
     return [transaction for _, transaction in _stored(home, chain_id)]
 
 
-def is_unconfirmed(home: Home, chain_id: str, body: Body) -> bool:
-    """Whether an earlier command has sent this payment without learning its outcome."""
-    return any(transaction.body == body for transaction in unconfirmed_payments(home, chain_id))
-
-
 def payment_file(home: Home, chain_id: str, kind: type[Body], content: bytes) -> Path:
     """The file for a payment of this kind, which `content` tells from others."""
     name = tagged_hash("unconfirmed", bytes.fromhex(chain_id), home.load_account(), content).hex()
@@ -97,7 +92,7 @@ def _folder(home: Home) -> Path:
 
 
 def _stored(home: Home, chain_id: str) -> Iterator[tuple[Path, Transaction]]:
-    """A home that has changed its key or its chain also has transactions that it can no longer resume."""
+    """The stored transactions with their files, except those signed by another key or for another chain."""
     for path in (path for kind in PAYMENTS for path in sorted(_folder(home).glob(f"{kind.__name__.lower()}-*"))):
         content = b""
         with disk_errors(path, "reading an unconfirmed payment"), suppress(FileNotFoundError):  # confirmed just now

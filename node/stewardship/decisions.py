@@ -20,7 +20,7 @@ from bflnode.node.formatting import short
 from bflnode.node.signing.rotation import next_key_file
 from bflnode.node.state.decision_file import DecisionFile, describe
 from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
-from bflnode.node.wait_notices import long_step, to_stderr
+from bflnode.node.wait_notices import long_step, print_to_stderr
 
 from .lapsed_requests import lapse_steps, lapse_warnings
 from .pending_decisions import store_decision
@@ -50,7 +50,7 @@ def is_awaited(member: Member) -> bool:
 def consortium_after_arrival(reader: Questions, home: Home) -> Decisions:
     """`consortium`, once this home's node has accepted any vote that it was offered."""
     own, deadline_s = account_text(home.load_account()), time.monotonic() + OWN_VOTE_S
-    with long_step(to_stderr, "waiting for this node to catch up and accept its vote"):
+    with long_step(print_to_stderr, "waiting for this node to catch up and accept its vote"):
         while True:
             chain = consortium(reader)
             if not any(one["account"] == own and is_awaited(one) for one in chain["members"]):

@@ -1,7 +1,6 @@
 """A node's home, a study on a data dictionary, and plans of analyses."""
 
 import os
-import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from difflib import get_close_matches
@@ -21,6 +20,7 @@ from bflnode.node.operations.task_defaults import default_dictionary
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks.task_file import merge_settings, setting_schemas
+from bflnode.node.wait_notices import print_to_stderr
 
 from .errors import SettingsError, StudyError, translated
 from .own_code import CODE_KEYS, KEY_ADVICE, RECIPE_FUNCTIONS, SPELLINGS
@@ -255,11 +255,6 @@ class Node:
 
     def __repr__(self) -> str:
         return f"Node {self.home.root}"
-
-
-def print_to_stderr(line: str) -> None:
-    """The default `report`."""
-    print(line, file=sys.stderr, flush=True)
 
 
 def connect(home: str | Path | None = None, *, report: Callable[[str], object] = print_to_stderr) -> Node:

@@ -27,13 +27,14 @@ from bflnode.node.testnets.site_data import (
     read_sites,
     with_outcome,
 )
+from bflnode.node.wait_notices import print_to_stderr
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.home_lock import running_pid
 
 from .delivery import await_baselines
 from .errors import SettingsError, StudyError, translated
 from .sites import SiteLoaders, Sites
-from .study import Node, print_to_stderr
+from .study import Node
 from .task import PublishedTask, Report
 from .training import TrainingTask
 

@@ -36,7 +36,6 @@ from .own_code import CODE_KEYS, own_code
 from .own_code import RECIPE_FUNCTIONS as RECIPE_FUNCTIONS
 from .own_loop import check_loop
 from .publication import HASH_DIGITS, Request
-from .repeats.call import DRAFTS as DRAFTS
 from .repeats.call import Call, CallRecords
 from .repeats.matching import Repetition, name_identity
 from .task import Report

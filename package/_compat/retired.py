@@ -493,9 +493,18 @@ RETIRED = {
         "MAX_INTERVAL_S": "node.wait_notices",
         "MIN_INTERVAL_S": "node.wait_notices",
     },
+    "node.state.unconfirmed": {
+        "is_unconfirmed": "_compat.names.node.state_unconfirmed",
+    },
     "node.studies.delivery": {
         "BASELINE_POLL_S": "node.operations.local_models",
         "SCORING_S": "node.operations.local_models",
+    },
+    "node.studies.repeats.call": {
+        "DRAFTS": "node.config.home_layout",
+    },
+    "node.studies.training_request": {
+        "DRAFTS": "node.config.home_layout",
     },
     "node.testnets.demo": {
         "ALPHA": "_compat.names.node.testnets_demo",

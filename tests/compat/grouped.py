@@ -38,7 +38,7 @@ DONE = ("groups", "own")
 RUNNING_ROUNDS = {"loop": 9, "labels": 7, "clusters": 7}
 
 SETTLED_ROUNDS = 3
-"""Of each running task, at least. The clusters and the label report exist by then."""
+"""The minimum number of settled rounds per running task. The clusters and the label report exist by then."""
 
 RECIPE = """import torch
 from torch import nn

@@ -39,7 +39,7 @@ def file_table(file: Path | None) -> dict[str, Any]:
 
 
 def publish_call(table: Mapping[str, Any], folder: Path, options: Mapping[str, Any]) -> Call:
-    """What the user gave to `task publish`: the valid `file_table` of a file in `folder`, and the options."""
+    """The arguments of `task publish` before any default; `table` is the valid `file_table` of a file in `folder`."""
     assigned = dict(map(parse_assignment, options["assignments"])) | (
         {"name": options["name"]} if options["name"] else {}
     )

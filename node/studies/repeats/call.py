@@ -13,9 +13,6 @@ from bflnode.node.tasks.task_file import flatten
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
-DRAFTS = "drafts"
-"""The folder in a home for the code and the samples that a program has given as objects, and for its calls."""
-
 
 @dataclass(frozen=True, slots=True)
 class Call:
@@ -52,7 +49,7 @@ class CallRecords:
     """
 
     def __init__(self, home: Home) -> None:
-        self._drafts = home.root / DRAFTS
+        self._drafts = home.drafts
 
     def digest(self, call: Call) -> str:
         """The call's hash, which stays the same when the home moves."""

@@ -23,8 +23,6 @@ from bflnode.node.tasks.task_file import flatten
 from bflnode.storage.durable import sync_folder
 from bflnode.storage.errors import disk_errors
 
-from .call import DRAFTS
-
 _SAMPLE_KEYS = ("probe", "validation")
 
 _FILE_KEYS = ("initial", "evaluate", "schema")
@@ -121,7 +119,7 @@ class RequestLog:
     """A home's requests since version 0.8.0, as one line of JSON each."""
 
     def __init__(self, home: Home) -> None:
-        self._path = home.root / DRAFTS / "requests.jsonl"
+        self._path = home.drafts / "requests.jsonl"
 
     def entries(self) -> list[LoggedRequest]:
         """All requests, oldest first."""

@@ -1,0 +1,10 @@
+"""Retired names of `bflnode.node.state.unconfirmed`."""
+
+from bflnode.consensus.chain.transaction import Body
+from bflnode.node.config.home import Home
+from bflnode.node.state.unconfirmed import unconfirmed_payments
+
+
+def is_unconfirmed(home: Home, chain_id: str, body: Body) -> bool:
+    """Whether an earlier command has sent this payment without learning its outcome."""
+    return any(transaction.body == body for transaction in unconfirmed_payments(home, chain_id))

@@ -9,9 +9,12 @@ import fcntl
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
+from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB
 from bflnode.consensus.chain.transaction import Body, Bond, TaskPublish, Transaction, Transfer, Unbond
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Rejection
@@ -59,7 +62,7 @@ def attempts_at(home: Home, chain_id: str, body: Body, is_attempt: IsAttempt | N
     if not isinstance(body, PAYMENTS):
         yield Attempts()
         return
-    matches = is_attempt or (lambda transaction: transaction.body == body)
+    matches = is_attempt or partial(has_body, body)
     earlier = (path for path, transaction in _stored(home, chain_id) if matches(transaction))
     path = next(earlier, payment_file(home, chain_id, type(body), body.to_bytes()))
     with disk_errors(path, "recording the payment"):
@@ -74,6 +77,17 @@ def attempts_at(home: Home, chain_id: str, body: Body, is_attempt: IsAttempt | N
             attempts = Attempts()
         attempts.earlier = list(filter(matches, attempts.earlier))
         yield attempts
+
+
+def has_body(body: Body, transaction: Transaction) -> bool:
+    """Whether a transaction has this body, apart from a validation set, which each draft seals with a new key."""
+    return _without_seal(transaction.body) == _without_seal(body)
+
+
+def _without_seal(body: Body) -> Body:
+    if not isinstance(body, TaskPublish):
+        return body
+    return TaskPublish(replace(body.specification, validation_set=NO_BLOB), replace(body.terms, seal=BFLN_TERMS.seal))
 
 
 def unconfirmed_payments(home: Home, chain_id: str) -> list[Transaction]:

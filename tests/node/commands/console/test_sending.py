@@ -1,14 +1,17 @@
 """Repeating a payment after a time-out pays once; repeating a confirmed one pays again."""
 
+from dataclasses import replace
+
 import pytest
 
-from bflnode.consensus.chain.transaction import Transaction, Transfer
+from bflnode.consensus.chain.transaction import TaskPublish, Transaction, Transfer
 from bflnode.node.api.errors import RpcError
 from bflnode.node.commands.console import sending
 from bflnode.node.commands.console.options import CommandError
 from bflnode.node.commands.console.unconfirmed import attempts_at, is_unconfirmed
 from bflnode.node.config.home import make_home
 from bflnode.node.rpc.server import NOT_FOUND
+from tests.consensus.economy.contract_harness import ORDER, TERMS
 
 CHAIN, TRANSFER = "00" * 32, Transfer(bytes(32), 5)
 
@@ -77,3 +80,19 @@ def test_a_command_that_failed_before_signing_leaves_no_unconfirmed_payment(node
     with attempts_at(node.home, CHAIN, other):
         pass
     assert [is_unconfirmed(node.home, CHAIN, body) for body in (TRANSFER, other)] == [True, False]
+
+
+def test_a_task_whose_validation_set_is_sealed_anew_is_resumed(node, monkeypatch):
+    first, again, other = (
+        TaskPublish(replace(ORDER, validation_set=key * 32, rounds=rounds), replace(TERMS, seal=key * 32))
+        for key, rounds in ((b"a", 2), (b"b", 2), (b"b", 3))
+    )
+    own = {"nonce": 0, "next_nonce": 1}
+    with monkeypatch.context() as patch:
+        patch.setattr(sending, "WAIT_S", 0)
+        with pytest.raises(CommandError, match="still pending"):
+            sending.send(node, node.home, first, own, wait=True)
+    sent = node.waiting[-1]
+
+    assert [is_unconfirmed(node.home, CHAIN, body) for body in (again, other)] == [True, False]
+    assert sending.send(node, node.home, again, own, wait=True)["id"] == sent

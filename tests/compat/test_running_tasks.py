@@ -48,6 +48,9 @@ ARCHIVES = (
 )
 """Both have the same `SITES`."""
 
+WITHOUT_SKETCHES = {("8/grouped", "loop"), ("8/grouped", "labels")}
+"""The first task's model has under 512 weights, and the second has a site that fails the label check."""
+
 
 @pytest.fixture(scope="module", params=ARCHIVES, ids=lambda archive: archive.name)
 def archive(request):
@@ -94,7 +97,9 @@ def outcome(archive, home):
                 found[task, number, site] = (client["model"], client["exclusion"], client["screening"])
         scores = read("model", "list", "--scores", *options)
         found[task, "models"] = (scores["served"], [(one["kind"], one["id"]) for one in scores["scores"]])
-        found[task, "sketches"] = [one["sketch"] for one in read("task", "show", task, "--home", home)["participants"]]
+        sketches = [one.get("sketch") for one in read("task", "show", task, "--home", home)["participants"]]
+        assert all(sketches) or (archive.name, task) in WITHOUT_SKETCHES
+        found[task, "sketches"] = sketches
     return found
 
 

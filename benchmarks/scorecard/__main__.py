@@ -60,6 +60,13 @@ def cpu_s() -> float:
     return sum(os.times()[:4])
 
 
+def use_one_thread() -> None:
+    os.environ["OMP_NUM_THREADS"] = "1"  # the nodes share one machine
+    torch.set_num_threads(1)
+    threadpool_limits(1)
+    logging.getLogger("bflnode").setLevel(logging.ERROR)  # every load would repeat its notes on rates and rows
+
+
 def measure(name: str, epsilon: str, seed: int, folder: Path, scratch: Path) -> pd.DataFrame:
     """The rows of one run."""
     case, began_s = CASES[name], cpu_s()
@@ -158,8 +165,5 @@ def main(
 
 
 if __name__ == "__main__":
-    os.environ["OMP_NUM_THREADS"] = "1"  # the nodes share one machine
-    torch.set_num_threads(1)
-    threadpool_limits(1)
-    logging.getLogger("bflnode").setLevel(logging.ERROR)  # every load would repeat its notes on rates and rows
+    use_one_thread()
     main()

@@ -36,6 +36,7 @@ class Case:
         samples: per site, including those that its node holds out for testing. With label skew, this is the mean.
         sites: their number, unless the partition is natural.
         only_confirms: no default may be chosen by looking at this case's scores.
+        encoder: the pretrained encoder whose embeddings the model takes; a text needs one.
     """
 
     kind: Literal["images", "text", "table"]
@@ -44,6 +45,7 @@ class Case:
     samples: int
     sites: int = 4
     only_confirms: bool = False
+    encoder: str = ""
 
     @property
     def epsilons(self) -> tuple[str, ...]:
@@ -55,7 +57,7 @@ CASES = {
     "signs": Case("images", "scorecard/signs.npz", "label skew", 200),
     "pacs": Case("images", "scorecard/pacs.npz", "natural", 200),
     "steel": Case("images", "scorecard/steel.npz", "random", 150),
-    "banking77": Case("text", "banking77/banking77-train.csv", "label skew", 400),
+    "banking77": Case("text", "banking77/banking77-train.csv", "label skew", 400, encoder="minilm"),
     "support": Case("table", "scorecard/support.csv", "natural", 350),
     "ames": Case("table", "scorecard/ames.csv", "natural", 200),
     "chile": Case("table", "scorecard/chile.csv", "natural", 180),
@@ -101,17 +103,24 @@ class Split:
         sites: each site's rows of `data`, by the name of its node.
         outside: the rows that no site holds.
         weights: (sites, outside samples). A row sums to 1, and gives the outside samples that site's distribution.
+        groups: each site's true group, from 0; empty if the sites have none.
     """
 
     data: Dataset
     sites: dict[str, np.ndarray]
     outside: np.ndarray
     weights: np.ndarray
+    groups: tuple[int, ...] = ()
 
     @property
     def union_weights(self) -> np.ndarray:
         """The mixture of the sites' distributions, in proportion to their samples."""
         return np.average(self.weights, axis=0, weights=[len(rows) for rows in self.sites.values()])
+
+
+def training_and_test(rows: np.ndarray) -> list[np.ndarray]:
+    """A site's rows without their last fifth, and that fifth."""
+    return np.split(rows, [len(rows) - len(rows) // 5])
 
 
 def load(case: Case, folder: Path) -> Dataset:
@@ -143,7 +152,7 @@ def partition(case: Case, data: Dataset, seed: int) -> Split:
             sites, weights = np.split(held, case.sites), np.ones((case.sites, len(outside)))
         else:
             sites = _skewed_sites(data, held, case.sites, generator)
-            weights = np.array([_class_weights(data, rows, outside) for rows in sites])
+            weights = np.array([class_weights(data, rows, outside) for rows in sites])
     used = np.concatenate([*sites, outside])
     *site_rows, outside_rows = np.split(np.arange(len(used)), np.cumsum([len(rows) for rows in sites]))
     named = {f"site{number}": rows for number, rows in enumerate(site_rows)}
@@ -168,7 +177,7 @@ def _skewed_sites(data: Dataset, held: np.ndarray, sites: int, generator: np.ran
     raise ScorecardError(f"{MAX_DRAWS} draws of label skew each left a site too small: give the case fewer sites")
 
 
-def _class_weights(data: Dataset, rows: np.ndarray, outside: np.ndarray) -> np.ndarray:
+def class_weights(data: Dataset, rows: np.ndarray, outside: np.ndarray) -> np.ndarray:
     """Importance weights that give the outside samples the class rates of `rows`."""
     own, found = (np.bincount(data.targets[part], minlength=len(data.classes)) for part in (rows, outside))
     labels = data.targets[outside]

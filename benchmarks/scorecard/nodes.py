@@ -17,13 +17,16 @@ import bflnode
 from bflnode import client, studies
 from bflnode.fl.data.samples import as_float, load_shard
 from bflnode.fl.data.splitting import all_records
+from bflnode.fl.encoders import resolve_encoder
+from bflnode.fl.encoders.cached import embed_images, embed_texts
+from bflnode.fl.encoders.encoder import load_encoder
 from bflnode.fl.models.model_file import read_model
 from bflnode.models import LoadedModel
 from bflnode.node.config.home import Home
 from bflnode.node.operations.local_models import current_model, own_data
 from bflnode.node.queries.reader import open_reader
 
-from .cases import DEFAULT, Case, Dataset, ScorecardError, Split
+from .cases import DEFAULT, Case, Dataset, ScorecardError, Split, training_and_test
 
 UNKNOWN_CLASS_LOGIT = -1e4
 """For a class that a model does not know: its probability is 0."""
@@ -51,6 +54,19 @@ class SiteDelivery:
 
 
 @dataclass(frozen=True, slots=True)
+class Update:
+    """A site's update in one round.
+
+    Attributes:
+        cluster: None if the update was left out.
+        has_label_report: whether the site's label check has warned.
+    """
+
+    cluster: int | None
+    has_label_report: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Delivery:
     """The outcome of a task.
 
@@ -59,6 +75,7 @@ class Delivery:
         inputs: all of the split's samples as the model takes them, (samples, channels, height, width) float32.
         result_outputs: of the result's file as it is.
         pooled_rates_outputs: of that file with the class rates of all training samples, if it assumes equal ones.
+        updates: by round and site.
     """
 
     architecture: str
@@ -68,6 +85,7 @@ class Delivery:
     result_outputs: np.ndarray
     pooled_rates_outputs: np.ndarray
     sites: list[SiteDelivery]
+    updates: list[list[Update]]
 
 
 def train(case: Case, split: Split, epsilon: str, seed: int, folder: Path) -> None:
@@ -76,15 +94,29 @@ def train(case: Case, split: Split, epsilon: str, seed: int, folder: Path) -> No
     Images take the notebook's route, whose published task has a fifth of a founding task's rounds. Only `testnet run`
     drafts a schema and supports encoders.
     """
-    if case.kind == "images":
-        sites = {name: (split.data.inputs[rows], split.data.outcomes[rows]) for name, rows in split.sites.items()}
+    if case.kind == "images" and not case.encoder:
+
+        def arrays(rows: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+            return split.data.inputs[rows], split.data.outcomes[rows]
+
+        # Grouped sites hold out the same samples as in an experiment, so that both share their references.
+        sites = {
+            name: tuple(map(arrays, training_and_test(rows))) if split.groups else arrays(rows)
+            for name, rows in split.sites.items()
+        }
         with studies.start_testnet(sites=sites, seed=seed, directory=folder / "net", report=_log.info) as net:
             net.train().wait()
         return
-    write_sites(split, folder / "sites")
-    options = ["--sites", str(folder / "sites"), "--outcome", "outcome", "--keep", str(folder / "net")]
+    options = ["--sites", str(folder / "sites"), "--keep", str(folder / "net")]
+    if case.kind == "images":
+        _write_images(split, folder / "sites")
+    else:
+        write_sites(split, folder / "sites")
+        options += ["--outcome", "outcome"]
     if case.kind == "text":
-        options += ["--text", "text", "--encoder", "minilm"]
+        options += ["--text", "text"]
+    if case.encoder:
+        options += ["--encoder", case.encoder]
     if epsilon != DEFAULT:
         options += ["--set", f"epsilon={epsilon}"]
     _run_testnet(options, folder / "testnet.log")
@@ -99,6 +131,24 @@ def write_sites(split: Split, folder: Path) -> None:
         own.inputs.assign(outcome=own.outcomes).to_csv(folder / f"{name}.csv", index=False)
         if factors:
             (folder / f"{name}.toml").write_text(tomli_w.dumps({"factor": factors}))
+
+
+def _write_images(split: Split, folder: Path) -> None:
+    folder.mkdir()
+    for name, rows in split.sites.items():
+        train, test = map(split.data.take, training_and_test(rows))
+        arrays = {"x_train": train.inputs, "y_train": train.targets, "x_test": test.inputs, "y_test": test.targets}
+        np.savez(folder / f"{name}.npz", class_names=split.data.classes, **arrays)
+
+
+def model_inputs(case: Case, data: Dataset) -> np.ndarray:
+    """Images or texts as the model takes them. bflnode caches embeddings, so each is computed once."""
+    if not case.encoder:
+        return as_float(data.inputs)
+    encoder = load_encoder(resolve_encoder(case.encoder))
+    if case.kind == "text":
+        return embed_texts(encoder, list(data.inputs["text"]))
+    return embed_images(encoder, data.inputs, len(data.inputs))
 
 
 def _run_testnet(options: list[str], log: Path) -> None:
@@ -125,7 +175,7 @@ def collect(case: Case, split: Split, folder: Path) -> Delivery:
     file = studies.connect(homes[0], report=_log.info).training(0).wait().save(folder / "result.safetensors")
     result, samples = bflnode.load_model(file), folder / "samples.csv"
     if case.kind == "images":
-        inputs = torch.from_numpy(as_float(split.data.inputs))
+        inputs = torch.from_numpy(model_inputs(case, split.data))
     else:
         split.data.inputs.to_csv(samples, index=False)
         inputs = result.read(samples)
@@ -148,17 +198,28 @@ def collect(case: Case, split: Split, folder: Path) -> Delivery:
         outcomes = split.data.outcomes[np.concatenate([site.training_rows for site in sites])]
         counts = [np.sum(outcomes == name) + 0.5 for name in result.class_names]
         pooled_rates_outputs = outputs(bflnode.load_model(file, class_rates=counts))
-    with client.connect(homes[0]) as node:
-        included = [one["included"] for one in node.rounds()]
+    updates = _updates(homes)
     return Delivery(
         architecture=read_model(file.read_bytes())[1].architecture,
-        rounds=len(included),
-        missed_updates=len(included) * len(sites) - sum(included),
+        rounds=len(updates),
+        missed_updates=sum(update.cluster is None for one in updates for update in one),
         inputs=inputs.numpy(),
         result_outputs=result_outputs,
         pooled_rates_outputs=pooled_rates_outputs,
         sites=sites,
+        updates=updates,
     )
+
+
+def _updates(homes: list[Path]) -> list[list[Update]]:
+    accounts = []
+    for home in homes:
+        with client.connect(home) as node:
+            accounts.append(node.account()["account"])
+    with client.connect(homes[0]) as node:
+        rounds = [node.round(line["number"])["clients"] for line in node.rounds()]
+    found = [{one["account"]: Update(one["cluster"], bool(one.get("label_report"))) for one in own} for own in rounds]
+    return [[own.get(account, Update(None, False)) for account in accounts] for own in found]
 
 
 def in_class_order(outputs: np.ndarray, names: tuple[str, ...], classes: tuple[str, ...]) -> np.ndarray:

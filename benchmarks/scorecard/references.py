@@ -8,7 +8,7 @@ import copy
 import hashlib
 import inspect
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 from pathlib import Path
 
@@ -88,14 +88,29 @@ def convolutional(images: np.ndarray, labels: np.ndarray, classes: int, new: np.
     model = nn.Sequential(*layers, nn.AdaptiveMaxPool2d(2), nn.Flatten(), nn.Linear(64 * 2 * 2, classes))
     model.to(memory_format=torch.channels_last)
     inputs, new_inputs = ((torch.from_numpy(part) - 0.5) / 0.25 for part in (images, new))
-    targets, optimiser = torch.from_numpy(labels), torch.optim.Adam(model.parameters(), NETWORK_RATE)
-    losses = []
+    return _outputs(_converged(model, inputs, torch.from_numpy(labels)), new_inputs)
+
+
+def plain_loop(images: np.ndarray, labels: np.ndarray, model_id: str, new: np.ndarray) -> np.ndarray:
+    """One of bflnode's architectures, trained until it converges."""
+    model = _converged(_initial_model(model_id), torch.from_numpy(images), torch.from_numpy(labels))
+    return _outputs(model, torch.from_numpy(new))
+
+
+def _initial_model(model_id: str) -> nn.Module:
+    torch.manual_seed(0)
+    network = architecture(model_id)
+    return network.load(network.initial_weights(seed=0)).to(memory_format=torch.channels_last).train()
+
+
+def _converged(model: nn.Module, inputs: torch.Tensor, targets: torch.Tensor) -> nn.Module:
+    optimiser, losses = torch.optim.Adam(model.parameters(), NETWORK_RATE, fused=True), []
     for _ in range(MAX_WINDOWS):
         batches = torch.randint(len(targets), (WINDOW_STEPS, BATCH_SIZE))
         losses.append(np.mean([_step(model, optimiser, inputs[batch], targets[batch]) for batch in batches]))
         has_stalled = len(losses) > PATIENCE and min(losses[-PATIENCE:]) > 0.99 * min(losses[:-PATIENCE])
         if losses[-1] < CONVERGED_LOSS or has_stalled:
-            return _outputs(model, new_inputs)
+            return model
     raise ScorecardError(f"a reference has not converged in {MAX_WINDOWS * WINDOW_STEPS} steps: raise MAX_WINDOWS")
 
 
@@ -103,20 +118,34 @@ def fedavg(
     inputs: np.ndarray, targets: np.ndarray, owners: np.ndarray, model_id: str, rounds: int, new: np.ndarray
 ) -> np.ndarray:
     """FedAvg (McMahan et al. 2017) with local Adam, on one of bflnode's architectures. `owners` numbers the sites."""
-    torch.manual_seed(0)
-    network = architecture(model_id)
-    model = network.load(network.initial_weights(seed=0)).to(memory_format=torch.channels_last)
     is_numeric = targets.dtype.kind == "f"
     wanted = ((targets - targets.mean()) / targets.std()).astype(np.float32) if is_numeric else targets
-    sites = [
-        (torch.from_numpy(inputs[owners == one]), torch.from_numpy(wanted[owners == one])) for one in np.unique(owners)
-    ]
-    rate = LINEAR_RATE if network.name == "linear" else NETWORK_RATE
-    for _ in range(rounds):
-        states = [_local_update(model, *site, rate) for site in sites]
-        model.load_state_dict(weighted_mean(states, [len(own) for own, _ in sites]))
-    outputs = _outputs(model, torch.from_numpy(new))
+    outputs = _outputs(next(_fedavg_models(inputs, wanted, owners, model_id, rounds)), torch.from_numpy(new))
     return outputs * targets.std() + targets.mean() if is_numeric else outputs
+
+
+def fine_tuned_fedavg(
+    inputs: np.ndarray, labels: np.ndarray, owners: np.ndarray, model_id: str, rounds: int, new: np.ndarray
+) -> np.ndarray:
+    """The logits of `fedavg`'s model, and of each site's after one more local update: (1 + sites, samples, classes)."""
+    models = _fedavg_models(inputs, labels, owners, model_id, rounds)
+    return np.stack([_outputs(model, torch.from_numpy(new)) for model in models])
+
+
+def _fedavg_models(
+    inputs: np.ndarray, targets: np.ndarray, owners: np.ndarray, model_id: str, rounds: int
+) -> Iterator[nn.Module]:
+    """The global model, and then each site's fine-tuned copy."""
+    model = _initial_model(model_id)
+    sites = [
+        (torch.from_numpy(inputs[owners == one]), torch.from_numpy(targets[owners == one])) for one in np.unique(owners)
+    ]
+    rate = LINEAR_RATE if architecture(model_id).name == "linear" else NETWORK_RATE
+    for _ in range(rounds):
+        states = [_local_update(model, *site, rate).state_dict() for site in sites]
+        model.load_state_dict(weighted_mean(states, [len(own) for own, _ in sites]))
+    yield model
+    yield from (_local_update(model, *site, rate) for site in sites)
 
 
 def weighted_mean(states: Sequence[dict[str, torch.Tensor]], counts: Sequence[int]) -> dict[str, torch.Tensor]:
@@ -124,15 +153,13 @@ def weighted_mean(states: Sequence[dict[str, torch.Tensor]], counts: Sequence[in
     return {name: sum(state[name] * count for state, count in pairs) / sum(counts) for name in states[0]}
 
 
-def _local_update(
-    start: nn.Module, inputs: torch.Tensor, targets: torch.Tensor, rate: float
-) -> dict[str, torch.Tensor]:
+def _local_update(start: nn.Module, inputs: torch.Tensor, targets: torch.Tensor, rate: float) -> nn.Module:
     model = copy.deepcopy(start).train()
-    optimiser = torch.optim.Adam(model.parameters(), rate)
+    optimiser = torch.optim.Adam(model.parameters(), rate, fused=True)
     for _ in range(LOCAL_EPOCHS):
         for batch in torch.randperm(len(targets)).split(BATCH_SIZE):
             _step(model, optimiser, inputs[batch], targets[batch])
-    return model.state_dict()
+    return model
 
 
 def _step(model: nn.Module, optimiser: torch.optim.Optimizer, inputs: torch.Tensor, targets: torch.Tensor) -> float:

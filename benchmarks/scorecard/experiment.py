@@ -1,0 +1,92 @@
+"""Trains a split as an experiment's default task, on a ledger in this process, and applies its models."""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import tomli_w
+from torch import nn
+
+from benchmarks.default_method import ROUNDS, Schedule, ScoredRun
+from bflnode.consensus.rounds.label_check import NO_REPORT, label_report
+from bflnode.fl.data.manifest import Preprocessing
+from bflnode.fl.data.samples import LabelledData, Shard
+from bflnode.fl.encoders import resolve_encoder
+from bflnode.fl.methods.method import Update as TrainedUpdate
+from bflnode.fl.models.inference import logits
+from bflnode.fl.models.networks import load_classifier
+from bflnode.fl.simulation.client_round import ClientJob, ClientResult, Player, in_groups
+from bflnode.fl.simulation.population import Population, population_of_sites
+from bflnode.node.experiments.chain import VirtualChain
+from bflnode.node.experiments.file import parse_experiment
+from bflnode.node.experiments.run import checked_methods, population_options
+from bflnode.node.experiments.store import make_folder
+
+from .cases import Case, Split, training_and_test
+from .nodes import Delivery, SiteDelivery, Update, model_inputs
+
+
+class _Sites(Player):
+    """Serves as the run's pool of workers, and keeps each site's last personalised model."""
+
+    def __init__(self, population: Population) -> None:
+        super().__init__(population)
+        self.models: dict[int, nn.Module] = {}
+
+    def play(self, jobs: Iterable[ClientJob]) -> Iterator[ClientResult]:
+        for group in in_groups(jobs):
+            yield from self.play_all(group)
+
+    def _result(self, job: ClientJob, client: Any, update: TrainedUpdate, *rest: Any) -> ClientResult:
+        self.models[job.owners[0]] = update.model
+        return super()._result(job, client, update, *rest)
+
+
+class _Run(ScoredRun):
+    def result_model(self) -> nn.Module:
+        return load_classifier(self._architecture, self._result)
+
+
+def run(case: Case, split: Split, seed: int, scratch: Path, settings: dict[str, Any]) -> Delivery:
+    """Run the task with these further settings of the experiment. Every site serves its personalised model."""
+    document = {"name": "scorecard", "rounds": ROUNDS, "evaluate_every": ROUNDS, "seeds": [seed], "task": {}}
+    document |= {"clients": len(split.sites), "data": {"kind": "sites", "path": "."}, "training": {"device": "cpu"}}
+    content = tomli_w.dumps(document | {"encoder": case.encoder} | settings).encode()
+    folder = make_folder(scratch, scratch, parse_experiment(content, scratch), content)
+    (plan,), inputs = folder.plans, model_inputs(case, split.data)
+    population = population_of_sites(_shards(case, split, inputs), population_options(folder.experiment, 0, seed))
+    sites = _Sites(population)
+    simulation = _Run(Schedule(), folder, plan, checked_methods(folder.experiment)[plan.entry.title], population, sites)
+    updates = [_updates(simulation.chain, record.number, len(split.sites)) for record in simulation.rounds()]
+    result = logits(simulation.result_model(), inputs[split.outside])
+    return Delivery(
+        architecture=folder.metadata()["architecture"],
+        rounds=len(updates),
+        missed_updates=sum(update.cluster is None for one in updates for update in one),
+        inputs=inputs,
+        result_outputs=result,
+        pooled_rates_outputs=result,
+        sites=[
+            SiteDelivery(training_and_test(rows)[0], "personalised", logits(model, inputs[split.outside]), result)
+            for rows, model in zip(split.sites.values(), sites.models.values(), strict=True)
+        ],
+        updates=updates,
+    )
+
+
+def _shards(case: Case, split: Split, inputs: np.ndarray) -> list[Shard]:
+    data = LabelledData(inputs, split.data.targets, split.data.classes)
+    shards = [Shard(*map(data.take, training_and_test(rows))) for rows in split.sites.values()]
+    if not case.encoder:
+        return shards
+    return [replace(shard, preprocessing=Preprocessing(encoder=resolve_encoder(case.encoder))) for shard in shards]
+
+
+def _updates(chain: VirtualChain, number: int, sites: int) -> list[Update]:
+    found = [Update(None, False)] * sites  # the ledger no longer admits an expelled site
+    for client in chain.settled(number).clients:
+        cluster = client.cluster if client.cluster >= 0 else None
+        found[chain.number_of(client.account)] = Update(cluster, label_report(client.revealed) != NO_REPORT)
+    return found

@@ -242,7 +242,8 @@ class ProvenModel:
         client: the client in it, with its cluster and payout.
         model: id of the model that the client revealed.
         output: id of the global model that it is in.
-        members: how many models that was made of: the cluster's under PAA, all of them under PRIOR_ROWS.
+        members: how many models that was made of: all, if the task mixes the global model into its clusters'
+            models, otherwise the cluster's.
         weight: of the model in a mean of all of them, as numerator and denominator. How much of a model there is in
             another combination, and in a row of one class, depends on the models; where clusters differ, a
             representation has more of its own members.
@@ -425,11 +426,14 @@ def describe_result(task: Task, settled: SettledRound, model: BlobId = NO_BLOB) 
     if task.terms is None or aggregation is None or not aggregation.outputs:
         why = "a genesis task has none" if task.terms is None else "no attempt was aggregated"
         raise Rejection(Reason.WRONG_ROUND, fault=f"there is no global model: {why}", number=settled.slot.number)
+    majority = [
+        label for label in aggregation.labels if aggregation.outputs[label : label + 1] == aggregation.outputs[-1:]
+    ]
     found = ProvenResult(
         task=task,
         settled=settled,
         output=aggregation.outputs[-1],
-        members=len(settled.included),
+        members=len(majority if majority and getattr(task.terms, "has_group_models", False) else settled.included),
         approvals=_approvals(settled),
     )
     if model == NO_BLOB:
@@ -457,7 +461,8 @@ def describe_model(task: Task, settled: SettledRound, account: AccountId) -> Pro
         raise Rejection(Reason.NOT_PARTICIPANT, client=account, number=settled.slot.number, left_out="spoilt_sum")
     if client.revealed is None or client.cluster >= len(aggregation.outputs):
         raise Rejection(Reason.MALFORMED, fault="the learning round contradicts itself", number=settled.slot.number)
-    is_of_all = STRATEGY_RULES[task.specification.rule].mixes_global_model
+    has_group_models = task.terms is not None and getattr(task.terms, "has_group_models", False)
+    is_of_all = STRATEGY_RULES[task.specification.rule].mixes_global_model and not has_group_models
     members = [
         other for other in settled.clients if other.cluster >= 0 and (is_of_all or other.cluster == client.cluster)
     ]

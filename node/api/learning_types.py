@@ -804,9 +804,28 @@ class Model(Consequences):
     """Only where the file is a client's compressed update: the file of its base model, or None if it isn't there."""
 
 
+class Group(TypedDict):
+    """Sites that share a model after a learning round, or one site that is set apart."""
+
+    cluster: int
+    """Selects the model in `result` and `model`."""
+    model: str
+    round: int
+    """The round that made the model; an earlier one if all `sites` are `absent`."""
+    sites: list[str]
+    names: list[str]
+    """Each site's name, or else its short id."""
+    absent: list[str]
+    """Those of the `sites` whose updates the round did not aggregate."""
+    is_result: bool
+    """Whether the model is also the round's result."""
+
+
 class Result(Model):
     """The global model of a published task after a learning round."""
 
     rounds: int
     notes: NotRequired[list[str]]
     """Those of the `cautions` that report no fault, such as a site that joined late."""
+    groups: NotRequired[list[Group]]
+    """Empty if all sites hold the result."""

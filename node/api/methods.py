@@ -218,9 +218,10 @@ class Questions(Protocol):
         """What publishing a task costs, and who has data for it; names of classes are separated by commas."""
         return self.call("publishing", architecture=architecture, class_names=class_names)
 
-    def result(self, task: int | str = "", number: int | str = "") -> Result:
-        """The common model of a published task, by default after the last settled learning round."""
-        return self.call("result", task=task, number=number)
+    def result(self, task: int | str = "", number: int | str = "", cluster: int | None = None) -> Result:
+        """A published task's global model, or that of one of its `groups`; by default after the last settled round."""
+        chosen: dict[str, Any] = {} if cluster is None else {"cluster": cluster}  # nodes before 0.8.0 refuse the key
+        return self.call("result", task=task, number=number, **chosen)
 
     def analysis(self, task: int | str = "") -> AnalysisInfo:
         """The result of an analysis: coefficients, summaries, survival curves or metrics."""

@@ -16,11 +16,13 @@ RESULT_WAIT_S = 300.0
 """How long a result is looked for among the peers."""
 
 
-def fetch_result(reader: Reader, reference: str, number: str = "", notify: Notify = ignore) -> Result:
-    """The result with its file, once the node has found it among its peers."""
+def fetch_result(
+    reader: Reader, reference: str, number: str = "", notify: Notify = ignore, cluster: int | None = None
+) -> Result:
+    """The result, or a cluster's model, with its file, once the node has found it among its peers."""
     deadline = time.monotonic() + RESULT_WAIT_S
     while True:
-        found = reader.result(task=reference, number=number)
+        found = reader.result(task=reference, number=number, cluster=cluster)
         if found["is_stored"]:
             return found
         if not reader.is_running:

@@ -11,6 +11,7 @@ from functools import cached_property
 from pathlib import Path
 
 from bflnode.consensus.chain.terms import INITIAL_MODEL
+from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.class_rates import GIVEN
 from bflnode.fl.tensors.fingerprints import contains_model, differs_only_in_bias
@@ -106,6 +107,7 @@ def review_files(reader: Reader, home: Home, order: Draft) -> FileReview:
     for model in order.supplied.models:
         source = origins.chain_task(model) if model.is_initial_file else None
         own = released_update(store, model) or (None if source else origins.site_file(model))
+        own = own or origins.cluster_model(model)
         if own is not None:
             files.append(own)
         elif model.is_initial_file and source is None:
@@ -133,6 +135,24 @@ class _ModelOrigins:
                 with suppress(InspectionError, RpcError):
                     self._reader.model(identifier=model.id, task=task.key)
                     return task
+        return None
+
+    def cluster_model(self, model: SuppliedModel) -> SiteFile | None:
+        """The model, if it is that of a cluster with this site's update, and no result.
+
+        It has only its members' weights, so today's policy and withdrawals apply to it as to an update.
+        """
+        for task in self._context.tasks if model.id else ():
+            if task.terms is None or not getattr(task.terms, "has_group_models", False):
+                continue
+            keys = [self._store.home.load_account(), *([task.participant.account] if task.participant else [])]
+            own = {account_text(key) for key in (*keys, *self._context.former_keys)}
+            with suppress(InspectionError, RpcError):
+                number = self._reader.model(identifier=model.id, task=task.key)["round"]
+                for group in self._reader.result(task.key, number).get("groups", ()) if number else ():
+                    is_member = not own.isdisjoint(set(group["sites"]) - set(group["absent"]))
+                    if group["model"] == model.id and is_member and not group["is_result"]:
+                        return site_model(self._store, model, "cluster model", task.key)
         return None
 
     def site_file(self, model: SuppliedModel) -> SiteFile | None:

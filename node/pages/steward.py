@@ -183,11 +183,12 @@ class StewardPages:
         return Response(content, headers=_attachment(name), media_type="application/octet-stream")
 
     async def _proof(self, request: Request) -> Response:
-        return await self._download(partial(self._views.proof, number=request.query_params.get("round", "")), request)
+        number, cluster = (request.query_params.get(key, "") for key in ("round", "cluster"))
+        return await self._download(partial(self._views.proof, number=number, cluster=cluster), request)
 
     async def _model(self, request: Request) -> Response:
-        number = request.query_params.get("round", "")
-        name, path = await self._run(request, self._views.model, request.path_params["task"], number)
+        number, cluster = (request.query_params.get(key, "") for key in ("round", "cluster"))
+        name, path = await self._run(request, self._views.model, request.path_params["task"], number, cluster)
         return FileResponse(path, headers=_attachment(name), media_type="application/octet-stream")
 
 

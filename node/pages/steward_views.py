@@ -11,8 +11,9 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import format_record
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.api.errors import InspectionError, ParameterError
-from bflnode.node.api.learning_types import ENDED, OPEN, Task, TaskLine
+from bflnode.node.api.learning_types import ENDED, OPEN, Result, Task, TaskLine
 from bflnode.node.api.methods import Questions
+from bflnode.node.api.selection_types import BEST
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import summary
@@ -90,6 +91,7 @@ class StewardViews:
             "objections": own_objections(self._home, found["id"]),
             "analysis": None if found["has_model"] else _maybe(lambda: self._reader.analysis(found["id"])),
             "result": _maybe(lambda: self._reader.result(found["id"])) if found["has_model"] else None,
+            "best_result": _maybe(lambda: self._reader.result(found["id"], BEST)) if found.get("selection") else None,
         }
         if task is not None and is_open and (is_reopened or not (decision or has_joined)):
             review = review_task(gate, context, task, dataset)
@@ -195,26 +197,33 @@ class StewardViews:
                 archive.writestr(name, data)
         return f"{_stem(task)}.zip", content.getvalue()
 
-    def model(self, reference: str, number: str) -> tuple[str, str]:
-        """The download name and the path of a task's global model, after a round or by default the last one."""
+    def model(self, reference: str, number: str, cluster: str = "") -> tuple[str, str]:
+        """The download name and the path of a task's global model or a cluster's, by default after the last round."""
         task = self._reader.task(reference)
-        found = self._reader.result(task["id"], number)
+        found, name = self._result(task, number, cluster)
         if not found["is_stored"] or found["path"] is None:
             raise InspectionError("the node is still looking for the model among its peers: try again in a minute")
-        return f"{_stem(task)}-round-{found['round']}.safetensors", found["path"]
+        return name, found["path"]
 
-    def proof(self, reference: str, number: str) -> tuple[str, bytes]:
+    def proof(self, reference: str, number: str, cluster: str = "") -> tuple[str, bytes]:
         """The proof of an analysis' result or of `model`, for `proof check`."""
         task = self._reader.task(reference)
         if not task["has_model"]:
             state = self._reader.analysis(task["id"])["state"]
             proof = self._reader.proof(kind="analysis", reference=state or "", task=task["id"])
             return f"{_stem(task)}.proof", bytes.fromhex(proof["proof"])
-        found = self._reader.result(task["id"], number)
-        proof = self._reader.proof(
-            kind="result", reference=found["id"], number=number or str(found["round"]), task=task["id"]
-        )
-        return f"{_stem(task)}-round-{found['round']}.safetensors.proof", bytes.fromhex(proof["proof"])
+        found, name = self._result(task, number, cluster)
+        proven_round = number if number and not cluster else str(found["round"])
+        proof = self._reader.proof(kind="result", reference=found["id"], number=proven_round, task=task["id"])
+        return f"{name}.proof", bytes.fromhex(proof["proof"])
+
+    def _result(self, task: Task, number: str, cluster: str) -> tuple[Result, str]:
+        """A model and the name of its file."""
+        if cluster and not (cluster.isascii() and cluster.isdigit() and len(cluster) < 10):
+            raise InspectionError("the cluster must be a number: use a link on the task's page")
+        found = self._reader.result(task["id"], number, int(cluster) if cluster else None)
+        suffix = f"-cluster-{cluster}" if cluster else ""
+        return found, f"{_stem(task)}-round-{found['round']}{suffix}.safetensors"
 
 
 def _labels(gate: Gate) -> dict[str, LabelStatus]:

@@ -62,6 +62,7 @@ from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state.journal import Journal, RoundEntry, thinned
 from bflnode.node.state.next_step import finished_task, with_next_step
 from bflnode.node.state.participation import task_notes
+from bflnode.node.state.result_groups import has_group_models, last_group_cautions, result_groups
 from bflnode.node.state.results import attendance_cautions
 from bflnode.node.state.served_task import last_successful_round, read_choice, served_task, was_cancelled
 from bflnode.node.state.task_history import TaskHistory
@@ -76,7 +77,15 @@ from . import rounds as inspection_rounds
 from .contribution import prospect_json
 from .manifests import manifest_json
 from .references import by_prefix, completed_id, find_account, find_task
-from .selection import best_cautions, best_result, result_origin
+from .selection import (
+    best_cautions,
+    best_global_result,
+    best_result,
+    find_group,
+    group_result,
+    result_origin,
+    round_group_cautions,
+)
 from .task_remarks import split_cautions
 from .tasks import (
     Roster,
@@ -389,6 +398,8 @@ class Inspector:
             details["selection"]["cautions"] += cautions
         else:
             details["remarks"] += cautions
+        if has_group_models(task):
+            details["remarks"] += last_group_cautions(self._state, task, self.names())
         prospect = prospect_json(self._state, task, self.account_id)
         return {
             **details,
@@ -417,23 +428,31 @@ class Inspector:
         found["counts"] = counts
         return found
 
-    def result(self, task: str = "", number: str = "") -> learning_types.Result:
+    def result(self, task: str = "", number: str = "", cluster: int | None = None) -> learning_types.Result:
         """The global model of a published task's learning round, by default the last settled one, and its file if here.
 
         The number "best" selects the round with the best pooled metric, and at a site the model that it scored.
+        `cluster` selects the model of one of that round's `groups` instead.
 
         Raises:
             InspectionError: there is none.
         """
         found = self.find_result(task, number)
+        whole = best_global_result(self._state, found.task) if number == BEST else found
+        groups = [] if whole.is_initial else result_groups(self._state, whole.task, whole.settled, self.names())
+        if cluster is not None:
+            found = group_result(self._state, whole, groups, cluster)
         answer = inspection_models.model_json(self._sources.blobs, found.task, found.output.hex(), result_origin(found))
         notes = attendance_cautions(self._state, found.task)
+        if cluster is None and found.cluster is None:
+            notes += round_group_cautions(self._state, found, groups)
         answer["cautions"] += notes
         if selection_of(found.task.terms) is not None:  # otherwise the result has no metrics
             answer["cautions"] += split_cautions(self._state, found.task, self._sources.home)
         if number == BEST:
             answer["cautions"] += best_cautions(self._state, found, self.account_id)
-        return {**answer, "round": found.round, "rounds": found.task.specification.rounds, "notes": notes}
+        rounds = found.task.specification.rounds
+        return {**answer, "round": found.round, "rounds": rounds, "notes": notes, "groups": groups}
 
     def find_result(self, task: str, number: str) -> ProvenResult:
         """The records behind `result`; raises `InspectionError`."""
@@ -725,9 +744,12 @@ class Inspector:
             account = self.resolve_account(client) if client else None
             record = inspection_models.without_moments(owner, record)
             chosen = inspection_models.choose(record, account, cluster)
-            if chosen is None:
+            if chosen is not None:
+                (found, origin), made_in = chosen, record.slot.number
+            elif account is None and (group := find_group(self._state, owner, record, cluster, self.names())):
+                found, origin, made_in = group.output.hex(), result_origin(group), group.round
+            else:
                 raise InspectionError(inspection_models.why_not(record, account, cluster))
-            (found, origin), made_in = chosen, record.slot.number
         else:
             owner = self.model_task(task)
             participant = PARTICIPANTS.get(self._state, participant_key(owner.id, self.account_id))

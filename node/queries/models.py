@@ -36,6 +36,7 @@ from bflnode.node.privacy.outputs.label_warnings import label_warning
 from bflnode.node.privacy.outputs.lost_records import unscored_reason
 from bflnode.node.privacy.outputs.personal_models import personal_memory
 from bflnode.node.state.journal import Journal
+from bflnode.node.state.result_groups import has_group_models
 from bflnode.node.state.results import result_cautions
 from bflnode.node.state.served_task import has_stopped_training
 from bflnode.node.task_profile import Personalisation, profile_of
@@ -403,7 +404,7 @@ def _cautions(used: UsedData, files: SiteFiles, found: Model) -> list[str]:
     """Sentences if the stored personalised model is not the one that the task's last round made."""
     part, personal = files.part, files.personal
     if files.has_withdrawn_update:
-        return [_deleted_model_caution(used)]
+        return [_deleted_model_caution(used), *_cluster_cautions(part)]
     if personal is not None and has_stopped_training(part.task) and used.precedes_withdrawal:
         file = f"data/own/{personal.task[:12]}*"
         return [f"The personalised model may be from before a withdrawal: if it came from a backup, delete {file}."]
@@ -420,7 +421,7 @@ def _cautions(used: UsedData, files: SiteFiles, found: Model) -> list[str]:
     if personal is not None or not part.has_trained:
         return []
     if used.precedes_withdrawal:
-        return [_deleted_model_caution(used)]
+        return [_deleted_model_caution(used), *_cluster_cautions(part)]
     return ["This site's personalised model is missing: restore data/own/ from a backup."]
 
 
@@ -439,6 +440,16 @@ def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
         "the baseline has failed (see the log), or `training.control` was off, or a version before 0.7 was stopped "
         "before it had finished; only a new task trains one"
     )
+
+
+def _cluster_cautions(part: SiteTask) -> list[str]:
+    """After a withdrawal, a site falls back on its received model, which may have no weights but its own."""
+    if not has_group_models(part.task) or part.received == part.result:
+        return []
+    return [
+        "The shared model is the mean of this site's cluster only, so it can reflect the withdrawn people as much as "
+        "the deleted model did: `--which global` uses the task's result instead."
+    ]
 
 
 def _deleted_model_caution(used: UsedData) -> str:

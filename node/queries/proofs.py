@@ -25,6 +25,7 @@ from bflnode.consensus.lightclient.proof_file import (
     SelectedClaim,
     TransactionClaim,
     describe_model,
+    describe_result,
     encode_proof,
 )
 from bflnode.consensus.lightclient.verifier import SignedHeader, make_light_chain
@@ -78,7 +79,8 @@ def collect(inspector: Inspector, *, kind: str, reference: str, number: str, tas
     Args:
         inspector: of the chain.
         kind: "balance", "model", "result", "analysis" or "tx".
-        reference: the account whose balance, the client whose model, or the transaction.
+        reference: the account whose balance, the client whose model, or the transaction. For a result, the whole id
+            of a cluster's model selects that model.
         number: of the learning round, for a model or a result.
         task: of the learning round, for a model or a result.
 
@@ -94,7 +96,7 @@ def collect(inspector: Inspector, *, kind: str, reference: str, number: str, tas
                 kind, _with_archive(inspector, _model(inspector, reference, number, task)), _head(inspector)
             )
         case "result":
-            return Collected(kind, _result(inspector, number, task), _head(inspector))
+            return Collected(kind, _result(inspector, reference, number, task), _head(inspector))
         case "analysis":
             return Collected(kind, _with_archive(inspector, _analysis(inspector, task)), _head(inspector))
         case "tx":
@@ -190,8 +192,12 @@ def _model(inspector: Inspector, reference: str, number: str, task: str) -> Mode
     return ModelClaim(owner.id, found.slot.number, client, *_round_states(inspector, owner.id, found.slot.number))
 
 
-def _result(inspector: Inspector, number: str, task: str) -> Claim:
+def _result(inspector: Inspector, reference: str, number: str, task: str) -> Claim:
     found = inspector.find_result(task, "" if number == "latest" else number)
+    aggregation = found.settled.aggregation
+    for model in () if aggregation is None else aggregation.outputs[: len(aggregation.centroids)]:
+        if model != found.output and model.hex() == reference:
+            found = describe_result(found.task, found.settled, model)
     owner, settled = found.task.id, found.settled.slot.number
     result = ResultClaim(owner, settled, *_round_states(inspector, owner, settled))
     claim = _with_archive(inspector, result)

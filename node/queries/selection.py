@@ -1,17 +1,25 @@
-"""A task's pooled metrics and its best model, as JSON."""
+"""A task's pooled metrics as JSON, and the choice of its best model or of a group's model."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from bflnode.consensus.chain.selection_terms import MILLIONTHS, PooledMetric
-from bflnode.consensus.chain.task import Task, TaskStatus
+from bflnode.consensus.chain.task import LearningRound, SettledRound, Task, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB, scores_initial_model, scores_received_models, selection_of
-from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.lightclient.proof_file import ProvenResult, describe_result
 from bflnode.consensus.store.tables import METRICS, SETTLED, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.errors import InspectionError
+from bflnode.node.api.learning_types import Group
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.selection_types import NO_REPORTS, PooledRound, Selection
+from bflnode.node.state.result_groups import (
+    cluster_round,
+    clusters_text,
+    group_cautions,
+    has_group_models,
+    result_groups,
+)
 from bflnode.node.state.results import best_model, has_cluster_models, received_model
 from bflnode.node.state.served_task import last_successful_round
 
@@ -106,14 +114,23 @@ def best_result(state: StateReader, task: Task, account: AccountId) -> ProvenRes
     Raises:
         InspectionError: the task has no best model.
     """
+    found, scored = best_global_result(state, task), best_model(state, task, account)
+    if found.is_initial or scored == found.output:
+        return found
+    settled: SettledRound | None = found.settled
+    if found.settled.aggregation is not None and scored not in found.settled.aggregation.outputs:
+        # The site's whole group missed that round, and kept an earlier model.
+        settled = SETTLED.get(state, settled_key(task.id, cluster_round(state, found.settled, scored)))
+    return found if settled is None else describe_result(task, settled, scored)
+
+
+def best_global_result(state: StateReader, task: Task) -> ProvenResult:
+    """The best round's global model; raises `InspectionError` if the task has none."""
     if task.best is None:
         raise InspectionError(f"task {task.specification.name} has {NO_REPORTS}")
     settled = SETTLED.get(state, settled_key(task.id, task.best.round or last_successful_round(state, task)))
     assert settled is not None, "metrics are recorded for settled rounds"
-    if task.best.round == 0:
-        return describe_result(task, settled, task.best.model)
-    scored = best_model(state, task, account)
-    return describe_result(task, settled, NO_BLOB if scored == task.best.model else scored)
+    return describe_result(task, settled, task.best.model if task.best.round == 0 else NO_BLOB)
 
 
 def best_cautions(state: StateReader, found: ProvenResult, account: AccountId) -> list[str]:
@@ -121,12 +138,49 @@ def best_cautions(state: StateReader, found: ProvenResult, account: AccountId) -
     task, selection = found.task, selection_json(state, found.task)
     cautions = [] if selection is None else selection["cautions"]
     is_of_clusters = scores_received_models(task.terms) and not found.is_initial and has_cluster_models(found.settled)
-    if is_of_clusters and received_model(state, found.settled, account) == NO_BLOB:
+    if (
+        is_of_clusters
+        and not has_group_models(task)
+        and found.cluster is None
+        and received_model(state, found.settled, account) == NO_BLOB
+    ):
         cautions.append(
             "The sites scored their cluster models, and this global model may be much worse: write those with "
             f"`bflnode model get --task {task.number} --round {found.round} --cluster N -o FILE`."
         )
     return cautions
+
+
+def group_result(state: StateReader, found: ProvenResult, groups: Sequence[Group], cluster: int) -> ProvenResult:
+    """The model of one of a result's groups, in the round that made it.
+
+    Raises:
+        InspectionError: there is no such group.
+    """
+    group = next((one for one in groups if one["cluster"] == cluster), None)
+    if group is None:
+        there = f"it has {clusters_text(groups)}" if groups else "all sites share one model, so leave out the cluster"
+        name = found.task.specification.name
+        raise InspectionError(f"learning round {found.round} of task {name} has no cluster {cluster}: {there}")
+    settled = SETTLED.get(state, settled_key(found.task.id, group["round"]))
+    assert settled is not None, "groups come from settled rounds"
+    return describe_result(found.task, settled, BlobId(bytes.fromhex(group["model"])))
+
+
+def find_group(
+    state: StateReader, task: Task, record: LearningRound | SettledRound, cluster: int | None, names: Mapping[str, str]
+) -> ProvenResult | None:
+    """`group_result` for any round; None unless it has groups with models of their own members only."""
+    if cluster is None or isinstance(record, LearningRound) or not has_group_models(task):
+        return None
+    groups = result_groups(state, task, record, names)
+    return group_result(state, describe_result(task, record), groups, cluster) if groups else None
+
+
+def round_group_cautions(state: StateReader, found: ProvenResult, groups: Sequence[Group]) -> list[str]:
+    """`group_cautions` for a result of any round."""
+    is_last = found.round == last_successful_round(state, found.task)
+    return group_cautions(found.task, found.round, groups, is_last=is_last)
 
 
 def result_origin(found: ProvenResult) -> str:

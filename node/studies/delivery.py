@@ -70,6 +70,15 @@ def await_baselines(sites: Sites, task: str, report: Report, only: Home | None =
     wait_for_baselines(homes, task, report, lambda text: report(f"Warning: {text.removesuffix('.')}."))
 
 
+def _check_cluster(site: str | None, which: str, cluster: int | None) -> None:
+    if cluster is None:
+        return
+    if isinstance(cluster, bool) or not isinstance(cluster, int) or cluster < 0:
+        raise SettingsError(f"`cluster` must be a number from groups(), not {cluster!r}")
+    if which != GLOBAL and (site is not None or which):
+        raise SettingsError("`cluster` selects a shared model, not a site's own: leave out `site` and `which`")
+
+
 class Delivery:
     """The models behind `TrainingResults`, whose methods describe the arguments. Callers translate the errors."""
 
@@ -78,17 +87,24 @@ class Delivery:
         self._counts: dict[Path, tuple[int, ...]] = {}
 
     def module(
-        self, site: str | None, which: str, best: bool, rates: GivenRates | None, code: str | Path | None
+        self,
+        site: str | None,
+        which: str,
+        best: bool,
+        rates: GivenRates | None,
+        code: str | Path | None,
+        cluster: int | None = None,
     ) -> "LoadedModel":
         """The model, which reads tables as its site does. A testnet's global model has no site."""
+        _check_cluster(site, which, cluster)
         self._await_choice(site, which, best)
-        model = self._module(site, which, best, rates, expanded(code) if code else self._code)
+        model = self._module(site, which, best, rates, expanded(code) if code else self._code, cluster)
         if model.schema is not None and (site is not None or len(self._sites.homes) == 1):
             model.column_mapping = column_mapping(self._home(site, which, best), self._task["id"])
         return model
 
     def _module(
-        self, site: str | None, which: str, best: bool, rates: GivenRates | None, code: Path | None
+        self, site: str | None, which: str, best: bool, rates: GivenRates | None, code: Path | None, cluster: int | None
     ) -> "LoadedModel":
         """A global model's class rates stay outside its weights. Asking for a site's view of it requests the site's."""
         home = self._home(site, which, best)
@@ -97,7 +113,7 @@ class Delivery:
             self._announce_loading()
             model = load_model(content, "", code, self._sites.home)
             return self._with_local_tensors(model, home, which)
-        found = self._result(home, best)
+        found = self._result(home, best, cluster)
         description = complete_description(found, ())
         is_site_view = site is not None or which not in ("", GLOBAL)
         if rates is not None:
@@ -149,14 +165,17 @@ class Delivery:
             return len(self._sites.homes) > 1
         return terms is not None and terms.serves_best_model
 
-    def file(self, site: str | None, which: str, best: bool, rates: GivenRates | None) -> bytes:
+    def file(
+        self, site: str | None, which: str, best: bool, rates: GivenRates | None, cluster: int | None = None
+    ) -> bytes:
         """A global model gets class rates only on request, in its head's bias."""
+        _check_cluster(site, which, cluster)
         self._await_choice(site, which, best)
         home = self._home(site, which, best)
         if not self._is_global(home, site, which, rates):
             exported_kind(self._received(home), which)
             return self._site_file(home, which)
-        found = self._result(home, best)
+        found = self._result(home, best, cluster)
         content = self._described(found)
         if rates is None:
             if complete_description(found, ()).class_rates is not None:
@@ -281,9 +300,9 @@ class Delivery:
         with open_reader(home) as reader:
             return current_model(reader, task=self._task["id"])
 
-    def _result(self, home: Home, best: bool) -> Model:
+    def _result(self, home: Home, best: bool, cluster: int | None = None) -> Model:
         with open_reader(home) as reader:
-            return fetch_result(reader, self._task["id"], BEST if best else "", self._report)
+            return fetch_result(reader, self._task["id"], BEST if best else "", self._report, cluster)
 
     def _described(self, found: Model) -> bytes:
         self._report_cautions(found)

@@ -14,6 +14,7 @@ from bflnode.fl.data.class_rates import GivenRates
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import ENDED, JournalEntry, Task, TaskLine
 from bflnode.node.api.named_metrics import format_metric
+from bflnode.node.api.selection_types import BEST
 from bflnode.node.api.site_scores import awaits_baseline, common_next_step, is_scoring, site_warnings
 from bflnode.node.api.task_names import namesakes_of
 from bflnode.node.api.wait_types import FINAL_SCORING
@@ -34,7 +35,7 @@ from .delivery import Delivery, await_baselines, final_scores, unscored_reasons
 from .errors import PublicationError, StudyError, translated
 from .sites import Sites
 from .task import POLL_S, PublishedTask, Report
-from .training_tables import cluster_table, final_table, final_text, metric_table, pay_table, scores_of
+from .training_tables import cluster_table, final_table, final_text, group_table, metric_table, pay_table, scores_of
 
 if TYPE_CHECKING:
     from bflnode.fl.serving.loaded_model import LoadedModel
@@ -222,6 +223,7 @@ class TrainingResults:
         which: str = "",
         class_rates: GivenRates | None = None,
         recipe: str | Path | None = None,
+        cluster: int | None = None,
     ) -> "LoadedModel":
         """The global model as a torch module, or a site's personalised model. An own model's code runs in this process.
 
@@ -233,9 +235,10 @@ class TrainingResults:
                 the training data of `site`, or else of all sites of a testnet, or else equal rates. A task of edition
                 7 gets this home's instead. They are applied outside `classifier` and `state_dict()`.
             recipe: the folder of an own model's code, if this home has not approved it, or only for a sandbox.
+            cluster: a number from the table `groups()`: take that group's model in place of the global one.
         """
         with translated():
-            return self._delivery.module(site, which, best, class_rates, recipe)
+            return self._delivery.module(site, which, best, class_rates, recipe, cluster)
 
     def save(
         self,
@@ -246,6 +249,7 @@ class TrainingResults:
         force: bool = False,
         which: str = "",
         class_rates: GivenRates | None = None,
+        cluster: int | None = None,
     ) -> Path:
         """Write that model for `bflnode.load_model`. A global model's file contains class rates only if they are given.
 
@@ -253,7 +257,7 @@ class TrainingResults:
             FileExistsError: the file has other content.
         """
         with translated():
-            path, content = expanded(file), self._delivery.file(site, which, best, class_rates)
+            path, content = expanded(file), self._delivery.file(site, which, best, class_rates, cluster)
         if path.exists() and not (path.is_file() and (force or path.read_bytes() == content)):
             raise FileExistsError(f"{path} already exists: choose another name, or give force=True")
         with atomic_file(path) as stream:
@@ -285,6 +289,13 @@ class TrainingResults:
         """Each site's cluster in each round. Clusters are numbered anew in every round."""
         return self._chain_table(cluster_table)
 
+    def groups(self, *, best: bool = False) -> ResultTable:
+        """The groups of sites that have their own models after the last or the best round, for `model(cluster=N)`."""
+        if best and not self._task.get("selection"):
+            raise StudyError("only a task with `select` has a best round: leave out `best`")
+        with translated(), open_reader(self._sites.home) as reader:
+            return group_table(reader, self._task["id"], BEST if best else "")
+
     def pay(self) -> ResultTable:
         """Each member's net pay in tokens; with Shapley pay, also for its contribution and for evaluating all."""
         return self._chain_table(pay_table)
@@ -305,4 +316,4 @@ class TrainingResults:
         return entries
 
     def __repr__(self) -> str:
-        return f"<Results of {self.name}: model(), accuracy(), history(), clusters(), pay()>"
+        return f"<Results of {self.name}: model(), accuracy(), history(), clusters(), groups(), pay()>"

@@ -20,6 +20,7 @@ from bflnode.node.api.site_scores import (
     site_warnings,
 )
 from bflnode.node.config.account_names import account_label
+from bflnode.node.formatting import natural_order
 from bflnode.node.queries.reader import Reader
 from bflnode.node.reports.result_table import ResultTable, plain_table
 
@@ -154,6 +155,22 @@ def cluster_table(reader: Reader, task: str, names: Mapping[str, str]) -> Result
                 rounds[number][account_label(member["account"], names)] = cell["cluster"]
     records = ({"round": number, **dict(sorted(rounds[number].items()))} for number in sorted(rounds))
     return plain_table("Cluster of each site", "clusters", records)
+
+
+def group_table(reader: Reader, task: str, number: str = "") -> ResultTable:
+    """The groups of sites after a round, by default the last; no rows if all sites hold the result."""
+    records = [
+        {
+            "cluster": group["cluster"],
+            "sites": ", ".join(sorted(group["names"], key=natural_order)),
+            "round": group["round"],
+            "is_result": group["is_result"],
+        }
+        for group in reader.result(task, number).get("groups", ())
+    ]
+    table = plain_table("Sites that share a model", "groups", records)
+    note = "model(cluster=N) gives a cluster's model." if records else "All sites share the global model."
+    return replace(table, notes=[note])
 
 
 def pay_table(reader: Reader, task: str, names: Mapping[str, str]) -> ResultTable:

@@ -12,7 +12,7 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
-from bflnode.consensus.chain.task import SettledClient, SettledRound
+from bflnode.consensus.chain.task import SettledClient, SettledRound, Task
 from bflnode.consensus.chain.terms import optimiser_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import Amount
@@ -40,6 +40,7 @@ from bflnode.node.queries.selection import selection_json
 from bflnode.node.queries.sum_tasks import strategy_text
 from bflnode.node.queries.task_remarks import task_remarks
 from bflnode.node.state.journal import EVALUATIONS, Journal, RoundEntry
+from bflnode.node.state.result_groups import last_group_cautions
 from bflnode.node.state.stored_chain import open_store
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.notes import privacy_note
@@ -281,6 +282,11 @@ class _Reporter:
     def _honest(self) -> list[StoppedNode]:
         return [node for node in self._chain.nodes if node.name not in faulty_names(self._testnet)]
 
+    def _group_cautions(self, task: Task) -> list[str]:
+        names = {node.name: account_text(node.account) for node in self._chain.nodes}
+        command = f"bflnode task result {task.number} --cluster N -o FILE --home DIR/{self._chain.first.name}"
+        return last_group_cautions(self._chain.state, task, names, f"`{command}` after a run with `--keep DIR`")
+
     def _model_facts(self) -> dict[str, Any]:
         first = all_tasks(self._chain.state)[0]
         model = next(filter(None, (known_model(node.blobs, first) for node in self._chain.nodes)), None)
@@ -289,7 +295,7 @@ class _Reporter:
             "model": first.specification.architecture if model is None else model.label,
             **report_keys(first),
             "selection": selection_json(self._chain.state, first),
-            "remarks": task_remarks(self._chain.state, first),
+            "remarks": task_remarks(self._chain.state, first) + self._group_cautions(first),
             "strategy": "" if options_suffice else strategy_text(first),
             "adapts_clusters": first.terms is not None and first.terms.adapts_clusters,
             "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),

@@ -23,6 +23,7 @@ from bflnode.consensus.lightclient.proof_file import (
 )
 from bflnode.node.formatting import tokens_text
 from bflnode.node.queries.sum_tasks import strategy_text
+from bflnode.node.state.result_groups import group_cautions, result_groups
 from bflnode.node.state.results import has_cluster_models, result_cautions
 
 SHOWN_FIELD = 160
@@ -156,8 +157,19 @@ def _result_json(proven: ProvenResult) -> dict[str, Any]:
         "approvals": proven.approvals,
         **({} if proven.cluster is None else {"cluster": proven.cluster}),
         **({"cautions": cautions} if (cautions := result_cautions(proven.task)) else {}),
+        **_groups_json(proven),
         **_best_json(proven),
     }
+
+
+def _groups_json(proven: ProvenResult) -> dict[str, Any]:
+    """A proof has one round's record, so it knows the groups of the aggregated sites only."""
+    groups = [] if proven.is_initial else result_groups(None, proven.task, proven.settled, {})
+    if not groups:
+        return {}
+    is_last = proven.round == proven.task.specification.rounds
+    cautions = group_cautions(proven.task, proven.round, groups, is_last=is_last) if proven.cluster is None else []
+    return {"groups": groups, "group_cautions": cautions}
 
 
 def _best_json(proven: ProvenResult) -> dict[str, Any]:
@@ -240,7 +252,7 @@ def _result_facts(proven: dict[str, Any]) -> list[tuple[str, object]]:
         figure = f"{best['metric']} {best['value']:g} on {best['samples']} samples, as {best['sites']} sites report"
         claim = "its round has the best cluster models" if best.get("is_of_clusters") else "it is the task's best model"
         selected = [("best", f"{claim}{'' if best['is_final'] else ' so far'}: {figure}")]
-    selected += [("caution", text) for text in proven.get("cautions", ())]
+    selected += [("caution", text) for text in (*proven.get("cautions", ()), *proven.get("group_cautions", ()))]
     task = [
         ("task", f"{proven['task_name']} ({proven['architecture']}), {proven['task']}"),
         ("requester", proven["requester"]),

@@ -26,6 +26,7 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, notify, paragraph, printable
 from bflnode.node.commands.proofs.proof import ANCHOR_KEYS, show_check_command, show_contents, start_option, write_proof
+from bflnode.node.formatting import natural_order
 
 if TYPE_CHECKING:
     from bflnode.node.api import learning_types
@@ -44,6 +45,7 @@ PROOF_KEYS = (*ANCHOR_KEYS, "in_proof")
     epilog=examples(
         "bflnode task result digits",
         "bflnode task result digits --wait --best",
+        "bflnode task result digits --cluster 1 --described -o group1.safetensors",
         "bflnode task result digits --wait --described -o model.safetensors --json",
         "bflnode task result aspirin --wait -o aspirin.proof",
         "bflnode task result colon --csv tables --figures figures --term rx --term age",
@@ -61,6 +63,11 @@ PROOF_KEYS = (*ANCHOR_KEYS, "in_proof")
 @click.option("--wait", is_flag=True, help="Wait until the task's last learning round is over.")
 @click.option(
     "--best", is_flag=True, help="Fetch the best round's model instead of the last; at a site, its cluster model."
+)
+@click.option(
+    "--cluster",
+    type=click.IntRange(0),
+    help="Fetch this cluster's model instead of the global one. Without it, the command lists the clusters.",
 )
 @click.option(
     "--described",
@@ -100,11 +107,13 @@ def task_result(
     figures: Path | None = None,
     terms: tuple[str, ...] = (),
     best: bool = False,
+    cluster: int | None = None,
 ) -> None:
     """Fetch a task's global model, or an analysis' table, with a proof.
 
     TASK defaults to the latest task that you published. The proof shows that this is the model that was paid for. It is
-    written beside the model, and `bflnode proof check` verifies it offline.
+    written beside the model, and `bflnode proof check` verifies it offline. Where groups of sites have their own
+    models, --cluster fetches each of them.
 
     An analysis has no model: its result is printed, and the proof reproduces that table. If the analysis failed, the
     command says why and exits with code 1. --csv and --figures write files for all analyses of a plan that finished.
@@ -136,6 +145,8 @@ def task_result(
             raise CommandError("only a task that trains with `select` has a best model: leave out --best")
         if selection and not selection["trains"] and (output or described):
             raise CommandError("the task only evaluates a model, and has no file: leave out --output and --described")
+        if cluster is not None and (not has_model or (selection and not selection["trains"])):
+            raise CommandError("only a task that trains a model has clusters: leave out --cluster")
         if wait and reader.is_running:
             _wait_through_restarts(home, reference)
             reader = reopened.enter_context(open_reader(home))  # noqa: PLW2901 - a restart may change the node's port
@@ -154,12 +165,15 @@ def task_result(
             _show_absent(task, label)
             return
         number = _chosen_round(selection, best)
-        found = wait_for_result(reader, reference, number)
-        target = output or Path(f"{_file_name(found['task_name'])}.safetensors")
+        found = wait_for_result(reader, reference, number, cluster)
+        suffix = "" if cluster is None else f"-cluster-{cluster}"
+        target = output or Path(f"{_file_name(found['task_name'])}{suffix}.safetensors")
         proof = target.with_name(target.name + ".proof")
         for path in (target, proof):
             require_free(path, force)
-        asked = {"reference": found["id"], "number": number or str(found["round"]), "task": found["task"]}
+        is_kept = any(one["model"] == found["id"] and one["absent"] == one["sites"] for one in found.get("groups", ()))
+        proven_round = number if number and cluster is None and not is_kept else str(found["round"])
+        asked = {"reference": found["id"], "number": proven_round, "task": found["task"]}
         proven = write_proof(reader, proof, kind="result", start=start, **asked)
         if described:
             export_model(home, found, target)
@@ -316,17 +330,28 @@ def _wait_for_end(reader: "Reader", reference: str, on_answer: Callable[[], None
 
 
 @command_errors()
-def wait_for_result(reader: "Reader", reference: str, number: str = "") -> "learning_types.Result":
+def wait_for_result(
+    reader: "Reader", reference: str, number: str = "", cluster: int | None = None
+) -> "learning_types.Result":
     """The result with its file, once the node has found it among its peers; raises `CommandError`."""
     from bflnode.node.operations.results import fetch_result
 
-    return fetch_result(reader, reference, number, notify)
+    return fetch_result(reader, reference, number, notify, cluster)
 
 
 def _render_result(answer: dict[str, Any], label: Labels) -> None:
     from bflnode.node.commands.proofs.proof_report import proven_facts
 
-    facts(proven_facts("result", {**answer["proven"], "requester": label.with_id(answer["proven"]["requester"])}))
+    proven = {**answer["proven"], "requester": label.with_id(answer["proven"]["requester"])}
+    proven.pop("group_cautions", None)  # the node's caution is on standard error, and also knows the absent sites
+    groups = [
+        (
+            f"cluster {one['cluster']}",
+            ", ".join(sorted(one["names"], key=natural_order)) + " (this model)" * (one["model"] == answer["id"]),
+        )
+        for one in answer.get("groups", ())
+    ]
+    facts([*proven_facts("result", proven), *groups])
     paragraph(f"wrote {answer['output']}, and the proof {answer['proof']}; anybody can verify them with")
     show_check_command(answer["proof"], answer, "--model", answer["output"])
 

@@ -1,0 +1,147 @@
+"""The groups of sites that have their own models beside a task's result, and the caution that says so."""
+
+from collections.abc import Mapping, Sequence
+
+from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.chain.terms import NO_BLOB, optimiser_of
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.store.tables import SETTLED, settled_key
+from bflnode.consensus.store.tree import StateReader
+from bflnode.node.api.learning_types import Group
+from bflnode.node.config.account_labels import account_label
+from bflnode.node.formatting import listed, natural_order
+from bflnode.node.task_profile import profile_of
+
+from .results import has_cluster_models, received_model
+from .served_task import last_successful_round
+
+MAX_NAMED_SITES = 6
+"""A sentence names at most this many sites of one group, and counts the others."""
+
+
+def has_group_models(task: Task) -> bool:
+    """Whether a task's cluster models are the means of their own members only."""
+    return task.terms is not None and getattr(task.terms, "has_group_models", False)
+
+
+def result_groups(
+    state: StateReader | None, task: Task, settled: SettledRound, names: Mapping[str, str]
+) -> list[Group]:
+    """The models that a round's sites hold after it; empty if all of them hold the result.
+
+    A group has its cluster's number. The next number has always meant the result, so groups that missed the whole
+    round are numbered after it. Without `state`, as in a proof, only the aggregated sites are known.
+    `names` maps names to accounts.
+    """
+    aggregation = settled.aggregation
+    if aggregation is None or task.terms is None or optimiser_of(task.terms) or not profile_of(task).has_clusters:
+        return []
+    number, result = settled.slot.number, aggregation.outputs[-1]
+    models = aggregation.outputs[: len(aggregation.centroids)]
+    groups = [_group(label, model, number, result) for label, model in enumerate(models)]
+    for position, label in zip(settled.included, aggregation.labels, strict=True):
+        groups[label]["sites"].append(account_text(settled.clients[position].account))
+    if state is not None and has_group_models(task):
+        _add_absent_sites(state, settled, groups, result)
+    for group in groups:
+        group["names"] = [account_label(site, names) for site in group["sites"]]
+    return groups if len(groups) > len(models) or has_cluster_models(settled) else []
+
+
+def _group(cluster: int, model: BlobId, number: int, result: BlobId) -> Group:
+    is_result = model == result
+    return {
+        "cluster": cluster,
+        "model": model.hex(),
+        "round": number,
+        "sites": [],
+        "names": [],
+        "absent": [],
+        "is_result": is_result,
+    }
+
+
+def _add_absent_sites(state: StateReader, settled: SettledRound, groups: list[Group], result: BlobId) -> None:
+    for position, client in enumerate(settled.clients):
+        if position in settled.included or (model := received_model(state, settled, client.account)) == NO_BLOB:
+            continue
+        group = next((one for one in groups if one["model"] == model.hex()), None)
+        if group is None:
+            if not (made_in := cluster_round(state, settled, model)):
+                continue
+            groups.append(group := _group(len(groups) + 1, model, made_in, result))
+        group["sites"].append(account_text(client.account))
+        group["absent"].append(account_text(client.account))
+
+
+def cluster_round(state: StateReader, settled: SettledRound, model: BlobId) -> int:
+    """The last earlier round in which a model was a cluster's; 0 if there is none."""
+    for number in range(settled.slot.number - 1, 0, -1):
+        earlier = SETTLED.get(state, settled_key(settled.slot.task, number))
+        if earlier and (found := earlier.aggregation) and model in found.outputs[: len(found.centroids)]:
+            return number
+    return 0
+
+
+def group_cautions(task: Task, number: int, groups: Sequence[Group], *, is_last: bool, advice: str = "") -> list[str]:
+    """For users of a round's result: the `result_groups`, which of them the result fits, and how to get their models.
+
+    Clusters are numbered anew in every round, so the default `advice` selects the round unless it `is_last`.
+    """
+    if not groups or not has_group_models(task):
+        return []
+    fitted = next((one for one in groups if one["is_result"]), None)
+    if fitted is None:
+        fit = "The result is a mean that fits none of them in particular, and can be much worse than their own models"
+    else:
+        fit = f"The result is cluster {fitted['cluster']}'s model, and can be much worse at the other sites"
+    advice = advice or _advice(task, number, is_last)
+    return [
+        f"After round {number}, {_groups_text(groups)}. {fit}. Get a cluster's model with {advice}. "
+        "A task with `clusters = 1` trains a single model."
+    ]
+
+
+def _advice(task: Task, number: int, is_last: bool) -> str:
+    if is_last:
+        return f"`bflnode task result {task.number} --cluster N -o FILE`, or in Python with `model(cluster=N)`"
+    if task.best is not None and task.best.round == number:
+        command = f"bflnode task result {task.number} --best --cluster N -o FILE"
+        return f"`{command}`, or in Python with `model(best=True, cluster=N)`"
+    return f"`bflnode model get --task {task.number} --round {number} --cluster N -o FILE`"
+
+
+def last_group_cautions(state: StateReader, task: Task, names: Mapping[str, str], advice: str = "") -> list[str]:
+    """`group_cautions` for a task's latest result."""
+    number = last_successful_round(state, task) if has_group_models(task) else 0
+    if not number or (settled := SETTLED.get(state, settled_key(task.id, number))) is None:
+        return []
+    groups = result_groups(state, task, settled, names)
+    return group_cautions(task, number, groups, is_last=True, advice=advice)
+
+
+def _groups_text(groups: Sequence[Group]) -> str:
+    """A site that is alone in its cluster is no group."""
+    larger = [one for one in groups if len(one["sites"]) > 1]
+    single = [one for one in groups if len(one["sites"]) == 1]
+    parts = []
+    if len(larger) > 1:
+        parts.append(f"{len(larger)} groups of sites have their own models: {clusters_text(larger)}")
+    elif larger:
+        parts.append(f"{len(larger[0]['sites'])} sites share a model: {clusters_text(larger)}")
+    if len(single) > 1:
+        parts.append(f"{len(single)} sites are set apart, each with its own model: {clusters_text(single)}")
+    elif single:
+        parts.append(f"1 site is set apart with its own model: {clusters_text(single)}")
+    return "; ".join(parts)
+
+
+def clusters_text(groups: Sequence[Group]) -> str:
+    """Each group's number and sites."""
+    return listed([f"cluster {one['cluster']} ({_sites_text(one['names'])})" for one in groups])
+
+
+def _sites_text(sites: Sequence[str]) -> str:
+    more = f" and {len(sites) - MAX_NAMED_SITES} more" if len(sites) > MAX_NAMED_SITES else ""
+    return ", ".join(sorted(sites, key=natural_order)[:MAX_NAMED_SITES]) + more

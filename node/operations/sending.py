@@ -13,6 +13,7 @@ from bflnode.node.api.nonces import with_unused_nonce
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state.unconfirmed import IsAttempt, attempts_at, unconfirmed_payments
+from bflnode.node.wait_notices import long_step, print_to_stderr
 
 from .errors import NodeStoppedError, NotReadyError, OperationError
 from .waiting import WAIT_S, Notify, ignore
@@ -132,19 +133,19 @@ def submit(reader: Questions, transaction: Transaction, wait_s: float | None = W
 
 
 def wait_for_block(reader: Questions, identifier: str, wait_s: float = WAIT_S) -> Sent:
-    """Wait until a block includes a transaction; raises as `send`."""
-    deadline, obstacle = time.monotonic() + wait_s, None
-    while time.monotonic() < deadline:
-        try:
-            found = reader.tx(reference=identifier)
-        except (RpcError, InspectionError) as error:
-            dropped = f"transaction {identifier} was dropped: "  # the node starts so too if it knows the reason
-            raise OperationError(dropped + str(error).removeprefix(dropped)) from error
-        if found["status"] == "included":
-            return {"id": identifier, "status": "included", "height": found["height"]}
-        obstacle = found["obstacle"]
-        time.sleep(POLL_S)
-    why = f", {obstacle}" if obstacle else ""
+    """Wait until a block includes a transaction; raises as `send`. A long wait is reported on standard error."""
+    deadline, why = time.monotonic() + wait_s, ""
+    with long_step(print_to_stderr, f"transaction {identifier} is waiting for a block", lambda: why):
+        while time.monotonic() < deadline:
+            try:
+                found = reader.tx(reference=identifier)
+            except (RpcError, InspectionError) as error:
+                dropped = f"transaction {identifier} was dropped: "  # the node starts so too if it knows the reason
+                raise OperationError(dropped + str(error).removeprefix(dropped)) from error
+            if found["status"] == "included":
+                return {"id": identifier, "status": "included", "height": found["height"]}
+            why = f", {found['obstacle']}" if found["obstacle"] else ""
+            time.sleep(POLL_S)
     raise NotReadyError(
         f"transaction {identifier} is still pending after {wait_s:g} s{why}: check later with `bflnode tx`, or repeat "
         "the command, which does not pay twice. `bflnode health` shows whether the chain has halted"

@@ -4,6 +4,7 @@ from threading import Event
 from types import SimpleNamespace
 
 from bflnode.node import wait_notices
+from bflnode.node.operations import sending
 from bflnode.node.queries.reader import Reader
 from tests.waiting import DEADLINE_S
 
@@ -17,3 +18,16 @@ def test_a_wait_for_a_round_says_so_on_standard_error(monkeypatch, capsys):
     assert Reader.wait_for_round(node, 2) == {"status": "settled"}
     output, errors = capsys.readouterr()
     assert (output, errors.partition(";")[0]) == ("", "waiting for round 2 of task digits, which is in round 3")
+
+
+def test_a_wait_for_a_block_names_the_transaction_and_its_obstacle(monkeypatch, capsys):
+    monkeypatch.setattr(wait_notices, "NOTICE_S", 0)
+    monkeypatch.setattr(wait_notices, "interval_s", lambda _: 0.01)
+    lines = []
+
+    def tx(reference):
+        lines.extend(line.partition(";")[0] for line in capsys.readouterr().err.splitlines())
+        is_reported = f"transaction {reference} is waiting for a block, behind nonce 3" in lines
+        return {"status": "included" if is_reported else "waiting", "height": 7, "obstacle": "behind nonce 3"}
+
+    assert sending.wait_for_block(SimpleNamespace(tx=tx), "ab12") == {"id": "ab12", "status": "included", "height": 7}

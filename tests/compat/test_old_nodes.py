@@ -14,7 +14,18 @@ from bflnode.node.testnets import homes, processes
 from tests.compat.archives import awake, recorded, unpack, upgrade
 from tests.compat.conftest import Launch
 from tests.compat.consortium import ARCHIVED, DONE, UNFINISHED
-from tests.compat.released import FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, REPOSITORY, Released, has
+from tests.compat.released import (
+    FORMAT_1,
+    FORMAT_3,
+    FORMAT_4,
+    FORMAT_5,
+    FORMAT_6,
+    FORMAT_7,
+    FORMAT_8,
+    REPOSITORY,
+    Released,
+    has,
+)
 from tests.compat.test_frozen_consortium import (
     assert_reexecuted,
     assert_repeats_finished_tasks,
@@ -233,6 +244,14 @@ def seventh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Released]:
         yield version
 
 
+@pytest.fixture(scope="module")
+def eighth(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Released]:
+    """The release of format 8."""
+    version = Released(FORMAT_8, tmp_path_factory.mktemp("eighth"))
+    with ready_python_of(version.environment, version.folder / "python") as version.interpreter:
+        yield version
+
+
 @pytest.mark.parametrize(("archive", "name"), [("6/defaults", "sixth"), ("7/defaults", "seventh")])
 def test_released_validators_finish_a_screened_task_with_updated_ones(
     archive: str, name: str, request: pytest.FixtureRequest, short_path: Path, launch: Launch
@@ -257,7 +276,7 @@ def test_released_validators_finish_a_screened_task_with_updated_ones(
     assert_reexecuted(read(*verify, outdated.homes[0].root), 1)
 
 
-@pytest.mark.parametrize("name", ["sixth", "seventh"])
+@pytest.mark.parametrize("name", ["sixth", "seventh", "eighth"])
 def test_released_nodes_and_updated_ones_exchange_models_of_several_chunks(
     name: str, request: pytest.FixtureRequest, tmp_path: Path, short_path: Path, launch: Launch
 ) -> None:
@@ -284,7 +303,8 @@ def test_released_nodes_and_updated_ones_exchange_models_of_several_chunks(
 
 
 @pytest.mark.parametrize(
-    ("archive", "release"), [("5/experiment", "fifth"), ("6/experiment", "sixth"), ("7/experiment", "seventh")]
+    ("archive", "release"),
+    [("5/experiment", "fifth"), ("6/experiment", "sixth"), ("7/experiment", "seventh"), ("8/experiment", "eighth")],
 )
 def test_an_unfinished_experiment_ends_on_the_same_blocks_as_with_its_release(
     archive: str, release: str, request: pytest.FixtureRequest, tmp_path: Path

@@ -28,7 +28,7 @@ from .test_frozen_studies import assert_same_values
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(scope="module", params=["6/calls", "7/calls"])
+@pytest.fixture(scope="module", params=["6/calls", "7/calls", "8/calls"])
 def frozen(request, tmp_path_factory):
     folder = unpack(request.param, tmp_path_factory.mktemp("calls"))
     for config in folder.glob("*/*/config"):  # the homes are copies now
@@ -64,9 +64,10 @@ def running_copy(folder, place):
 
 
 def upgrade_chain(network):
-    applied = upgrade(network.testnet, network.directory)
-    assert applied.exit_code == 0, applied.output
     status = "chain", "upgrade", "status", "--home", network.directory / "north"
+    if read(*status)["edition"] < LATEST_EDITION:
+        applied = upgrade(network.testnet, network.directory)
+        assert applied.exit_code == 0, applied.output
     eventually("the upgrade applies", lambda: read(*status)["edition"] == LATEST_EDITION)
 
 

@@ -15,7 +15,7 @@ PYTHON ?= $(firstword $(foreach candidate,python3.11 python3.12 python3.13 pytho
 VENV ?= .venv
 BIN := $(VENV)/bin
 # Four at a time on two cores: half of the time goes into tests that mostly wait for nodes (tests/conftest.py).
-PYTEST = $(BIN)/python $(MEASURE) -m pytest -q -n 4 --dist loadfile --no-loadscope-reorder
+PYTEST = $(BIN)/python $(MEASURE) -m pytest -q -n 4 --dist loadfile --no-loadscope-reorder --durations=25
 # Tests wait for a disk tens of thousands of times, and for memory never: their files are there where 8 GB are free, and
 # gone afterwards. Paths are short, since those of sockets must be.
 MEMORY = $(shell grep -qs ' /dev/shm .*noexec' /proc/mounts || df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 > 8000000 {print "/dev/shm"}')
@@ -37,14 +37,14 @@ demo: $(VENV)/.installed  ## install, then run federated learning on five local 
 	$(BIN)/bflnode testnet run --rule paa --faulty 1
 
 define run_tests
-	@files=$$(mktemp -d $(or $(MEMORY),/tmp)/bfl-XXXX); chmod 755 "$$files"; trap 'rm -rf "$$files"' EXIT; TMPDIR="$$files" $(PYTEST) --basetemp="$$files/t" -m '$(1)' $(TESTS)
+	@files=$$(mktemp -d $(or $(MEMORY),/tmp)/bfl-XXXX); chmod 755 "$$files"; trap 'rm -rf "$$files"' EXIT; TMPDIR="$$files" $(PYTEST) --basetemp="$$files/t" -m '$(1)' $(or $(TESTS),$(2))
 endef
 
-test: install-dev  ## install, then run the fast tests, a real network and the frozen chains; TESTS=files
-	$(call run_tests,not slow)
+test: $(if $(TESTS),install-dev,$(VENV)/.installed-quick)  ## install, then run the quick tier (tests/quick.txt), or TESTS=files without their slow tests
+	$(call run_tests,not slow,$(shell cat tests/quick.txt))
 
 test-slow: install-dev  ## run all other tests; TESTS=files
-	$(call run_tests,slow)
+	$(call run_tests,not quick)
 
 LAST_RELEASE = $(shell PYTHONPATH=. $(BIN)/python -c 'from tests.compat.released import RELEASES; print(RELEASES[-1])')
 coverage: MEASURE = -m coverage run
@@ -141,7 +141,7 @@ CPU_BUILD_ADVICE = bflnode: no Nvidia driver found, but the default build of tor
   For less, use TORCH_INDEX=URL or make install-small (docs/how-to/installation.md).
 define install
 	@$(if $(HAS_NVIDIA_DRIVER)$(HAS_TORCH)$(TORCH_INDEX),:,echo '$(CPU_BUILD_ADVICE)')
-	$(BIN)/python -m pip install --quiet --no-compile -c constraints.txt -e '$(1)'
+	$(BIN)/python -m pip install --quiet --no-compile -c constraints.txt -e '$(1)' $(2)
 	@$(COMPILE)
 endef
 
@@ -170,9 +170,13 @@ $(VENV)/.installed-small: $(VENV)/.installed-validator
 	$(BIN)/python -m pip install --quiet --no-compile --no-warn-conflicts -c constraints.txt scikit-learn
 	@touch $@
 
+$(VENV)/.installed-quick: pyproject.toml constraints.txt $(CHOSEN_TORCH) | $(VENV)/.has-pip
+	$(call install,.,hypothesis pytest pytest-trio pytest-xdist)
+	@touch $(VENV)/.installed $@
+
 $(VENV)/.installed-dev: pyproject.toml constraints.txt $(CHOSEN_TORCH) | $(VENV)/.has-pip
 	$(call install,.[dev])
-	@touch $(VENV)/.installed $@
+	@touch $(VENV)/.installed $(VENV)/.installed-quick $@
 
 # Flower's dependency bounds conflict with ours, so its tests run it in an environment of its own.
 $(VENV)/.installed-flower: | $(VENV)/.has-pip

@@ -46,8 +46,8 @@ LONG = ("simulation", "reliability", "fuzz", "properties", ".")
 PORT_RANGES = range(10_100, 20_000, 2_475)
 """The first port of each test process: above those that browsers block, and below those that child processes take."""
 
-SLOW_FOLDERS = ("adversary", "contrib", "e2e", "economy", "fuzz", "interop", "partitions", "reliability")
-"""Their tests belong to `make test-slow`, unless they have the marker `essential`."""
+QUICK_PATHS = tuple(Path(__file__).with_name("quick.txt").read_text(encoding="utf-8").split())
+"""The folders, files and tests of `make test`, which collects nothing else."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -84,10 +84,11 @@ def _begin_elsewhere(config: pytest.Config, number: int, processes: int) -> None
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests of the slow folders."""
-    folder = item.nodeid.removeprefix("tests/").partition("/")[0]
-    if folder in SLOW_FOLDERS and not item.get_closest_marker("essential"):
-        item.add_marker(pytest.mark.slow)
+    """Mark the tests that `make test` runs, so that `make test-slow` can select exactly the others."""
+    file = item.nodeid.partition("::")[0]
+    places = {item.nodeid.partition("[")[0], file, *map(str, Path(file).parents)}
+    if places.intersection(QUICK_PATHS) and not item.get_closest_marker("slow"):
+        item.add_marker(pytest.mark.quick)
 
 
 @pytest.hookimpl(trylast=True)  # after `-m` has selected a tier

@@ -92,6 +92,7 @@ def test_chains_of_quarrels_verify(frozen: Path) -> None:
 
 
 @of_kinds("played")
+@pytest.mark.slow
 def test_every_payout_of_a_chain_of_quarrels_is_found_again(frozen: Path) -> None:
     for home in sorted(frozen.iterdir()):
         found = read("reward", "audit", "--home", home)
@@ -170,6 +171,7 @@ def test_tasks_go_on_once_a_newcomer_makes_them_complete(frozen: Path) -> None:
 
 
 @of_kinds("experiment")
+@pytest.mark.slow
 def test_an_experiment_is_reported_goes_on_and_is_reported_again(frozen: Path) -> None:
     results = frozen / "results"
     before = read("experiment", "report", results, "--no-plots")

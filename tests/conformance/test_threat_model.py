@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.fuzz.targets import targets
+import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "internals/threat-model.md").read_text(encoding="utf-8")
@@ -45,7 +45,10 @@ def test_every_file_of_tests_with_adversaries_shows_an_attack_of_the_page() -> N
     assert [name for name, tests in shown.items() if not any(f"`{test}`" in PAGE for test in tests)] == []
 
 
+@pytest.mark.slow
 def test_every_test_and_target_that_is_named_exists() -> None:
+    from tests.fuzz.targets import targets  # needs the extras, which the quick tier does not install
+
     sources = "\n".join(path.read_text(encoding="utf-8") for path in (ROOT / "tests").rglob("test_*.py"))
     existing = set(re.findall(r"def (test_\w+)", sources))
     assert set(re.findall(r"`(test_\w+)`", PAGE)) - existing == set()

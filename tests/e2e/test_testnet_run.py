@@ -8,13 +8,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-
 from bflnode.node.testnets.processes import launcher_client
 from tests.e2e.network import DEADLINE_S, Network, checks, command, eventually, run_program
 
 
-@pytest.mark.essential
 def test_a_run_trains_clusters_aggregates_and_pays_and_every_check_holds(tmp_path: Path) -> None:
     kept = tmp_path / "net"
 

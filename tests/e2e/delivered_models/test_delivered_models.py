@@ -77,7 +77,6 @@ def metrics_of(task: str, outputs: Any, truth: Any) -> dict[str, float]:
     return {"loss": loss, **({"error_rate": 1 - accuracy} if task == "own-loop" else {"accuracy": accuracy})}
 
 
-@pytest.mark.essential
 def test_every_strategy_has_a_case() -> None:
     assert STRATEGIES.keys() <= KINDS.keys()
 

@@ -103,7 +103,6 @@ def undisturbed() -> dict[str, Any]:
     return {}
 
 
-@pytest.mark.essential
 def test_every_registered_kind_has_a_case() -> None:
     assert {*STRATEGIES, *(method.name.lower().replace("_", "-") for method in Method)} <= KINDS.keys()
 

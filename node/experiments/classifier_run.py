@@ -62,7 +62,8 @@ class Run(Simulation):
         self, folder: ExperimentFolder, plan: RunPlan, method: "Method", population: Population, pool: Pool
     ) -> None:
         self._population = population
-        self._architecture = architecture_of(folder.experiment, population, folder.source)
+        stored = str(folder.metadata().get("architecture", ""))
+        self._architecture = architecture_of(folder.experiment, population, folder.source, stored)
         classes, preprocessing = population.held.rest.train.class_names, population.preprocessing
         if folder.experiment.task_settings.classes not in ((), classes):
             raise OrderError(f"task.classes differs from the dataset's classes, {', '.join(classes)}: correct it")

@@ -515,20 +515,28 @@ def training_config(training: Training) -> "TrainingConfig":
     )
 
 
-def architecture_of(experiment: Experiment, population: Population, folder: Path = Path()) -> Architecture:
+def architecture_of(
+    experiment: Experiment, population: Population, folder: Path = Path(), stored: str = ""
+) -> Architecture:
     """The model of all methods of an experiment, whose file is in `folder`. Up to edition 7, images default to `cnn`.
+
+    From edition 8, sites' own arrays and images get the model that their nodes would choose. An experiment that has
+    begun keeps the id `stored` instead, because the defaults of its release may have been others.
 
     Raises:
         UnknownArchitecture: no such model.
         DatasetError: it doesn't fit the data.
     """
+    from bflnode.node.founding.network_file import fitting_model
+
     kind, rest = experiment.data.kind, population.held.rest
-    task = experiment.task_settings
-    default = default_model(
-        default_architecture(kind, rest),
+    task, is_second_version = experiment.task_settings, rules_of(experiment.edition).has_second_training_version
+    follows_nodes = is_second_version and experiment.has_sites and not (rest.schema or experiment.encoder)
+    default = stored or default_model(
+        fitting_model([rest])[0] if follows_nodes else default_architecture(kind, rest),
         initial=initial_network(task.initial, folder),
         is_private=bool(task.epsilon) or any(entry.name == "private" for entry in experiment.methods),
-        has_convnet=rules_of(experiment.edition).has_second_training_version,
+        has_convnet=is_second_version,
     )
     return fitting_architecture(complete_architecture(experiment.architecture, default), kind, rest)
 

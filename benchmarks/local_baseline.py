@@ -3,52 +3,60 @@
     python -m benchmarks.local_baseline digits 240 1100
     python -m benchmarks.local_baseline fashion-mnist 800 --path FOLDER --sites 4
 
-Each number of training samples is partitioned over eight sites (alpha 1, seed 1). The task has five rounds and the
+Each number of training samples is partitioned over eight sites (alpha 1, three seeds). The task has ten rounds and the
 default training settings, with `mlp` for digits and `cnn` for other images. Cells are the mean accuracy of the first
 sites, with its standard deviation over them.
 
-Recorded with `digits 240 1100` (30 and 138 samples per site, seed 1): the baseline reaches .818 ± .075 and
-.946 ± .029, and logistic regression .833 ± .079 and .954 ± .037.
+Recorded with `digits 1100 --sites 2` (138 samples per site): the baseline reaches .937 ± .020, a plain loop
+.928 ± .044, and logistic regression .930 ± .018.
 """
 
 import argparse
 import tempfile
 from dataclasses import replace
-from math import ceil
 from pathlib import Path
 
 from sklearn.linear_model import LogisticRegression
 
 from benchmarks.result_tables import spread, table
+from benchmarks.scorecard.references import plain_loop
+from bflnode.consensus.chain.terms import BFLN_TERMS, SECOND_TRAINING_VERSION
 from bflnode.fl.data.samples import Shard, as_float, save_shard
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.simulation.population import PopulationOptions, default_architecture, load_data, make_population
 from bflnode.node.duties.local_baseline import baseline_job
+from bflnode.node.tasks.task_file import DEFAULT_MIN_STEPS
 from bflnode.node.workers.learners import learner_for
 from bflnode.node.workers.worker_protocol import TrainJob
 
-ROUNDS, SITES = 5, 8
-METHODS = ("the node's baseline", "the task's steps", "500 steps at 0.01", "logistic regression")
+ROUNDS, SITES, SEEDS = 10, 8, (1, 2, 3)
+METHODS = ("the node's baseline", "that of edition 8", "a plain loop", "logistic regression")
 
 
-def accuracy(job: TrainJob) -> float:
-    return learner_for(job).train(job, lambda *_: None, 1).post_accuracy
+def baseline_accuracy(network: Architecture, site: Shard, folder: Path, version: int) -> float:
+    """The accuracy of a node's baseline in a default task of this training version."""
+    model, data = folder / f"model{version}.safetensors", folder / "site.npz"
+    model.write_bytes(network.initial_weights(1))
+    save_shard(data, site)
+    terms = replace(BFLN_TERMS, training_version=version, min_steps=DEFAULT_MIN_STEPS)
+    for number in range(ROUNDS):
+        job = TrainJob(network.id, str(model), str(data), str(model), seed=number)
+        job = baseline_job(job, terms, is_first=number == 0)
+        result = learner_for(job).train(job, lambda *_: None, 1)
+    return result.post_accuracy
 
 
 def accuracies(network: Architecture, site: Shard, folder: Path) -> tuple[float, ...]:
     """A site's accuracy with each of `METHODS`."""
-    initial, model, data = folder / "initial", folder / "model", folder / "site.npz"
-    initial.write_bytes(network.initial_weights(1))
-    save_shard(data, site)
-    job = TrainJob(network.id, str(model), str(data), str(model))
-    baseline = accuracy(baseline_job(replace(job, base_path=str(initial)), None, is_first=True))
-    for seed in range(1, ROUNDS):
-        baseline = accuracy(baseline_job(replace(job, seed=seed), None, is_first=False))
-    plain = replace(job, base_path=str(initial), epochs=ROUNDS * job.epochs)
-    long = replace(plain, epochs=ceil(500 / ceil(len(site.train) / job.batch_size)), learning_rate=0.01)
-    train, test = (as_float(part.inputs).reshape(len(part), -1) for part in (site.train, site.test))
-    linear = LogisticRegression(C=10, max_iter=1000).fit(train, site.train.labels)
-    return baseline, accuracy(plain), accuracy(long), linear.score(test, site.test.labels)
+    versions = SECOND_TRAINING_VERSION + 1, SECOND_TRAINING_VERSION
+    train, test = (as_float(part.inputs) for part in (site.train, site.test))
+    plain = plain_loop(train, site.train.labels, network.id, test).argmax(axis=1) == site.test.labels
+    linear = LogisticRegression(C=10, max_iter=1000).fit(train.reshape(len(train), -1), site.train.labels)
+    return (
+        *(baseline_accuracy(network, site, folder, version) for version in versions),
+        plain.mean(),
+        linear.score(test.reshape(len(test), -1), site.test.labels),
+    )
 
 
 def main() -> None:
@@ -61,11 +69,12 @@ def main() -> None:
     whole = load_data(options.kind, options.path)
     network, rows = architecture(default_architecture(options.kind, whole)), []
     for samples in options.samples:
-        population = make_population(whole, PopulationOptions(clients=SITES, alpha=1, seed=1, samples=samples))
         found = []
-        for site in range(options.sites):
-            with tempfile.TemporaryDirectory() as folder:
-                found.append(accuracies(network, population.shard((site,)), Path(folder)))
+        for seed in SEEDS:
+            population = make_population(whole, PopulationOptions(clients=SITES, alpha=1, seed=seed, samples=samples))
+            for site in range(options.sites):
+                with tempfile.TemporaryDirectory() as folder:
+                    found.append(accuracies(network, population.shard((site,)), Path(folder)))
         rows.append((str(samples), *map(spread, zip(*found, strict=True))))
     print(table(("samples", *METHODS), rows))
 

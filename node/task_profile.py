@@ -246,7 +246,12 @@ def baseline_training(terms: Terms | None, *, is_first: bool) -> SiteTraining:
     """The techniques of a round of the task's local-only baseline."""
     is_tabular = terms is not None and terms.schema != NO_BLOB
     options = baseline_options(_training_options(terms), is_tabular=is_tabular)
-    return _with_version(options.for_baseline(warms_up=is_first), terms)
+    return _with_version(options.for_baseline(warms_up=is_first, version=baseline_version(terms)), terms)
+
+
+def baseline_version(terms: Terms | None) -> int:
+    """The one of `BASELINE_VERSIONS` that a task keeps to its end, given its terms in force."""
+    return 2 if training_version(terms) > SECOND_TRAINING_VERSION else 1
 
 
 def _with_version(training: SiteTraining, terms: Terms | None) -> SiteTraining:

@@ -8,7 +8,7 @@ from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.tensors.weights import Tensors
 from bflnode.fl.train.fitting import Fit, Work, together
 from bflnode.fl.train.personal import MovingAverage
-from bflnode.fl.train.settings import REGULARISED, SiteTraining, TrainingOptions
+from bflnode.fl.train.settings import BASELINE_VERSIONS, REGULARISED, SiteTraining, TrainingOptions
 from bflnode.fl.train.site_round import SiteRound
 
 from .method import (
@@ -35,15 +35,19 @@ class LocalOnly(TrainingOptions, Method):
 
     Attributes:
         warm_up: whether a client's first round is longer, as a node's is; see `settings.WARM_UP_STEPS`.
+        version: one of `settings.BASELINE_VERSIONS`. Experiment files default to that of their edition.
     """
 
     name = "local"
     source = "control"
     warm_up: bool = False
+    version: int = 1
 
     def __post_init__(self) -> None:
         if error := self.option_error():
             raise MethodError(error)
+        if self.version not in BASELINE_VERSIONS:
+            raise MethodError(f"version is {self.version}: give 1 or 2")
         if self.local_training == REGULARISED and self.interpolation != 1:
             raise MethodError('interpolation needs local_training = "plain": set that, or leave it out')
 
@@ -70,7 +74,7 @@ class LocalOnly(TrainingOptions, Method):
         return self._site_round(local).predictor(local.classifier(local.received, local.kept))
 
     def _site_round(self, local: Local) -> SiteRound:
-        training = self.for_baseline(warms_up=self.warm_up and not local.kept)
+        training = self.for_baseline(warms_up=self.warm_up and not local.kept, version=self.version)
         return SiteRound(local.architecture, local.shard.train, local.config, training)
 
 

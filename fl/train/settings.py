@@ -24,6 +24,13 @@ WARM_UP_STEPS = 300
 """Optimiser steps of a baseline's first round. With only a round's few steps, a small site would be undertrained, and
 any federation would seem to help. `benchmarks.local_baseline` compares the alternatives."""
 
+MLP_WARM_UP_STEPS = 1000
+"""An `mlp` needs more, and they are cheap. With 300, it was 5 points behind a converged one on spectrograms."""
+
+BASELINE_VERSIONS = (1, 2)
+"""Of a regularised baseline: up to edition 8, and later. The second has `MLP_WARM_UP_STEPS` and no label smoothing.
+A site alone soon memorises its few samples, and fitting their smoothed targets exactly cost an `mlp` up to 4 points."""
+
 RESNET_WARM_UP_STEPS = 50
 """A ResNet's step costs over ten times as much, and with BatchNorm it fits a small dataset in fewer."""
 
@@ -46,6 +53,7 @@ class SiteTraining:
         smooths_rates: predictions use the smoothed class rates in place of the prior; see `prior.with_site_rates`.
         is_first_version: an own model trains as in tasks up to edition 7. A batch of one sample turns BatchNorm off,
             and with an own loss and `personalises`, absent classes are left out of the softmax.
+        mlp_warm_up_steps: the length of an `mlp`'s first round, if it `warms_up`.
     """
 
     has_prior: bool = False
@@ -56,6 +64,7 @@ class SiteTraining:
     warms_up: bool = False
     smooths_rates: bool = False
     is_first_version: bool = False
+    mlp_warm_up_steps: int = WARM_UP_STEPS
 
     def configured(self, config: "TrainingConfig", architecture: Architecture, samples: int) -> "TrainingConfig":
         """The settings of the optimiser loop at a site with so many training samples.
@@ -70,7 +79,8 @@ class SiteTraining:
         if self.is_first_version:
             config = replace(config, is_first_version=True)
         if self.warms_up:
-            config = _with_steps(config, samples, _warm_up_steps(architecture))
+            steps = self.mlp_warm_up_steps if architecture.name == "mlp" else _warm_up_steps(architecture)
+            config = _with_steps(config, samples, steps)
         if uses_shifts(self.image_shifts, architecture, samples, config.epochs, config.batch_size):
             if not has_images:
                 raise TrainingError("image_shifts is on, but the inputs are table rows or embeddings: leave it out")
@@ -85,12 +95,16 @@ class SiteTraining:
 
     def text(self, *, has_classes: bool = True) -> str:
         """The settings on one line, for people."""
-        parts = [REGULARISED if self.smooths_labels else PLAIN, f"image shifts {self.image_shifts}"]
+        unsmoothed = f"{REGULARISED}, without label smoothing" if self.personalises else PLAIN
+        parts = [REGULARISED if self.smooths_labels else unsmoothed, f"image shifts {self.image_shifts}"]
         if self.has_prior and has_classes:
             parts.append("local label prior")
         parts.append(f"min_steps {self.min_steps}" + (" (small sites add epochs)" if self.min_steps else ""))
         if self.warms_up:
-            parts.append(f"first round of at least {WARM_UP_STEPS} steps ({RESNET_WARM_UP_STEPS} for large models)")
+            others = f"{RESNET_WARM_UP_STEPS} for large models"
+            if self.mlp_warm_up_steps != WARM_UP_STEPS:
+                others += f", {self.mlp_warm_up_steps:,} for mlp"
+            parts.append(f"first round of at least {WARM_UP_STEPS} steps ({others})")
         return "; ".join(parts)
 
 
@@ -126,9 +140,17 @@ class TrainingOptions:
             min_steps=self.min_steps,
         )
 
-    def for_baseline(self, *, warms_up: bool) -> SiteTraining:
-        """A round of training alone. A plain baseline learns the site's class rates instead of adding a prior."""
-        return replace(self.for_task(), has_prior=self.local_training == REGULARISED, warms_up=warms_up)
+    def for_baseline(self, *, warms_up: bool, version: int = 1) -> SiteTraining:
+        """A round of training alone. A plain baseline learns the site's class rates instead of adding a prior.
+
+        Args:
+            warms_up: whether this is the longer first round.
+            version: one of `BASELINE_VERSIONS`.
+        """
+        training = replace(self.for_task(), has_prior=self.local_training == REGULARISED, warms_up=warms_up)
+        if version == 1 or self.local_training == PLAIN:
+            return training
+        return replace(training, smooths_labels=False, mlp_warm_up_steps=MLP_WARM_UP_STEPS)
 
 
 OPTION_KEYS = tuple(field.name for field in fields(TrainingOptions))

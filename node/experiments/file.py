@@ -354,7 +354,7 @@ class Experiment(Section):
             if entry.settings.get("interpolation", 1) != 1:
                 yield f"{entry.title}: a recipe's model is evaluated as it was trained: leave out interpolation"
             for key, value in entry.settings.items() if entry.name == "local" else ():
-                if key in (*OPTION_KEYS, "warm_up") and value != PLAIN:
+                if key in (*OPTION_KEYS, "warm_up", "version") and value != PLAIN:
                     yield f"{entry.title}: {key} cannot change a recipe's own training loop: leave it out"
 
     def _require_runs_have_names(self) -> None:

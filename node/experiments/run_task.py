@@ -4,9 +4,11 @@ from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, Any
 
 from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.terms import BFLN_TERMS, terms_in_force
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.train.settings import OPTION_KEYS, PLAIN, REGULARISED, SiteTraining, TrainingOptions, baseline_options
+from bflnode.node.task_profile import baseline_version
 from bflnode.node.tasks.assembly import (
     FEDAVG,
     own_loss_defaults,
@@ -76,7 +78,8 @@ def entry_training(experiment: Experiment, entry: MethodEntry, *, is_tabular: bo
         return None
     options = entry_options(experiment, entry, is_tabular=is_tabular)
     if entry.name == _LOCAL:
-        return options.for_baseline(warms_up=_warms_up(experiment, entry))
+        version = int(entry.settings.get("version", _baseline_version(experiment)))
+        return options.for_baseline(warms_up=_warms_up(experiment, entry), version=version)
     return replace(options.for_task(), has_prior=bool(entry.settings.get("prior", True)))
 
 
@@ -87,7 +90,7 @@ def with_task_defaults(method: "Method", experiment: Experiment, entry: MethodEn
 
     defaults: dict[str, Any]
     if type(method) is LocalOnly and _is_node_baseline(experiment, entry):
-        defaults = {"warm_up": True}
+        defaults = {"warm_up": True, "version": _baseline_version(experiment)}
     elif type(method) is PriorRows and experiment.edition != TASK_EDITION:
         defaults = {"clusters": STANDARD_TASK.clusters} | ({} if experiment.robust.name == "mean" else {"shared": 1.0})
         defaults["smooths_rates"] = _smooths_rates(experiment, entry)
@@ -121,6 +124,12 @@ def _smooths_rates(experiment: Experiment, entry: MethodEntry) -> bool:
     """As on a node, where only a task with terms has the second training version."""
     has_terms = entry.title != TASK_LABEL or experiment.task_settings.probe_mode == "public"
     return has_terms and rules_of(experiment.edition).has_second_training_version
+
+
+def _baseline_version(experiment: Experiment) -> int:
+    """As on a node, for a task that begins under the experiment's edition."""
+    has_terms = experiment.task_settings.probe_mode == "public"
+    return baseline_version(terms_in_force(BFLN_TERMS if has_terms else None, rules_of(experiment.edition)))
 
 
 def _has_table_defaults(experiment: Experiment) -> bool:

@@ -4,14 +4,23 @@ import secrets
 from contextlib import ExitStack
 from dataclasses import replace
 
+import numpy as np
 import pytest
+from sklearn.datasets import load_digits
 
+from benchmarks.local_baseline import baseline_accuracy
+from benchmarks.scorecard.references import plain_loop
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.terms import SECOND_TRAINING_VERSION, terms_in_force
 from bflnode.fl.data.manifest import TaskManifest
-from bflnode.fl.data.samples import save_shard
+from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes, save_shard
 from bflnode.fl.methods.controls import LocalOnly
+from bflnode.fl.models.architectures import architecture
 from bflnode.fl.models.networks import get_tensors
 from bflnode.fl.recipes.learner import RecipeConfig, describe, trial
 from bflnode.fl.tensors.weights import serialize
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.settings import TrainingOptions
 from bflnode.node.duties.local_baseline import baseline_job
 from bflnode.node.experiments.chain import VirtualChain
 from bflnode.node.experiments.file import ExperimentError
@@ -76,6 +85,7 @@ def test_a_node_and_an_experiment_train_the_same_baseline(tmp_path, monkeypatch,
         settings["encoder"] = install_tiny("dinov2", tmp_path, monkeypatch).name
     task, rounds = simulate(make(tmp_path, "run", **SMALL | settings), monkeypatch)
     specification, model, data = task.specification, tmp_path / "baseline.safetensors", tmp_path / "site.npz"
+    terms = terms_in_force(task.terms, rules_of(LATEST_EDITION))
     assert len(rounds) == 3
     first, _ = rounds[0]
     model.write_bytes(serialize(first.received))
@@ -98,10 +108,41 @@ def test_a_node_and_an_experiment_train_the_same_baseline(tmp_path, monkeypatch,
         for local, update in rounds:
             seed = local.config.seed
             monkeypatch.setattr(secrets, "randbits", lambda _, seed=seed: seed)  # a recipe's seed is secret
-            current = baseline_job(replace(job, seed=seed), task.terms, is_first=local.round == 1)
+            current = baseline_job(replace(job, seed=seed), terms, is_first=local.round == 1)
             learner_for(current).train(current, lambda *_: None, 1)
             assert model.read_bytes() == serialize({name: update.kept[name] for name in local.received})
             assert model.with_suffix(".personal").read_bytes() == serialize(get_tensors(update.model.classifier))
+
+
+@pytest.mark.slow
+def test_baseline_is_as_accurate_as_a_plain_loop_unless_its_task_is_of_edition_8(tmp_path):
+    """Label smoothing overfits noisy images."""
+    digits, network = load_digits(), architecture("mlp/1x16x16/10")
+    images = np.kron(digits.images[:, None] / 16, np.ones((2, 2)))
+    images = (images + np.random.default_rng(0).normal(0, 0.4, images.shape)).clip(0, 1).astype(np.float32)
+    data = LabelledData(images, digits.target, numbered_classes(10))
+    site = Shard(data.take(np.arange(100)), data.take(np.arange(100, len(data))))
+
+    outputs = plain_loop(site.train.inputs, site.train.labels, network.id, site.test.inputs)
+    plain = np.mean(outputs.argmax(axis=1) == site.test.labels)
+    older, present = (baseline_accuracy(network, site, tmp_path, SECOND_TRAINING_VERSION + age) for age in (0, 1))
+
+    assert present > plain - 0.015
+    assert older < plain - 0.02
+
+
+@pytest.mark.parametrize(
+    ("name", "local_training", "version", "steps"),
+    [
+        ("mlp", "regularised", 2, 1000),
+        ("mlp", "regularised", 1, 300),
+        ("mlp", "plain", 2, 300),
+        ("convnet", "regularised", 2, 300),
+    ],
+)
+def test_only_a_regularised_mlp_of_the_second_version_has_the_longest_first_round(name, local_training, version, steps):
+    training = TrainingOptions(local_training=local_training).for_baseline(warms_up=True, version=version)
+    assert training.configured(TrainingConfig(), architecture(f"{name}/1x16x16/2"), samples=10).epochs == steps
 
 
 @pytest.mark.parametrize(
@@ -109,6 +150,7 @@ def test_a_node_and_an_experiment_train_the_same_baseline(tmp_path, monkeypatch,
     [
         (7, {}, False, LocalOnly(local_training="regularised", min_steps=20, warm_up=True)),
         (7, {"warm_up": False, "min_steps": 0}, False, LocalOnly(local_training="regularised")),
+        (8, {}, False, LocalOnly(local_training="regularised", min_steps=20, warm_up=True, version=1)),
         (7, {}, True, LocalOnly(warm_up=True)),
         (7, {"local_training": "plain"}, False, LocalOnly()),
         (7, {"interpolation": 0.5}, False, LocalOnly(interpolation=0.5)),

@@ -15,6 +15,7 @@ from bflnode.consensus.chain.terms import (
     NO_BLOB,
     RECIPE_PREFIX,
     SECOND_TRAINING_VERSION,
+    THIRD_TRAINING_VERSION,
     LocalTraining,
     Pay,
     RecipeTraining,
@@ -251,7 +252,7 @@ def baseline_training(terms: Terms | None, *, is_first: bool) -> SiteTraining:
 
 def baseline_version(terms: Terms | None) -> int:
     """The one of `BASELINE_VERSIONS` that a task keeps to its end, given its terms in force."""
-    return 2 if training_version(terms) > SECOND_TRAINING_VERSION else 1
+    return 2 if training_version(terms) >= THIRD_TRAINING_VERSION else 1
 
 
 def _with_version(training: SiteTraining, terms: Terms | None) -> SiteTraining:

@@ -15,7 +15,7 @@ from types import MappingProxyType
 FIRST_EDITION = 1
 """The released rules, which a genesis that names no edition has."""
 
-LATEST_EDITION = 8
+LATEST_EDITION = 9
 """What new networks begin with."""
 
 
@@ -262,6 +262,12 @@ class Rules:
     doubles_retry_deadlines: bool = False
     """Each void attempt doubles the round's time to aggregate and attest. Else a slow committee can fail all four."""
 
+    has_group_models: bool = False
+    """A task's clusters may keep their own models. Else every round pulls them back to the global one."""
+
+    has_third_training_version: bool = False
+    """New tasks train the local-only baseline as long as a plain loop. Else it can flatter the gain of federating."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -361,8 +367,10 @@ _EIGHTH = replace(
     doubles_retry_deadlines=True,
 )
 
+_NINTH = replace(_EIGHTH, has_group_models=True, has_third_training_version=True)
+
 _RULES: Mapping[int, Rules] = MappingProxyType(
-    {FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH, 6: _SIXTH, 7: _SEVENTH, 8: _EIGHTH}
+    dict(enumerate((Rules(), _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH), FIRST_EDITION))
 )
 
 

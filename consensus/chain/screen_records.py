@@ -68,6 +68,8 @@ class SiteContext(Record):
     """That episode of opposition is confirmed."""
     label_strikes: Unsigned = 0
     """The evidence of earlier rounds against the site's labels, in edition 7; see `label_grades`."""
+    is_only_warned: bool = False
+    """A label report of the site has no effect; see `rounds.groups.bases.only_warned`."""
 
 
 @dataclass(frozen=True, slots=True)

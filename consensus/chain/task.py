@@ -278,6 +278,8 @@ class Participant(Record):
     is_opposed: bool = False
     is_confirmed: bool = False
     label_strikes: Unsigned = 0
+    is_newcomer: bool = False
+    """In a task with group models: it belongs to no group yet, and may choose its base; see `rounds.groups`."""
 
 
 class Exclusion(IntEnum):
@@ -355,6 +357,8 @@ class RoundClient(Record):
     """Whether an earlier attempt at a contract's learning round found its model there."""
     is_unchanged: bool = False
     """Whether it revealed its base model, or a model of its own again; see `copies`."""
+    is_newcomer: bool = False
+    """As in `Participant`. Its COMMIT may then replace `base`."""
 
     @property
     def is_candidate(self) -> bool:

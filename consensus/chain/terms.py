@@ -88,8 +88,8 @@ BasisPoints = Annotated[int, Between(0, WHOLE)]
 FIRST_INPUT_VERSION, CORRECTED_INPUT_VERSION = 1, 2
 """Versions of the image readers: those of 0.3.0, and those with corrected DICOM polarity, padding and lookup tables."""
 
-FIRST_TRAINING_VERSION, SECOND_TRAINING_VERSION = 1, 2
-"""Versions of a site's training, personalised model and predictions: up to edition 7, and from edition 8 on."""
+FIRST_TRAINING_VERSION, SECOND_TRAINING_VERSION, THIRD_TRAINING_VERSION = 1, 2, 3
+"""Versions of a site's training, personalised model, baseline and predictions: up to edition 7, in 8, and from 9 on."""
 
 
 class Election(IntEnum):
@@ -240,6 +240,8 @@ class Terms(Record):
     has_loop_module: bool = False
     """Whether a recipe's own loop trains a torch module, which sites keep. Like `recipe_training`, it repeats the
     manifest."""
+    has_group_models: bool = False
+    """Whether each cluster keeps its own model, and its sites when they miss a round; see `rounds.groups`."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -284,10 +286,10 @@ def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
         terms = replace(terms, selection=replace(terms.selection, compares_same_sites=True))
     if rules.has_second_tree_version and terms.sums is not None and terms.sums.method is Method.TREES:
         terms = replace(terms, sums=replace(terms.sums, version=SECOND_TREE_VERSION))
-    is_second_version = rules.has_second_training_version and not is_analysis(terms)
+    version = THIRD_TRAINING_VERSION if rules.has_third_training_version else SECOND_TRAINING_VERSION
     return replace(
         terms,
-        training_version=SECOND_TRAINING_VERSION if is_second_version else 0,
+        training_version=version if rules.has_second_training_version and not is_analysis(terms) else 0,
         screens_mistakes=rules.screens_mistakes and terms.sums is None,
         serves_best_model=rules.serves_best_model and not is_analysis(terms),
         has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0,
@@ -322,6 +324,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "adapts_clusters": rules.adapts_clusters,
         "training_version": rules.has_second_training_version,
         "has_loop_module": rules.has_second_training_version,
+        "has_group_models": rules.has_group_models,
         "screen": rules.screens_updates,
         "local_training": rules.has_regularised_training,
         "min_steps": rules.has_regularised_training,
@@ -364,6 +367,11 @@ def input_version(terms: Terms | None) -> int:
 def training_version(terms: Terms | None) -> int:
     """The version of the sites' training, personalised models and predictions, for a task whose terms are in force."""
     return FIRST_TRAINING_VERSION if terms is None else terms.training_version or FIRST_TRAINING_VERSION
+
+
+def has_group_models(terms: Terms | None) -> bool:
+    """Whether a cluster's model is made of its members' updates alone, under the default strategy."""
+    return terms is not None and terms.has_group_models
 
 
 def manifest_id(terms: Terms | None) -> BlobId:
@@ -523,6 +531,9 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
     if terms.adapts_clusters and specification.clusters > MAX_ADAPTIVE_CLUSTERS:
         fault = f"is {specification.clusters}, more than the data may choose"
         yield FieldFault("specification.clusters", fault, f"make it {MAX_ADAPTIVE_CLUSTERS} or less")
+    if terms.has_group_models and not _suits_group_models(specification, terms):
+        fault = "needs prior_rows with the mean, similarities of updates, a shared part of 0, and pay by cluster"
+        yield FieldFault("terms.has_group_models", fault, "omit it")
     names = terms.class_names
     if names and (len(set(names)) != specification.classes or len(names) != specification.classes or "" in names):
         fault = f"has {len(set(names) - {''})} different names for {specification.classes} classes"
@@ -564,6 +575,12 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
         yield from _optimiser_faults(specification, terms, terms.optimiser)
     if terms.selection is not None:
         yield from _selection_faults(specification, terms, terms.selection)
+
+
+def _suits_group_models(specification: TaskSpecification, terms: Terms) -> bool:
+    method = specification.rule, specification.combination, specification.similarity, specification.shared_permille
+    is_default = method == (Rule.PRIOR_ROWS, Combination.MEAN, Similarity.UPDATES, 0)
+    return is_default and terms.pay is Pay.BFLN and terms.sums is None
 
 
 def _selection_faults(

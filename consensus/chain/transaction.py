@@ -90,6 +90,7 @@ class Kind(IntEnum):
     CHECKED_REVEAL = 28
     SKETCHED_AGGREGATE = 29
     ACCEPT_VOTE = 30
+    CHOICE_COMMIT = 31
 
 
 class Fault(IntEnum):
@@ -383,6 +384,13 @@ class MaskedCommit(Commit):
 
 
 @dataclass(frozen=True, slots=True)
+class ChoiceCommit(Commit):
+    """The COMMIT of a newcomer that has trained from another group's model; see `consensus.rounds.groups`."""
+
+    base: BlobId
+
+
+@dataclass(frozen=True, slots=True)
 class Reveal(Record):
     """Opens a COMMIT: the model's id, its size in bytes and the salt."""
 
@@ -527,6 +535,7 @@ BODIES: dict[Kind, type[Body]] = {
     Kind.CHECKED_REVEAL: CheckedReveal,
     Kind.SKETCHED_AGGREGATE: SketchedAggregate,
     Kind.ACCEPT_VOTE: AcceptVote,
+    Kind.CHOICE_COMMIT: ChoiceCommit,
 }
 KINDS = {body: kind for kind, body in BODIES.items()}
 ROUND_KINDS = frozenset(
@@ -543,6 +552,7 @@ ROUND_KINDS = frozenset(
         Kind.SCREENED_AGGREGATE,
         Kind.CHECKED_REVEAL,
         Kind.SKETCHED_AGGREGATE,
+        Kind.CHOICE_COMMIT,
     }
 )
 """Kinds that belong to a learning round."""
@@ -659,6 +669,11 @@ def sign_transaction(
     """Make and sign a transaction of `key`'s account."""
     unsigned = Transaction(key.account, nonce, fee, valid_until_ms, body, Signature(bytes(64)))
     return replace(unsigned, signature=key.sign("tx", chain_id, unsigned.payload))
+
+
+def commit_body(slot: Slot, commitment: Hash, *, given: BlobId, chosen: BlobId) -> Commit:
+    """The shortest kind of COMMIT for a client that was given one base model, and has trained from the chosen one."""
+    return Commit(slot, commitment) if chosen == given else ChoiceCommit(slot, commitment, chosen)
 
 
 def reveal_body(slot: Slot, model: BlobId, size: int, salt: Hash, report: bytes, *, label_report: int = 0) -> Reveal:

@@ -5,6 +5,7 @@ Whether its similarities and outputs are right is for the committee to say, whic
 
 from collections.abc import Sequence
 from functools import lru_cache
+from itertools import compress
 
 from bflnode.consensus.chain.screen_records import ScreenedUpdate
 from bflnode.consensus.chain.specification import ProbeMode
@@ -12,7 +13,7 @@ from bflnode.consensus.chain.task import Aggregation, LearningRound
 from bflnode.consensus.chain.terms import optimiser_of, sums_of
 from bflnode.consensus.chain.transaction import AggregateBody, ProbeOpening, SumAggregate, probe_commitment
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
-from bflnode.consensus.codec.types import AccountId, TransactionId
+from bflnode.consensus.codec.types import AccountId, BlobId, TransactionId
 from bflnode.consensus.store.task_tables import ClusterHistory
 from bflnode.consensus.store.workspace import Workspace
 from bflnode.consensus.validators.leaders import head_start_ms
@@ -20,6 +21,7 @@ from bflnode.consensus.validators.leaders import head_start_ms
 from .aggregators import require_place
 from .cluster_choice import choose_clusters, cluster_history
 from .clustering import centroids, cluster, matrix_from_triangle
+from .groups.bases import allowed_clusters
 from .screening import claimed_verdicts
 from .sums import accept_sum, state_among, sum_outputs
 
@@ -45,8 +47,10 @@ def accept_aggregation(
     if sums_of(task.terms) is not None or isinstance(body, SumAggregate):
         return accept_sum(task, current, sender, body, transaction)
     accounts = [current.clients[position].account for position in current.included]
+    bases = [current.clients[position].base for position in current.included]
     history = cluster_history(work.view, task)
-    labels, representatives = round_clusters(body.triangle, accounts, screened, specification.clusters, history)
+    clusters = allowed_clusters(specification, task.terms, current.slot.number)
+    labels, representatives = round_clusters(body.triangle, accounts, screened, clusters, history, bases)
     if optimiser_of(task.terms) is not None:
         if len(body.outputs) != 3 or body.outputs != sum_outputs(body.outputs[0], state_among(body.outputs)):
             raise Rejection(Reason.WRONG_OUTPUTS, outputs=len(body.outputs), expected="model, moments, model")
@@ -105,6 +109,7 @@ def round_clusters(
     verdicts: Sequence[ScreenedUpdate],
     clusters: int,
     history: ClusterHistory | None,
+    bases: Sequence[BlobId] = (),
 ) -> tuple[tuple[int, ...], tuple[int, ...]]:
     """The labels and centroids of a round's accepted updates.
 
@@ -114,11 +119,13 @@ def round_clusters(
         verdicts: one for each account; empty without screening.
         clusters: the number of clusters, or with a history their maximum.
         history: None if the number is fixed.
+        bases: the base model of each account.
     """
-    accepted = tuple(account for index, account in enumerate(accounts) if not verdicts or verdicts[index].is_accepted)
+    kept = [not verdicts or verdicts[index].is_accepted for index in range(len(accounts))]
+    accepted = tuple(compress(accounts, kept))
     if history is None:
         return clustered(triangle, len(accepted), clusters)
-    labels, _ = choose_clusters(history, accepted, triangle, clusters)
+    labels, _ = choose_clusters(history, accepted, triangle, clusters, tuple(compress(bases, kept)))
     return labels, centroids(matrix_from_triangle(triangle, len(accepted)), labels)
 
 

@@ -7,16 +7,15 @@ spectral clustering only proposes partitions. This is a consensus rule, so all a
 gaps and weights are in units of 1e-4; `benchmarks.cluster_choice` measures the effect of the thresholds.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from functools import lru_cache
-from itertools import combinations
 from statistics import median_low
 
 import numpy as np
 
-from bflnode.consensus.chain.task import Exclusion, LearningRound, Task
-from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId
+from bflnode.consensus.chain.task import Exclusion, LearningRound, Participant, Task
+from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, BlobId
 from bflnode.consensus.store.task_tables import CLUSTER_HISTORIES, ClusterHistory, ComparedSite
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import Workspace
@@ -29,6 +28,8 @@ from .clustering import (
     spectral_partitions,
     triangle_from_matrix,
 )
+from .groups.bases import allowed_clusters, successors
+from .groups.separation import find_groups, mean_between, pair_range, separation
 
 CONVERGED_SIMILARITY = 2_000
 """A round weighs the excess of its median nearest-peer similarity over this. Below it, updates mostly fit each site's
@@ -40,11 +41,15 @@ ESTABLISHED_WEIGHT = 12_500
 PEER_WEIGHT = 2_500
 """The weight from which a site counts as another's nearest peer. A newcomer after convergence resembles even noise."""
 
+ROUND_WEIGHT = 4_200
+"""With the scale-free test, every round weighs this until the task has converged: three of them establish a site.
+Momentum adds a common part to all updates, and weights by similarity would favour the rounds in which it is largest."""
+
 MAX_WEIGHT = 25_000
 """The most that the past weighs: about four early rounds, so that a change at a site still shows."""
 
 SPLIT_GAP, MERGE_GAP = 1_200, 800
-"""The separation that creates a further group, and the one that keeps it. Label skew rarely gives 0.1."""
+"""The separation that creates a further group, and the one that keeps it. Only without the scale-free test."""
 
 ISOLATION_GAP, RETURN_GAP = 2_500, 2_000
 """The same for outliers. A site with a tenth of the others' data is up to 0.2 behind them."""
@@ -63,7 +68,7 @@ def cluster_history(reader: StateReader, task: Task) -> ClusterHistory | None:
     """The history before a task's current round; None if its number of clusters is fixed."""
     if task.terms is None or not task.terms.adapts_clusters:
         return None
-    return CLUSTER_HISTORIES.get(reader, task.id) or ClusterHistory()
+    return CLUSTER_HISTORIES.get(reader, task.id) or ClusterHistory(is_scale_free=task.terms.has_group_models)
 
 
 def record_similarities(work: Workspace, current: LearningRound, task: Task) -> None:
@@ -72,9 +77,29 @@ def record_similarities(work: Workspace, current: LearningRound, task: Task) -> 
     if history is None or current.aggregation is None:
         return
     accounts = tuple(current.clients[position].account for position in current.included)
-    _, updated = choose_clusters(history, accounts, current.aggregation.triangle, task.specification.clusters)
-    mislabelled = {client.account for client in current.clients if client.exclusion is Exclusion.LABELS}
-    CLUSTER_HISTORIES.put(work.view, task.id, _without_isolated(updated, mislabelled))
+    clusters = allowed_clusters(task.specification, task.terms, current.slot.number)
+    bases = tuple(current.clients[position].base for position in current.included)
+    _, updated = choose_clusters(history, accounts, current.aggregation.triangle, clusters, bases)
+    if not history.is_scale_free:  # where `forget_newcomers` covers this
+        mislabelled = {client.account for client in current.clients if client.exclusion is Exclusion.LABELS}
+        updated = _without_isolated(updated, mislabelled)
+    CLUSTER_HISTORIES.put(work.view, task.id, updated)
+
+
+def forget_newcomers(work: Workspace, task: Task, participants: Iterable[Participant]) -> None:
+    """When a round opens, remove its newcomers from the history: their earlier updates say nothing about them now."""
+    newcomers = {site.account for site in participants if site.is_newcomer}
+    history = CLUSTER_HISTORIES.get(work.view, task.id) if newcomers else None
+    if history is not None:
+        kept = [index for index, site in enumerate(history.sites) if site.account not in newcomers]
+        CLUSTER_HISTORIES.put(work.view, task.id, _with_only(history, kept))
+
+
+def _with_only(history: ClusterHistory, kept: list[int]) -> ClusterHistory:
+    if not kept:
+        return replace(history, sites=(), triangle=b"")
+    means = matrix_from_triangle(history.triangle, len(history.sites))[np.ix_(kept, kept)]
+    return replace(history, sites=tuple(history.sites[index] for index in kept), triangle=triangle_from_matrix(means))
 
 
 def _without_isolated(history: ClusterHistory, accounts: Collection[AccountId]) -> ClusterHistory:
@@ -92,13 +117,16 @@ def _without_isolated(history: ClusterHistory, accounts: Collection[AccountId]) 
         for index, site in enumerate(history.sites)
         if site.account not in accounts or typical - nearest[index] < UNRELATED_GAP
     ]
-    sites = tuple(history.sites[index] for index in kept)
-    return replace(history, sites=sites, triangle=triangle_from_matrix(means[np.ix_(kept, kept)]))
+    return _with_only(history, kept)
 
 
 @lru_cache(maxsize=4)
 def choose_clusters(
-    history: ClusterHistory, accounts: tuple[AccountId, ...], triangle: bytes, max_clusters: int
+    history: ClusterHistory,
+    accounts: tuple[AccountId, ...],
+    triangle: bytes,
+    max_clusters: int,
+    bases: tuple[BlobId, ...] = (),
 ) -> tuple[tuple[int, ...], ClusterHistory]:
     """Cluster the sites of a round. Cached, because one aggregation is checked, proposed, applied and settled.
 
@@ -107,6 +135,7 @@ def choose_clusters(
         accounts: the sites with an accepted update.
         triangle: their similarities in this round, as in an AGGREGATE.
         max_clusters: the upper bound, outliers included.
+        bases: the accounts' base models, which place a newcomer while its similarities say nothing.
 
     Returns:
         Each account's label, numbered by first appearance, and the history with this round.
@@ -120,21 +149,48 @@ def choose_clusters(
     present = [index_of[account] for account in accounts]
     means = _earlier_means(history, index_of)
     if len(present) > 1:
-        weight = max(1, median_low(_nearest(observed, range(len(present)))) - CONVERGED_SIMILARITY)
+        weight = _round_weight(history, observed)
         means = _updated_means(means, sites, present, observed, weight)
         for index in present:
             sites[index] = replace(sites[index], weight=min(MAX_WEIGHT, sites[index].weight + weight))
 
     outliers = _outliers(means, sites)
     core = [index for index, site in enumerate(sites) if site.weight >= ESTABLISHED_WEIGHT and index not in outliers]
-    groups = _groups(means, core, history.groups, max_clusters - bool(outliers))
+    if history.is_scale_free:
+        partition = find_groups(means[np.ix_(core, core)], history.groups, max_clusters - bool(outliers))
+        groups = [[core[place] for place in group] for group in partition]
+    else:
+        groups = _groups(means, core, history.groups, max_clusters - bool(outliers))
 
     labels = {index: label for label, group in enumerate(groups) for index in group}
     for label, index in enumerate(sorted(outliers.intersection(present)), start=len(groups)):
         labels[index] = min(label, max_clusters - 1)
+    if history.is_scale_free and bases:
+        labels = _by_base(sites, dict(zip(present, bases, strict=True)), groups) | labels
     found = [labels[index] if index in labels else _closest_group(means, index, groups) for index in present]
     marked = tuple(replace(site, is_outlier=index in outliers) for index, site in enumerate(sites))
-    return by_first_appearance(found), ClusterHistory(marked, triangle_from_matrix(means), len(groups))
+    return by_first_appearance(found), replace(
+        history, sites=marked, triangle=triangle_from_matrix(means), groups=len(groups)
+    )
+
+
+def _round_weight(history: ClusterHistory, observed: Integers) -> int:
+    excess = median_low(_nearest(observed, range(len(observed)))) - CONVERGED_SIMILARITY
+    if not history.is_scale_free:
+        return max(1, excess)
+    is_early = all(site.weight < ESTABLISHED_WEIGHT for site in history.sites)
+    return ROUND_WEIGHT if excess > 0 or is_early else 1
+
+
+def _by_base(sites: Sequence[ComparedSite], bases: dict[int, BlobId], groups: list[list[int]]) -> dict[int, int]:
+    """The group of each site that has joined after convergence: the one whose model it has trained from."""
+    members = [(bases[index], label) for label, group in enumerate(groups) for index in group if index in bases]
+    followed = successors((base for base, _ in members), (label for _, label in members))
+    return {
+        index: followed[base][0]
+        for index, base in bases.items()
+        if sites[index].weight < PEER_WEIGHT and base in followed
+    }
 
 
 def _remembered_sites(history: ClusterHistory, accounts: Sequence[AccountId]) -> list[ComparedSite]:
@@ -227,7 +283,7 @@ def _groups(means: Integers, core: list[int], earlier_count: int, max_count: int
         groups: list[list[int]] = [[] for _ in range(max(labels) + 1)]
         for index, label in zip(core, labels, strict=True):
             groups[label].append(index)
-        if _separation(means, groups) >= _required_gap(len(groups), earlier_count):
+        if separation(means, groups) >= _required_gap(len(groups), earlier_count):
             return groups
     return [core]
 
@@ -242,38 +298,11 @@ def _may_separate(means: Integers, earlier_count: int) -> bool:
     Every mean over pairs lies between the lowest and the highest similarity, also when rounded down. No lead, and so no
     separation, exceeds their difference. Two groups need the smallest gap.
     """
-    pairs = means[np.triu_indices(len(means), k=1)]
-    return pairs.size > 0 and int(pairs.max() - pairs.min()) >= _required_gap(2, earlier_count)
-
-
-def _separation(means: Integers, groups: Sequence[Sequence[int]]) -> int:
-    """The separation of the two closest groups. A single site is no group."""
-    if len(groups) == 1 or any(len(group) == 1 for group in groups):
-        return 0
-    return min(_pair_separation(means, first, second) for first, second in combinations(groups, 2))
-
-
-def _pair_separation(means: Integers, first: Sequence[int], second: Sequence[int]) -> int:
-    """The mean lead of the similarity within each group over that between them, but at most twice the smaller lead.
-
-    The cap keeps sizes from forming groups: small sites resemble large ones more than each other.
-    """
-    between = _mean_between(means, first, second)
-    leads = [_mean_within(means, group) - between for group in (first, second)]
-    return min(sum(leads) // 2, 2 * min(leads))
-
-
-def _mean_within(means: Integers, group: Sequence[int]) -> int:
-    size = len(group)
-    return (int(means[np.ix_(group, group)].sum()) - size * SIMILARITY_ONE) // (size * (size - 1))
-
-
-def _mean_between(means: Integers, first: Sequence[int], second: Sequence[int]) -> int:
-    return int(means[np.ix_(first, second)].sum()) // (len(first) * len(second))
+    return pair_range(means) >= _required_gap(2, earlier_count)
 
 
 def _closest_group(means: Integers, index: int, groups: Sequence[Sequence[int]]) -> int:
     """The group of a site that is not established yet; ties go to the first."""
     if len(groups) == 1:
         return 0
-    return max(range(len(groups)), key=lambda label: _mean_between(means, [index], groups[label]))
+    return max(range(len(groups)), key=lambda label: mean_between(means, [index], groups[label]))

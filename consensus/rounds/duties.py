@@ -21,7 +21,7 @@ from bflnode.consensus.chain.task import (
     Task,
     TaskStatus,
 )
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_masked, scores_received_models
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, has_group_models, is_masked, scores_received_models
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash, TransactionId
 from bflnode.consensus.economy.reputation import is_barred
@@ -45,9 +45,11 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.validators.leaders import acting_aggregators
 
 from .cluster_choice import cluster_history
+from .groups.bases import offered_bases, previous_base
 from .publication import can_open, may_accept
 from .registration import has_broken_too_often
 from .screening import context_for
+from .sums import previous_round
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,6 +135,10 @@ class Train:
     """The global model whose metric is reported with the update."""
     only_evaluates: bool = False
     """Whether there is no update, but only that report."""
+    other_bases: tuple[BlobId, ...] = ()
+    """The other groups' models, from which a newcomer may train instead."""
+    restarts_momentum: bool = False
+    """Whether `base` does not continue the previous round's, so that training starts from it directly."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -396,7 +402,7 @@ def _round_duties(
     specification = task.specification
     match current.phase:
         case Phase.COMMIT:
-            return [*_probe_duty(current, specification, account), *_train_duty(current, task, participant, account)]
+            return [*_probe_duty(current, specification, account), *_train_duty(reader, current, task, participant)]
         case Phase.REVEAL:
             return [] if is_masked(task.terms) else _reveal_duty(current, task, account)
         case Phase.AVAILABLE:
@@ -453,8 +459,8 @@ def _probe_duty(current: LearningRound, specification: TaskSpecification, accoun
     return [PostProbe(current.slot, specification, current.deadline_header_ms)] if is_owed else []
 
 
-def _train_duty(current: LearningRound, task: Task, participant: Participant | None, account: AccountId) -> list[Duty]:
-    position = current.position_of(account)
+def _train_duty(reader: StateReader, current: LearningRound, task: Task, participant: Participant | None) -> list[Duty]:
+    position = None if participant is None else current.position_of(participant.account)
     if (
         position is None
         or current.clients[position].committed is not None
@@ -466,6 +472,10 @@ def _train_duty(current: LearningRound, task: Task, participant: Participant | N
     data = participant.data_commitment
     duty = Train(current.slot, base, task.specification, deadline_ms, task.terms, data, current.state)
     scored = base if current.scored != NO_BLOB and scores_received_models(task.terms) else current.scored
+    if has_group_models(task.terms):
+        client = current.clients[position]
+        restarts = previous_base(previous_round(reader, task), task.terms, client) == NO_BLOB
+        duty = replace(duty, other_bases=offered_bases(reader, task, client), restarts_momentum=restarts)
     return [replace(duty, scored=scored, only_evaluates=task.only_evaluates)]
 
 

@@ -13,6 +13,7 @@ from bflnode.consensus.chain.task import LearningRound, Revealed
 from bflnode.consensus.chain.terms import SECOND_TRAINING_VERSION, Terms, training_version
 from bflnode.consensus.chain.transaction import CheckedReveal, Reveal
 from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import AccountId
 
 
 def has_binary_label_reports(terms: Terms | None) -> bool:
@@ -23,6 +24,13 @@ def has_binary_label_reports(terms: Terms | None) -> bool:
 def takes_label_reports(current: LearningRound | None) -> bool:
     """Whether a running round accepts label reports."""
     return current is not None and current.screen is not None and current.screen.checks_labels
+
+
+def heeds_label_report(current: LearningRound | None, account: AccountId) -> bool:
+    """Whether a site's label report could leave its update out of a running round."""
+    if current is None or current.screen is None or (position := current.position_of(account)) is None:
+        return False
+    return takes_label_reports(current) and not current.screen.sites[position].is_only_warned
 
 
 def checked_label_report(current: LearningRound, body: Reveal) -> int:

@@ -21,7 +21,7 @@ from bflnode.consensus.chain.task import (
     TaskStatus,
     class_bitmap,
 )
-from bflnode.consensus.chain.terms import NO_BLOB, has_solver_state
+from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, has_solver_state
 from bflnode.consensus.chain.transaction import TaskLeave, TaskRegister
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
@@ -42,6 +42,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import EventKind, Workspace
 
 from .aggregators import with_election
+from .cluster_choice import forget_newcomers
 from .copies import ordering_height, remember_model
 from .screening import opening_context
 from .selection import scored_model
@@ -103,11 +104,14 @@ def register(work: Workspace, sender: AccountId, body: TaskRegister) -> None:
         agreement_sum=0 if known is None else known.agreement_sum,
         expected_sum=0 if known is None else known.expected_sum,
         accepted_rounds=0 if known is None else known.accepted_rounds,
+        is_newcomer=has_group_models(task.terms),
     )
     if known is not None and is_same:  # other data may give updates another direction
         participant = replace(
             participant, sketch=known.sketch, is_opposed=known.is_opposed, is_confirmed=known.is_confirmed
         )
+        if has_group_models(task.terms):
+            participant = replace(participant, base=known.base, is_newcomer=known.is_newcomer)
     PARTICIPANTS.put(work.view, key, participant)
     work.put_task(replace(task, clients=task.clients + 1))
 
@@ -266,6 +270,7 @@ def open_round(work: Workspace, task: Task) -> None:
         participants = reliable
     for participant in participants:
         remember_model(work, task.id, participant.base, SeenModel(None, task.round, ordering_height(work)))
+    forget_newcomers(work, task, participants)
     now_ms = work.context.time_ms
     opened = LearningRound(
         slot=task.slot,
@@ -349,6 +354,7 @@ def _round_clients(work: Workspace, task: Task, participants: Sequence[Participa
             revealed=None,
             exclusion=Exclusion.NONE,
             patience_ms=_patience_ms(participant, task) if work.rules.waits_by_heads else 0,
+            is_newcomer=participant.is_newcomer,
         )
         for participant in participants
     )

@@ -37,6 +37,7 @@ from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import Workspace
 
+from .groups.bases import only_warned, previous_base
 from .label_check import NO_REPORT, failing_sites, label_report
 from .opposition import AGREEING, is_learning, mark_opposed
 from .sums import previous_round
@@ -145,7 +146,10 @@ def _test_opposition(context: ScreenContext, updates: list[ScreenedUpdate]) -> l
 def _test_labels(context: ScreenContext, updates: list[ScreenedUpdate]) -> list[ScreenedUpdate]:
     """The joint model does not suit inputs on another scale, so such a site's report says nothing about its labels."""
     sites = zip(context.sites, updates, strict=True)
-    reports = [NO_REPORT if update.has_outlying_statistics else site.label_report for site, update in sites]
+    reports = [
+        NO_REPORT if update.has_outlying_statistics or site.is_only_warned else site.label_report
+        for site, update in sites
+    ]
     if context.is_second_version:
         failures = zip(updates, failing_sites(reports), strict=True)
         return [replace(update, fails_label_check=fails) for update, fails in failures]
@@ -182,13 +186,13 @@ def opening_context(reader: StateReader, task: Task, participants: Sequence[Part
     if task.terms is None or mode is Screen.OFF or len(participants) < MIN_SITES:
         return None
     last = previous_round(reader, task) if specification.momentum_permille else None
-    bases = {} if last is None else {client.account: client.base for client in last.clients}
+    warned = only_warned(task, participants)
     has_prior = specification.rule is Rule.PRIOR_ROWS and specification.classes > 1
     sites = tuple(
         SiteContext(
             position=position,
             samples=participant.samples,
-            previous_base=bases.get(participant.account, NO_BLOB),
+            previous_base=previous_base(last, task.terms, participant),
             agreement_sum=participant.agreement_sum,
             expected_sum=participant.expected_sum,
             has_trivial_labels=has_prior and participant.samples in participant.histogram,
@@ -197,6 +201,7 @@ def opening_context(reader: StateReader, task: Task, participants: Sequence[Part
             is_opposed=participant.is_opposed,
             is_confirmed=participant.is_confirmed,
             label_strikes=participant.label_strikes,
+            is_only_warned=participant.account in warned,
         )
         for position, participant in enumerate(participants)
     )

@@ -18,7 +18,7 @@ from bflnode.consensus.chain.task import (
     Task,
     TaskStatus,
 )
-from bflnode.consensus.chain.terms import NO_BLOB, is_masked
+from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, is_masked
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import Hash
@@ -43,6 +43,7 @@ from .aggregators import advance_queue
 from .cluster_choice import record_similarities
 from .convergence import has_converged
 from .copies import ordering_height, remember_model
+from .groups.bases import regrouped
 from .registration import end_task, has_broken_too_often, largest_cluster, open_round, wait_for_turn
 from .revealed import aggregate_again, note_available, paid_without_aggregation
 from .screening import LEFT_OUT, after_screening, penalised_positions, record_history, without_sketches
@@ -201,14 +202,19 @@ def _score(work: Workspace, current: LearningRound, paid: tuple[int, ...]) -> No
 
 def _update_participants(work: Workspace, current: LearningRound, aggregation: Aggregation, task: Task) -> Task:
     """Give everybody its next base model, and take out who missed too many rounds in a row."""
-    bases = {
-        current.clients[position].account: aggregation.outputs[label]
-        for position, label in zip(current.included, aggregation.labels, strict=True)
-    }
-    bases |= {client.account: aggregation.outputs[-1] for client in current.clients if client.exclusion in LEFT_OUT}
+    left_out = {client.account for client in current.clients if client.exclusion in LEFT_OUT}
     newcomers = aggregation.outputs[largest_cluster(aggregation.labels)]
-    for key, participant in PARTICIPANTS.scan(work.view, task.id):
-        PARTICIPANTS.put(work.view, key, replace(participant, base=bases.get(participant.account, newcomers)))
+    participants = [participant for _, participant in PARTICIPANTS.scan(work.view, task.id)]
+    if has_group_models(task.terms):
+        participants = regrouped(participants, current, left_out, newcomers)
+    else:
+        bases = dict.fromkeys(left_out, aggregation.outputs[-1]) | {
+            current.clients[position].account: aggregation.outputs[label]
+            for position, label in zip(current.included, aggregation.labels, strict=True)
+        }
+        participants = [replace(one, base=bases.get(one.account, newcomers)) for one in participants]
+    for participant in participants:
+        PARTICIPANTS.put(work.view, participant_key(task.id, participant.account), participant)
     return _count_misses(work, current, task)
 
 

@@ -178,6 +178,8 @@ class ClusterHistory(Record):
     """The sites' weighted mean similarities, encoded as in an AGGREGATE."""
     groups: Annotated[int, Between(1, MAX_CLIENTS)] = 1
     """The last number of clusters, without outliers."""
+    is_scale_free: bool = False
+    """Whether groups are found as in a task with group models, by `rounds.groups.separation`."""
 
 
 OPEN_TASKS = Cell(b"cell/open-tasks", OpenTasks)

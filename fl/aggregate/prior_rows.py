@@ -15,9 +15,10 @@ from .strategies import AggregationRule, ClusterAveraging, Contribution, Group, 
 class PriorRowsAveraging(ClusterAveraging):
     """Combines each row of the classifier head over the clients that have its class, and all else over all clients.
 
-    Clusters share the head, because a cluster may lack classes. The row of a class that no client has becomes the mean
-    of the other rows, so that this class never has the largest logit. Left unchanged, it soon would, since training
-    lowers the other logits. With fewer than two other rows, it stays as received.
+    A cluster takes the rows of the classes that it lacks from the global model; without group models, the whole head.
+    The row of a class that no client has becomes the mean of the other rows, so that this class never has the largest
+    logit. Left unchanged, it soon would, since training lowers the other logits. With fewer than two other rows, it
+    stays as received.
 
     Norm clipping and Krum judge a client by the row alone when a row is combined, and otherwise by its whole model.
     """
@@ -34,6 +35,7 @@ class PriorRowsAveraging(ClusterAveraging):
             if (holders := [entry for entry in contributions if entry.holds[category]])
         }
         self._unheld = set(classes) - set(self._combines)
+        self._of_members: dict[tuple[int, ...], PriorRowsAveraging] = {}
         self._mean_rows: dict[str, Tensor] = {}
         if self._unheld and len(self._combines) >= 2:
             self._mean_rows = {name: self._mean_row(name) for name in self._widths}
@@ -52,6 +54,22 @@ class PriorRowsAveraging(ClusterAveraging):
         """The global classifier head, and the cluster's feature extractor moved towards the global one by `shared`."""
         own = self.group_model(cluster, entries)
         return moved({name: own[name] for name in own if name not in self._widths}, common, self.rule.shared)
+
+    def own_model(
+        self, cluster: Group, part: Part, entries: Sequence[Contribution], common: Tensors
+    ) -> dict[str, Tensor]:
+        """The global model that the members would have by themselves, with the rows that they lack from `common`."""
+        key = tuple(cluster.members)
+        if key not in self._of_members:
+            self._of_members[key] = PriorRowsAveraging(self.rule, [self.contributions[index] for index in key])
+        members = self._of_members[key]
+        result = members._stepped(part, [entries[index] for index in key])
+        for name in self._widths.keys() & part.keys():
+            flat = result[name].reshape(-1)
+            for category, place, _ in rows_in(part[name] or slice(0, flat.size), self._widths[name]):
+                if category in members._unheld:
+                    flat[place] = common[name].reshape(-1)[place]
+        return result
 
     def _stepped(self, part: Part, entries: Sequence[Contribution]) -> dict[str, Tensor]:
         """One part of the global model, in which rows without holders are still as received."""

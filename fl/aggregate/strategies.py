@@ -7,7 +7,7 @@ The caller decides the clusters, and each client's classes and weight. No torch.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pkgutil import resolve_name
 
@@ -37,6 +37,8 @@ class AggregationRule:
             cluster gets the global model.
         roles: of the model's tensors; None for those of a built-in network.
         uses_median_statistics: BatchNorm's statistics are aggregated by the median, which ignores weights.
+        has_group_models: a cluster's model is made of its members' alone, whatever `shared` says. The model of a
+            cluster with more than half of the clients replaces the global one.
     """
 
     name: str = PAA
@@ -45,6 +47,7 @@ class AggregationRule:
     shared: float = 1.0
     roles: TensorRoles | None = None
     uses_median_statistics: bool = False
+    has_group_models: bool = False
 
     def __post_init__(self) -> None:
         if self.name not in STRATEGIES:
@@ -114,6 +117,8 @@ class Aggregator:
         has_global: bool = False,
     ) -> None:
         assert len(contributions) == len(labels) > 0, (len(contributions), len(labels))
+        if rule.has_group_models:
+            rule = replace(rule, shared=float(len(set(labels)) == 1))
         self._algorithm: ClusterAveraging = resolve_name(f"{__package__}.{rule.strategy.algorithm}")(
             rule, contributions
         )
@@ -125,6 +130,8 @@ class Aggregator:
                 members = [index for index, own in enumerate(labels) if own == label]
                 self._clusters.append(Group.of(rule, contributions, members))
         self._has_own_global = has_global and len(self._clusters) > 1
+        majority = (one for one in self._clusters if 2 * len(one.members) > len(labels))
+        self._majority = next(majority, None) if rule.has_group_models else None
         self._needs_global = rule.strategy.mixes_global_model or self._has_own_global
 
     @property
@@ -139,19 +146,25 @@ class Aggregator:
         robust = self._algorithm.roles.statistics if self._algorithm.rule.uses_median_statistics else ()
         medians = median_statistics([entry.sent for entry in entries], robust)
         output = for_all = self._algorithm.global_model(part, entries) | medians if self._needs_global else {}
+        result = for_all
         for cluster in self._clusters:
-            output = self._algorithm.cluster_model(cluster, entries, for_all)
+            if self._algorithm.rule.has_group_models:
+                output = self._algorithm.own_model(cluster, part, entries, for_all)
+            else:
+                output = self._algorithm.cluster_model(cluster, entries, for_all)
             if medians:
                 output = output | self._cluster_statistics(cluster, entries, medians)
+            if cluster is self._majority:
+                result = output
             yield output
         for _ in range(len(self._clusters), self._count):
-            yield for_all if self._has_own_global else output
+            yield result if self._has_own_global else output
 
     def _cluster_statistics(
         self, cluster: "Group", entries: Sequence[Contribution], medians: dict[str, Tensor]
     ) -> dict[str, Tensor]:
         """Clusters that share no weights need their own statistics. The median of all clients then breaks a tie."""
-        if self._algorithm.rule.strategy.mixes_global_model:
+        if self._algorithm.rule.strategy.mixes_global_model and not self._algorithm.rule.has_group_models:
             return medians
         members = [entries[index].sent for index in cluster.members]
         return median_statistics(members if len(members) % 2 else [*members, medians], medians)
@@ -234,6 +247,13 @@ class ClusterAveraging:
         """One part of a cluster's model. `common` is that part of the global model, if the strategy mixes it in."""
         del common
         return self.group_model(cluster, entries)
+
+    def own_model(
+        self, cluster: Group, part: Part, entries: Sequence[Contribution], common: Tensors
+    ) -> dict[str, Tensor]:
+        """One part of a cluster's model under `AggregationRule.has_group_models`."""
+        del part
+        return self.cluster_model(cluster, entries, common)
 
 
 def fitted_combination(rule: AggregationRule, members: Sequence[Contribution]) -> Combine:

@@ -18,7 +18,7 @@ def was_in_previous_round(local: Local) -> bool:
 
 def starting_weights(local: Local, momentum: float) -> Tensors:
     """The weights that local training starts from."""
-    if not (momentum and was_in_previous_round(local)):
+    if local.restarts_momentum or not (momentum and was_in_previous_round(local)):
         return local.received
     share = share_of_last_round(momentum, local.round)
     return looked_ahead(local.received, local.kept, share, local.architecture.roles.statistics)

@@ -58,6 +58,7 @@ class Local:
         received: what the aggregator gave it.
         kept: what it kept from its last round; nothing at first.
         rounds: of the whole run.
+        restarts_momentum: `received` does not continue what it received a round before.
     """
 
     client: int
@@ -68,6 +69,7 @@ class Local:
     received: Tensors
     kept: Tensors = field(default_factory=dict)
     rounds: int = 1
+    restarts_momentum: bool = False
 
     def classifier(self, *parts: Tensors) -> Classifier:
         """A module on the training device with the tensors of `parts`; later parts replace earlier ones.
@@ -133,6 +135,7 @@ class Gathered:
         combine: what makes one model out of a cluster's; the mean unless another one is wanted.
         matrix: how alike clients are by what the method compares them by, where a ledger has computed it already.
         uses_median_statistics: the ledger aggregates BatchNorm's statistics by the median.
+        has_group_models: the task's clusters keep their own models; see `AggregationRule`.
     """
 
     round: int
@@ -145,6 +148,7 @@ class Gathered:
     combine: RobustRule
     matrix: CorrelationMatrix | None = None
     uses_median_statistics: bool = False
+    has_group_models: bool = False
 
     def outputs(self, rule: AggregationRule, labels: Sequence[int]) -> dict[int, dict[str, Tensor]]:
         """What a rule of the chain makes of what was sent, by label, in order of label."""
@@ -157,6 +161,7 @@ class Gathered:
     def _completed(self, rule: AggregationRule) -> AggregationRule:
         """A method's rule with the settings that follow from the model and the ledger."""
         uses_median = rule.uses_median_statistics or self.uses_median_statistics
+        rule = replace(rule, has_group_models=rule.has_group_models or self.has_group_models)
         return replace(rule, roles=rule.roles or own_roles(self.architecture), uses_median_statistics=uses_median)
 
     def combined(self, labels: Sequence[int]) -> dict[int, dict[str, Tensor]]:

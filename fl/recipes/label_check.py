@@ -1,6 +1,7 @@
 """Runs the label check in a recipe's process. The recipe's code shares that process, so the result is checked."""
 
 from collections.abc import Sequence
+from math import isfinite
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ from .learner import RecipeLearner
 from .runner.channel import Arrays, Failure, Fault
 
 _FUNCTION = "bflnode.fl.train.label_check:check_own_labels"
+_LOSS_FUNCTION = "bflnode.fl.train.label_check:own_training_loss"
 
 
 def request_label_check(
@@ -40,3 +42,14 @@ def request_label_check(
     arguments = {"known": list(known), "is_binary": is_binary}
     request = Request("check_labels", data, config, joint, function=_FUNCTION, arguments=arguments)
     return call(learner.installation, request, parse)
+
+
+def request_training_loss(learner: RecipeLearner, tensors: Tensors, data: Path, config: RecipeConfig) -> float:
+    """Call `train.label_check.own_training_loss`; raises `RecipeError`."""
+
+    def parse(response: dict[str, Any], _arrays: Arrays) -> float:
+        if not (isinstance(loss := response.get("loss"), float) and isfinite(loss)):
+            raise Failure(Fault.PROTOCOL, "The loss on the training data is malformed.")
+        return loss
+
+    return call(learner.installation, Request("check_labels", data, config, tensors, function=_LOSS_FUNCTION), parse)

@@ -29,11 +29,13 @@ class LabelCheck:
         auc: the mean over the pairs of classes, weighted by precision; None if the site has too few samples.
         confused: disjoint pairs of classes that are ranked backwards, the clearest first. They stay at the site.
         is_shuffled: neither the joint model nor a local baseline predicts the labels.
+        loss: the mean cross-entropy with the site's class rates, if only that was asked for.
     """
 
     auc: float | None = None
     confused: tuple[tuple[int, int], ...] = ()
     is_shuffled: bool = False
+    loss: float | None = None
 
     @property
     def fails(self) -> bool:

@@ -6,7 +6,7 @@ imports torch. Who gives out jobs is `node`'s business.
 
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from itertools import islice
 from time import perf_counter
@@ -27,7 +27,7 @@ from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tensors.weights import InvalidWeights, Tensor, Tensors, parse, read_table, serialize
 from bflnode.fl.train.fitting import TrainingConfig, TrainingError, together
 from bflnode.fl.train.interpolation import share_of_training
-from bflnode.fl.train.label_check import check_labels
+from bflnode.fl.train.label_check import check_labels, training_loss
 from bflnode.fl.train.local import choose_device, measure, measure_all
 
 from .population import Population
@@ -64,6 +64,8 @@ class ClientJob:
         joint: canonical tensors of the other clients' joint model; empty if the labels are not checked.
         known_classes: the classes of those clients.
         has_binary_report: whether the label report is one bit, as from edition 8.
+        other_bases: the other groups' models, from which a newcomer trains instead if one has a lower loss.
+        restarts_momentum: whether `received` does not continue the previous round's model.
     """
 
     method: Method
@@ -79,6 +81,8 @@ class ClientJob:
     joint: bytes = b""
     known_classes: tuple[int, ...] = ()
     has_binary_report: bool = False
+    other_bases: tuple[bytes, ...] = ()
+    restarts_momentum: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -101,6 +105,7 @@ class ClientResult:
         metrics: a recipe's, by stage. Its accuracies and loss above are NaN unless it reports them.
         labels: the result of the label check.
         class_names: the names of the client's classes, if some are confused.
+        chosen_base: the index in `other_bases` of the model that it has trained from, if it has.
     """
 
     sent: bytes
@@ -118,6 +123,7 @@ class ClientResult:
     metrics: Mapping[str, Metrics] = field(default_factory=dict)
     labels: LabelCheck = field(default_factory=LabelCheck)
     class_names: tuple[str, ...] = ()
+    chosen_base: int | None = None
 
 
 class Player:
@@ -139,6 +145,7 @@ class Player:
     def play_all(self, jobs: Sequence[ClientJob]) -> list[ClientResult]:
         """Play the rounds of clients that train at once; raises what `play` does."""
         with repeatable_torch(1):
+            jobs = [self._with_best_base(job) for job in jobs]
             same: dict[bytes, _Received] = {}
             clients = [self._prepare(job, same) for job in jobs]
             updates, seconds = self._timed_training(jobs, [client.local for client in clients])
@@ -149,6 +156,15 @@ class Player:
             measured = self._measured([client.before for client in clients] + trained, clients * 2)
             received, post = measured[: len(jobs)], measured[len(jobs) :]
             return [self._result(*own, seconds) for own in zip(jobs, clients, updates, received, post, strict=True)]
+
+    def _with_best_base(self, job: ClientJob) -> ClientJob:
+        if not job.other_bases:
+            return job
+        network, train = self._architecture(job), self._population.shard(job.owners).train
+        bases = (job.received, *job.other_bases)
+        return replace(
+            job, received=min(bases, key=lambda one: training_loss(network, read_tensors(one), train, job.config))
+        )
 
     def _architecture(self, job: ClientJob, /) -> Architecture:
         return architecture(job.architecture_id)
@@ -172,6 +188,7 @@ class Player:
             config=job.config,
             received=received,
             kept=read_tensors(job.kept),
+            restarts_momentum=job.restarts_momentum,
         )
 
     def _prepare(self, job: ClientJob, same: "dict[bytes, _Received]") -> "_Prepared":
@@ -221,6 +238,7 @@ class Player:
             post=post,
             labels=labels,
             class_names=train.class_names if labels.confused else (),
+            chosen_base=job.other_bases.index(job.received) if job.received in job.other_bases else None,
         )
 
     def _measured(self, modules: "Sequence[nn.Module]", clients: "Sequence[_Prepared]") -> list[tuple[Evaluation, ...]]:

@@ -46,6 +46,17 @@ def check_labels(
         return judge_labels(logits, labels, lambda: finite(forward_in_batches(module, embedding, data.inputs, chosen)))
 
 
+def training_loss(network: Architecture, tensors: Tensors, data: LabelledData, config: TrainingConfig) -> float:
+    """A model's cross-entropy on at most `MAX_SAMPLES` of a site's training samples, given the site's class rates."""
+    count = min(len(data), MAX_SAMPLES)
+    chosen = np.arange(count) * len(data) // count
+    module = load_classifier(network, tensors).to(choose_device(config.device))
+    with repeatable_torch(config.threads):
+        logits = finite(forward_in_batches(module, module, data.inputs, chosen)).astype(np.float64)
+    logits += np.log(np.bincount(data.labels, minlength=logits.shape[1]) + 0.5)
+    return float(np.mean(np.logaddexp.reduce(logits, axis=1) - logits[np.arange(count), data.labels[chosen]]))
+
+
 class _BoundedEmbedding(nn.Module):
     """At most `MAX_SAMPLES` evenly spaced values of the embedding, which in a linear model is the whole input."""
 
@@ -56,6 +67,12 @@ class _BoundedEmbedding(nn.Module):
     def forward(self, inputs: Any) -> torch.Tensor:
         values: torch.Tensor = self.representation(inputs).flatten(1)
         return values[:, :: -(-values.shape[1] // MAX_SAMPLES)]
+
+
+def own_training_loss(site: OwnSite, tensors: Tensors) -> Response:
+    """`training_loss` in the process that trains a recipe's model."""
+    data = site.data("train")  # which completes `site.network`
+    return {"loss": training_loss(site.network, tensors, data, site.config)}, {}
 
 
 def check_own_labels(site: OwnSite, tensors: Tensors, *, known: list[int], is_binary: bool = False) -> Response:

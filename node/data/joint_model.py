@@ -8,8 +8,9 @@ from bflnode.consensus.chain.label_grades import encode_report
 from bflnode.consensus.chain.screen_records import CONFUSED, NO_REPORT, ScreenedUpdate
 from bflnode.consensus.chain.specification import PERMILLE, Combination, TaskSpecification, Weighting
 from bflnode.consensus.chain.task import SettledClient, SettledRound, held_classes
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, optimiser_of
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, has_group_models, optimiser_of
 from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.rounds.groups.bases import majority_cluster
 from bflnode.consensus.rounds.label_check import has_binary_label_reports
 from bflnode.consensus.rounds.screening import verdicts_of
 from bflnode.fl.aggregate.leave_one_out import Influence
@@ -37,9 +38,21 @@ class JointSource:
 
     @property
     def others(self) -> list[SettledClient]:
-        """The other sites whose updates were aggregated. Without any, there is no joint model."""
-        included = self.settled.included if self.settled.aggregation else ()
-        return [self.settled.clients[at] for at in included if self.settled.clients[at].account != self.account]
+        """The other sites whose updates are in the round's last output. Without any, there is no joint model."""
+        return [self.settled.clients[at] for at in self._averaged if self.settled.clients[at].account != self.account]
+
+    @property
+    def _averaged(self) -> tuple[int, ...]:
+        """The positions of the sites whose updates are in the round's last output."""
+        included, aggregation = self.settled.included, self.settled.aggregation
+        if aggregation is None:
+            return ()
+        majority = majority_cluster(aggregation.labels) if has_group_models(self.terms) else None
+        return (
+            included
+            if majority is None
+            else tuple(at for at in included if self.settled.clients[at].cluster == majority)
+        )
 
     @property
     def verdict(self) -> ScreenedUpdate | None:
@@ -73,9 +86,9 @@ class JointSource:
         return JointModel(common, tuple(sorted(class_weights)), self._contribution(path_of, class_weights))
 
     def _contribution(self, path_of: Callable[[BlobId], str], class_weights: Counter[int]) -> OwnContribution | None:
-        """None if the site's update was left out, or entered by a rule that is not linear."""
+        """None if the site's update is not in the last output, or entered it by a rule that is not linear."""
         settled, specification = self.settled, self.specification
-        position = next((at for at in settled.included if settled.clients[at].account == self.account), None)
+        position = next((at for at in self._averaged if settled.clients[at].account == self.account), None)
         if position is None or specification.combination is not Combination.MEAN or optimiser_of(self.terms):
             return None
         own, verdict = settled.clients[position], self.verdict

@@ -22,6 +22,7 @@ from bflnode.consensus.chain.transaction import (
     Reveal,
     Slot,
     TaskRegister,
+    commit_body,
     model_commitment,
     reveal_body,
 )
@@ -59,6 +60,7 @@ from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.worker_protocol import LookAhead, Memory, PersonalFiles, StatisticJob, TrainJob
 from bflnode.storage.errors import MissingError, QuotaError, disk_errors
 
+from .base_choice import BaseChoice
 from .context import Tools, Work, look_at_data
 from .errors import CannotFulfilError
 from .label_check import LabelChecking
@@ -93,6 +95,7 @@ class ClientWork(Work):
         self._steps = steps = OutputSteps(replace(tools, gate=self._gate))
         self._reporting = Reporting(replace(tools, gate=self._gate))
         self._labels = LabelChecking(replace(tools, gate=self._gate))
+        self._choice = BaseChoice(replace(tools, gate=self._gate))
         self._pipelines: dict[UpdateFormat, tuple[_Source, tuple[Step, ...]]] = {
             UpdateFormat.MODEL: (self._trained_model, ()),
             UpdateFormat.COMPRESSED: (self._trained_model, (steps.zero_check,)),
@@ -171,6 +174,7 @@ class ClientWork(Work):
             last: the part in the settled learning round before, for momentum and memory.
         """
         await self.data_of(duty)
+        given, duty = duty.base, await self._choice.chosen(duty)
         profile = task_profile(duty.specification, duty.terms)
         source, steps = self._pipelines[profile.update_format]
         if profile.has_error_feedback:
@@ -185,7 +189,9 @@ class ClientWork(Work):
                 if _is_last_round(duty):  # a further attempt sends the same update
                     await self._discard_averages(duty.slot, before=duty.slot.number)
                 await self._labels.check(duty)
-            return Commit(duty.slot, await self._commitment(duty.slot, model, report))
+            return commit_body(
+                duty.slot, await self._commitment(duty.slot, model, report), given=given, chosen=duty.base
+            )
         if await self._steps.is_held(duty):
             self._copy_measurements(duty.slot)
         elif not duty.only_evaluates:
@@ -413,7 +419,7 @@ class ClientWork(Work):
     async def _ahead(self, duty: Train, last: SettledClient | None) -> LookAhead | None:
         """How far to go on before training; without the file of the round before, from what was received."""
         momentum = duty.specification.momentum_permille / PERMILLE
-        if last is None or momentum == 0:
+        if last is None or momentum == 0 or duty.restarts_momentum:
             return None
         try:
             with trio.move_on_after(MOMENTUM_PATIENCE_S):

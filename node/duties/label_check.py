@@ -17,7 +17,7 @@ from bflnode.consensus.chain.terms import checks_labels
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.rounds.duties import Train
-from bflnode.consensus.rounds.label_check import NO_REPORT, has_binary_label_reports, takes_label_reports
+from bflnode.consensus.rounds.label_check import NO_REPORT, has_binary_label_reports, heeds_label_report
 from bflnode.consensus.store.tables import SETTLED, round_of, settled_key
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.label_check import LabelCheck, finding_text
@@ -103,8 +103,8 @@ class LabelChecking(Work):
         return next(map(int, notes), None)
 
     def _is_report_wanted(self, slot: Slot) -> bool:
-        """A round of two sites is not screened, and its sites only warn their operators."""
-        return takes_label_reports(self._round(slot))
+        """A site whose report would have no effect, as in a round of two sites, only warns its operator."""
+        return heeds_label_report(self._round(slot), self._tools.key.account)
 
     def _round(self, slot: Slot) -> LearningRound | None:
         return None if self._tools.state is None else round_of(self._tools.state(), slot.task)
@@ -137,7 +137,7 @@ class LabelChecking(Work):
             _log.warning("learning round %d: the label check is skipped: %s", duty.slot.number, reason)
             return
         model = await fetch_task_model(self._tools, specification, duty.terms)
-        found = await self._tools.trainer.run(await self._job(duty, model, joint, plan))
+        found = await self._tools.trainer.run(await label_job(self._tools, duty, model, joint, plan))
         if found.auc is None:
             _log.info("learning round %d: too few samples of shared classes for the label check", duty.slot.number)
             return
@@ -154,19 +154,6 @@ class LabelChecking(Work):
         if limit.cancelled_caught:
             return None
         return await trio.to_thread.run_sync(source.model, lambda blob: str(self._tools.blobs.path(blob)))
-
-    async def _job(self, duty: Train, model: TaskModel, joint: JointModel, plan: Plan) -> LabelJob:
-        specification = duty.specification
-        job = LabelJob(specification.architecture, joint, str(plan.path), self._tools.device, manifest_bytes(model))
-        job = replace(job, is_binary=has_binary_label_reports(duty.terms))
-        if not task_profile(specification, duty.terms).needs_code_approval:
-            return job
-        recipe = await approved_recipe(self._tools, duty.slot.task, model, plan.entry.dataset)
-        assert recipe is not None, "code to approve is a recipe"
-        data = await look_at_data(specification, partial(recipe_input, plan.path))
-        timeout_s = specification.deadlines.commit_ms / 1000
-        recipe = replace(recipe, round=duty.slot.number, timeout_s=timeout_s, rounds=specification.rounds)
-        return replace(job, data_path=str(data), recipe=recipe)
 
     def _tell_operator(self, duty: Train, model: TaskModel, plan: Plan, version: str, found: LabelCheck) -> None:
         plan.require_unchanged()
@@ -185,3 +172,18 @@ class LabelChecking(Work):
         if record_check(self._gate.store.home, slot, version, text, dataset=dataset, is_urgent=is_urgent):
             remedy = remedy_text(dataset, slot.task, self._gate.store)
             _log.warning("learning round %d of task %r: %s: %s", slot.number, duty.specification.name, text, remedy)
+
+
+async def label_job(tools: Tools, duty: Train, model: TaskModel, joint: JointModel, plan: Plan) -> LabelJob:
+    """The job that applies a model to the labelled training data of a plan."""
+    specification = duty.specification
+    job = LabelJob(specification.architecture, joint, str(plan.path), tools.device, manifest_bytes(model))
+    job = replace(job, is_binary=has_binary_label_reports(duty.terms))
+    if not task_profile(specification, duty.terms).needs_code_approval:
+        return job
+    recipe = await approved_recipe(tools, duty.slot.task, model, plan.entry.dataset)
+    assert recipe is not None, "code to approve is a recipe"
+    data = await look_at_data(specification, partial(recipe_input, plan.path))
+    timeout_s = specification.deadlines.commit_ms / 1000
+    recipe = replace(recipe, round=duty.slot.number, timeout_s=timeout_s, rounds=specification.rounds)
+    return replace(job, data_path=str(data), recipe=recipe)

@@ -544,7 +544,8 @@ class DutyRunner:
             return body
         if self._controls is not None and profile.trains_baseline and not duty.only_evaluates:
             data, is_private = await self._work.data_of(duty), epsilon_asked(duty.terms) > 0
-            self._controls.note(Trained(duty.slot, duty.base, duty.specification, data, is_private, duty.terms))
+            base = body.base if isinstance(body, bodies.ChoiceCommit) else duty.base
+            self._controls.note(Trained(duty.slot, base, duty.specification, data, is_private, duty.terms))
         return body
 
     async def _sign(self, body: Body) -> Transaction:

@@ -317,7 +317,7 @@ class ValidatorWork(Work):
     ) -> bool:
         """Whether the claimed outputs follow from the claimed similarities; if so, they are stored."""
         claim = duty.aggregation
-        if known is not None and known.labels == claim.labels and not shares_by_steps(duty.specification):
+        if known is not None and known.labels == claim.labels and not shares_by_steps(duty.specification, duty.terms):
             computed = known  # the similarities enter the outputs only through the clusters
         else:
             computed = await self._outputs(scheme, inputs, claim.triangle, claim.labels, "output")

@@ -39,7 +39,6 @@ from bflnode.consensus.chain.transaction import (
     Attest,
     Available,
     Body,
-    Commit,
     Fault,
     Probe,
     ProbeOpening,
@@ -50,6 +49,7 @@ from bflnode.consensus.chain.transaction import (
     TaskUnseal,
     TaskValue,
     Transaction,
+    commit_body,
     model_commitment,
     probe_commitment,
     reveal_body,
@@ -217,6 +217,7 @@ class VirtualChain:
         self._unsaved: list[bytes] = []
         self._trouble = ""
         self._reports: Mapping[int, int] = {}
+        self._chosen_bases: Mapping[int, BlobId] = {}
         self.clusters = self.task.specification.clusters
         self.header: Header | None = None
 
@@ -260,12 +261,22 @@ class VirtualChain:
         assert participant is not None, "a client of a learning round is registered"
         return participant.base
 
+    def bases(self) -> dict[int, BlobId]:
+        """The `base` of every client that has ever registered."""
+        return {self._numbers[one.account]: one.base for _, one in PARTICIPANTS.scan(self.tree, self._task)}
+
+    def training(self, client: int) -> owed.Train | None:
+        """A client's duty in the running round; None if the ledger has expelled it."""
+        found = duties(self._genesis, self.tree, self._accounts[client], has_credential=False, is_client=False)
+        return next((duty for duty in found if isinstance(duty, owed.Train)), None)
+
     def play_round(
         self,
         models: Mapping[int, tuple[BlobId, int]],
         next_clients: Sequence[int],
         aggregate: Callable[[Offer], AggregateBody | Outcome],
         reports: Mapping[int, int] | None = None,
+        chosen_bases: Mapping[int, BlobId] | None = None,
     ) -> SettledRound:
         """Play a learning round to its settlement.
 
@@ -274,11 +285,13 @@ class VirtualChain:
             next_clients: clients of the next learning round, or nobody after the last.
             aggregate: does the aggregator's work, which the committee is taken to have repeated with the same result.
             reports: the label reports, by client.
+            chosen_bases: the models that newcomers have trained from instead of their `base`.
 
         Raises:
             ExperimentError: the round is void, and why.
         """
         number, self._reports = self._current().slot.number, reports or {}
+        self._chosen_bases = chosen_bases or {}
         if current_rules(self.tree).skips_leavers:  # a LEAVE before the COMMIT would skip this round too
             self._include(self._answers(self._current(), models, aggregate))
         self._change_clients(models, next_clients)
@@ -416,11 +429,14 @@ class VirtualChain:
                 return Probe(slot, probe_commitment(self._genesis.chain_id, slot, account, probe.samples, probe.salt))
             case owed.Train(slot):
                 salt = self._keys[client].derive_salt("commit", self._genesis.chain_id, slot.to_bytes())
-                return Commit(slot, model_commitment(self._genesis.chain_id, slot, account, models[client][0], salt))
+                commitment = model_commitment(self._genesis.chain_id, slot, account, models[client][0], salt)
+                return commit_body(slot, commitment, given=duty.base, chosen=self._chosen_bases.get(client, duty.base))
             case owed.RevealModel(slot):
                 salt = self._keys[client].derive_salt("commit", self._genesis.chain_id, slot.to_bytes())
                 model, size = models[client]
-                if current_rules(self.tree).accepts_unchanged_models and model == self.base(client):
+                if current_rules(self.tree).accepts_unchanged_models and model == self._chosen_bases.get(
+                    client, self.base(client)
+                ):
                     size = self.task.specification.model_bytes  # an unchanged model is never compressed
                 return reveal_body(slot, model, size, salt, b"", label_report=self._reports.get(client, 0))
             case owed.FetchAndVote(slot):

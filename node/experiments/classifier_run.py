@@ -10,6 +10,7 @@ from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.cluster_choice import choose_clusters
 from bflnode.consensus.rounds.clustering import triangle_from_matrix
+from bflnode.consensus.rounds.groups.bases import FIRST_SPLIT_ROUND
 from bflnode.consensus.store.task_tables import ClusterHistory
 from bflnode.fl.aggregate.prototypes import CorrelationMatrix, choose_probe, own_probe, serialize_samples
 from bflnode.fl.data.manifest import TaskManifest
@@ -19,7 +20,7 @@ from bflnode.fl.models.task_model import task_model
 from bflnode.fl.simulation.population import Population
 from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.node.data.datasets import uniform_histogram
-from bflnode.node.tasks.builder import OrderError, adapts_clusters
+from bflnode.node.tasks.builder import OrderError, adapts_clusters, has_group_models
 from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, initial_weights, samples_for
 
 from .chain import ChainSetup, Offer, Registration
@@ -45,12 +46,18 @@ class _AdaptiveClustering:
 
     history: ClusterHistory
     accounts: tuple[AccountId, ...]
+    max_clusters: int
+    bases: tuple[BlobId, ...]
     updated: ClusterHistory | None = None
 
     def __call__(self, matrix: CorrelationMatrix, _clusters: int) -> tuple[int, ...]:
         triangle = triangle_from_matrix(matrix.astype("int64"))
-        labels, self.updated = choose_clusters(self.history, self.accounts, triangle, MAX_ADAPTIVE_CLUSTERS)
+        labels, self.updated = choose_clusters(self.history, self.accounts, triangle, self.max_clusters, self.bases)
         return labels
+
+
+def _one_cluster(matrix: CorrelationMatrix, _clusters: int) -> tuple[int, ...]:
+    return (0,) * len(matrix)
 
 
 class Run(Simulation):
@@ -107,7 +114,14 @@ class Run(Simulation):
         probe = self._probe if offer.probe_owner is None else self._own_probe(offer.probe_owner, number)
         return serialize_samples(probe.inputs, probe.labels)
 
-    def _adaptive_clustering(self, sent: "tuple[Sent, ...]") -> _AdaptiveClustering | None:
+    @property
+    def _has_group_models(self) -> bool:
+        entry = self._plan.entry
+        if self.chain is not None or entry.name not in CHAIN_METHODS:
+            return super()._has_group_models
+        return has_group_models(method_settings(self._experiment, entry, self._method, self._similarity))
+
+    def _adaptive_clustering(self, sent: "tuple[Sent, ...]", most: int) -> _AdaptiveClustering | None:
         """The clustering of a run without a ledger, with the checkpoint's history; None for a fixed number."""
         entry = self._plan.entry
         if entry.name not in CHAIN_METHODS:
@@ -115,8 +129,14 @@ class Run(Simulation):
         if not adapts_clusters(method_settings(self._experiment, entry, self._method, self._similarity)):
             return None
         stored = bytes.fromhex(self._state.cluster_history)
-        history = ClusterHistory.from_bytes(stored, max_bytes=len(stored)) if stored else ClusterHistory()
-        return _AdaptiveClustering(history, tuple(AccountId(one.client.to_bytes(32, "big")) for one in sent))
+        history = (
+            ClusterHistory.from_bytes(stored, max_bytes=len(stored))
+            if stored
+            else ClusterHistory(is_scale_free=self._has_group_models)
+        )
+        accounts = tuple(AccountId(one.client.to_bytes(32, "big")) for one in sent)
+        bases = tuple(BlobId(bytes.fromhex(self._received_id(one.client))) for one in sent)
+        return _AdaptiveClustering(history, accounts, most, bases)
 
     def _next_state(self, number: int, results: "Mapping[int, ClientResult]", given: "_Given") -> RunState:
         state = super()._next_state(number, results, given)
@@ -148,7 +168,8 @@ class Run(Simulation):
     def _gathered(self, number: int, sent: "tuple[Sent, ...]") -> "Gathered":
         from bflnode.fl.methods.method import Gathered
 
-        self._clustering = self._adaptive_clustering(sent)
+        is_early = self._has_group_models and number < FIRST_SPLIT_ROUND
+        self._clustering = self._adaptive_clustering(sent, 1 if is_early else MAX_ADAPTIVE_CLUSTERS)
         return Gathered(
             round=number,
             seed=drawn_seed("aggregation", self._plan.seed, number),
@@ -156,7 +177,8 @@ class Run(Simulation):
             clients=self._experiment.clients,
             sent=sent,
             probe=self._drawn_probe(tagged_hash("experiment-probe", *self._place(number))),
-            cluster=self._clustering or cluster_exactly,
+            cluster=self._clustering or (_one_cluster if is_early else cluster_exactly),
+            has_group_models=self._has_group_models,
             combine=self._combination,
         )
 

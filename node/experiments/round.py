@@ -15,12 +15,14 @@ from typing import TYPE_CHECKING, Any
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE, Combination, Rule, Similarity, earliest_edition
-from bflnode.consensus.chain.terms import optimiser_of
+from bflnode.consensus.chain.terms import has_group_models, optimiser_of
 from bflnode.consensus.chain.transaction import AggregateBody
 from bflnode.consensus.codec.blob import BlobHasher
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.clustering import cluster
+from bflnode.consensus.rounds.duties import Train
+from bflnode.consensus.rounds.groups.bases import successors
 from bflnode.consensus.rounds.registration import largest_cluster
 from bflnode.consensus.rounds.sums import state_among
 from bflnode.fl.aggregate.robust import RobustRule
@@ -106,6 +108,7 @@ class Simulation(ABC):
         self._format = compressed_format(model) if self._task and self._task.compression != "none" else None
         self._initial = self._validation = b""
         self._parsed: dict[str, Tensors] = {}
+        self._chosen_bases: dict[int, BlobId] = {}
 
     def _open(self) -> None:
         """Start the run, or resume it from its checkpoint."""
@@ -177,6 +180,9 @@ class Simulation(ABC):
         kept, unshared = dict(self._state.kept), []
         owners = [clients] if self._is_centralised else [(client,) for client in clients]
         jobs = self._jobs(number, owners)
+        duties = self._group_duties(clients)
+        if duties:
+            jobs = (self._with_group(job, duties.get(job.owners[0])) for job in jobs)
         if self._labels is not None:
             jobs = map(self._labels.added_to, jobs)
         for own, result in zip(owners, self._pool.play(jobs), strict=True):
@@ -188,6 +194,11 @@ class Simulation(ABC):
             results[own[0]] = replace(result, kept=b"")
         if self._labels is not None:
             self._labels.collect(self._plan.name, results)
+        self._chosen_bases = {
+            client: duties[client].other_bases[result.chosen_base]
+            for client, result in results.items()
+            if result.chosen_base is not None
+        }
         sent = self._gather(number, results)
         if self.chain is None:
             revealed: dict[int, BlobId] = {}
@@ -214,6 +225,7 @@ class Simulation(ABC):
             "contributions.csv": contribution_rows(self._plan, number, final),
         }
         self._folder.append(rows, number)
+        self._chosen_bases = {}
         self._state = replace(
             state,
             head=head.hex(),
@@ -224,6 +236,22 @@ class Simulation(ABC):
         )
         received, post = (mean_of(measures, what) for what in ("received", "post"))
         return RoundRecord(number, received or 0.0, post or 0.0, seconds, mean_metrics(measures, "post"))
+
+    @property
+    def _has_group_models(self) -> bool:
+        return self.chain is not None and has_group_models(self.chain.task.terms)
+
+    def _group_duties(self, clients: Sequence[int]) -> dict[int, Train]:
+        """The clients' duties, if the ledger's task has group models."""
+        if self.chain is None or not self._has_group_models:
+            return {}
+        return {client: duty for client in clients if (duty := self.chain.training(client))}
+
+    def _with_group(self, job: "ClientJob", duty: Train | None) -> "ClientJob":
+        if duty is None:
+            return job
+        others = tuple(self._folder.model(base.hex()) for base in duty.other_bases)
+        return replace(job, other_bases=others, restarts_momentum=duty.restarts_momentum)
 
     def _retain_models(self, number: int, revealed: Mapping[int, BlobId]) -> tuple[str, ...]:
         """The ids of the models retained so far, with this round's if it will be evaluated."""
@@ -327,6 +355,11 @@ class Simulation(ABC):
         parts = [bytes.fromhex(self._state.head), number.to_bytes(8, "big"), bytes.fromhex(newcomers)]
         head = tagged_hash("experiment-round", *parts, *(bytes.fromhex(model) for model in ids.values()))
         labels = {} if given.labels is None else dict(zip(sent, given.labels, strict=True))
+        if self._has_group_models and labels:  # absent clients follow their groups, as on a ledger
+            went_to = successors(map(self._received_id, sent), labels.values())
+            models = {label: ids[client] for client, label in labels.items()}
+            earlier = self._state.received.items()
+            ids = {client: models[went_to[base][0]] if base in went_to else base for client, base in earlier} | ids
         return _Given(ids, newcomers, labels), head, []
 
     def _reveal(self, sent: "Mapping[int, Sent]", residuals: Residuals) -> dict[int, BlobId]:
@@ -347,12 +380,13 @@ class Simulation(ABC):
         models = {client: (blob, self._sent_bytes(results[client].sent)) for client, blob in revealed.items()}
         later = self._clients(number + 1) if number < self._experiment.rounds else ()
         assert self._labels is not None, "the run has a ledger"
-        settled = chain.play_round(models, later, self._aggregate_offer, self._labels.reports)
+        settled = chain.play_round(models, later, self._aggregate_offer, self._labels.reports, self._chosen_bases)
         self._labels.keep_models(later, {})
         assert settled.aggregation is not None, "a round that is not void has one"
         labels = {chain.number_of(client.account): client.cluster for client in settled.clients if client.cluster >= 0}
         newcomers = settled.aggregation.outputs[largest_cluster(settled.aggregation.labels)].hex()
-        received = {client: chain.base(client).hex() for client in revealed}
+        known = chain.bases() if self._has_group_models else revealed
+        received = {client: chain.base(client).hex() for client in known}
         moments = state_among(settled.aggregation.outputs) if optimiser_of(chain.task.terms) else NO_BLOB
         given = _Given(received, newcomers, labels, () if moments == NO_BLOB else (moments.hex(),))
         return given, chain.head, payout_rows(self._plan, settled, chain.number_of)
@@ -444,6 +478,8 @@ class Simulation(ABC):
             raise ExperimentError(f"the run's blocks end in another head than its state: {self._folder.remedy}")
 
     def _received_id(self, client: int) -> str:
+        if client in self._chosen_bases:
+            return self._chosen_bases[client].hex()
         return self._state.received.get(client, self._state.newcomers)
 
     def _tensors(self, identifier: str) -> Tensors:

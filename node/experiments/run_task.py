@@ -16,7 +16,7 @@ from bflnode.node.tasks.assembly import (
     with_default_steps,
     with_table_training,
 )
-from bflnode.node.tasks.builder import adapts_clusters
+from bflnode.node.tasks.builder import adapts_clusters, has_group_models
 from bflnode.node.tasks.conflicts import check_settings
 from bflnode.node.tasks.task_file import DEFAULTS, MICRO, STANDARD_TASK, TaskSettings, Training, merge_settings, nest
 from bflnode.node.tasks.venues import EXPERIMENT
@@ -52,6 +52,7 @@ def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSet
     check_settings(settings)
     rules = rules_of(experiment.edition)
     settings = settings.with_adaptive_clusters(is_supported=rules.adapts_clusters)
+    settings = settings.with_group_models(is_supported=rules.has_group_models)
     settings = settings.with_automatic_compression(is_supported=rules.compresses_large_models)
     settings = with_default_compression(settings, model.size_bytes)
     # Older ledgers omit that default from the terms, and stored runs must keep their heads.
@@ -217,9 +218,11 @@ def method_settings(experiment: Experiment, entry: MethodEntry, method: "Method"
             epochs=training.epochs, batch_size=training.batch_size, learning_rate=max(1 / MICRO, training.learning_rate)
         ),
     }
+    rules = rules_of(experiment.edition)
     unfixed = TaskSettings.model_construct(**values | {"clusters": None})
-    unfixed = unfixed.with_adaptive_clusters(is_supported=rules_of(experiment.edition).adapts_clusters)
+    unfixed = unfixed.with_adaptive_clusters(is_supported=rules.adapts_clusters)
     is_open = entry.name == DEFAULTS.rule and "clusters" not in entry.settings
-    if is_open and experiment.clients_per_round <= MAX_CLIENTS and adapts_clusters(unfixed):
-        return unfixed
-    return TaskSettings.model_construct(**values)
+    adapts = is_open and experiment.clients_per_round <= MAX_CLIENTS and adapts_clusters(unfixed)
+    settings = unfixed if adapts else TaskSettings.model_construct(**values)
+    unshared = settings.model_copy(update={"shared": None}).with_group_models(is_supported=rules.has_group_models)
+    return unshared if "shared" not in entry.settings and has_group_models(unshared) else settings

@@ -11,6 +11,7 @@ from bflnode.fl.train.clipping import variances
 from bflnode.node.api.learning_types import Task
 from bflnode.node.task_profile import profile_of, site_training, training_text
 from bflnode.node.tasks.assembly import lost_steps_warning
+from bflnode.node.tasks.builder import has_group_models
 from bflnode.node.tasks.publish import Draft
 
 _BY_DISTANCE = (Combination.KRUM, Combination.MULTI_KRUM, Combination.NORM_CLIPPING)
@@ -53,6 +54,15 @@ def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
         yield warning
     if not rules.has_second_training_version:
         yield from _first_version_warnings(draft, rules)
+    if (
+        not rules.has_group_models
+        and draft.settings
+        and has_group_models(draft.settings.with_group_models(is_supported=True))
+    ):
+        yield (
+            "Warning: before edition 9, groups of sites that differ share most of their models, and can do worse than "
+            "alone. If you expect such groups, see `bflnode chain upgrade status`."
+        )
     profile = profile_of(draft.body)
     if not profile.trains_locally or not variances(draft.model.roles.statistics):
         return

@@ -19,4 +19,6 @@ def method_name(task: Task) -> str:
 def strategy_text(task: Task) -> str:
     """How a task aggregates, in a few words."""
     profile = profile_of(task)
-    return (rule_text(task.specification) if profile.has_clusters else profile.label) + optimiser_text(task.terms)
+    return (rule_text(task.specification, task.terms) if profile.has_clusters else profile.label) + optimiser_text(
+        task.terms
+    )

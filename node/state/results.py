@@ -9,6 +9,7 @@ from bflnode.consensus.chain.task import SettledRound, Task
 from bflnode.consensus.chain.terms import (
     NO_BLOB,
     compresses,
+    has_group_models,
     has_solver_state,
     manifest_id,
     optimiser_of,
@@ -22,7 +23,7 @@ from bflnode.consensus.rounds.registration import largest_cluster
 from bflnode.consensus.rounds.screening import LEFT_OUT
 from bflnode.consensus.rounds.sums import state_among
 from bflnode.consensus.store.membership import current_key, lineage
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.task_profile import profile_of
 
@@ -85,11 +86,29 @@ def received_model(state: StateReader, settled: SettledRound, account: AccountId
     is_site = any(PARTICIPANTS.get(state, participant_key(settled.slot.task, key)) for key in keys)
     if aggregation is None or not is_site:
         return NO_BLOB
+    task = TASKS.get(state, settled.slot.task)
+    if task is not None and has_group_models(task.terms):
+        return _group_model(state, task, settled, keys)
     if any(one.account in keys and one.exclusion in LEFT_OUT for one in settled.clients):
         return aggregation.outputs[-1]
     members = zip(settled.included, aggregation.labels, strict=True)
     own = (label for position, label in members if settled.clients[position].account in keys)
     return aggregation.outputs[next(own, largest_cluster(aggregation.labels))]
+
+
+def _group_model(state: StateReader, task: Task, settled: SettledRound, keys: Collection[AccountId]) -> BlobId:
+    """Its cluster's model, or else the one with which the site went on: see `rounds.groups.bases.regrouped`."""
+    assert settled.aggregation is not None, "the round has outputs"
+    outputs = settled.aggregation.outputs
+    own = next((one for one in settled.clients if one.account in keys and one.cluster >= 0), None)
+    if own is not None:
+        return outputs[own.cluster]
+    bases: list[BlobId]
+    if (following := SETTLED.get(state, settled_key(task.id, settled.slot.number + 1))) is not None:
+        bases = [one.base for one in following.clients if one.account in keys]
+    else:
+        bases = [one.base for key in keys if (one := PARTICIPANTS.get(state, participant_key(task.id, key)))]
+    return bases[0] if bases else outputs[largest_cluster(settled.aggregation.labels)]
 
 
 def result_models(reader: StateReader, task: Task) -> tuple[BlobId, ...]:

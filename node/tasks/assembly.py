@@ -70,6 +70,7 @@ def resolve_settings(
     settings = resolve_method(settings, rules.has_sums, spell, has_class_means=rules.has_class_means)
     check_for_venue(settings, venue, spell)
     settings = settings.with_adaptive_clusters(is_supported=rules.adapts_clusters)
+    settings = settings.with_group_models(is_supported=rules.has_group_models)
     settings = settings.with_automatic_compression(is_supported=rules.compresses_large_models)
     if settings.columns is not None and settings.model_kind == "linear":
         settings = with_table_training(settings, rules)

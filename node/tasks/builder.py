@@ -213,8 +213,18 @@ def with_network_defaults(settings: TaskSettings, counts: SiteCounts) -> TaskSet
 
 def adapts_clusters(settings: TaskSettings) -> bool:
     """Whether the data chooses the number of clusters. Its thresholds suit only the default strategy's updates."""
+    return settings.may_adapt_clusters and _clusters_by_updates(settings)
+
+
+def has_group_models(settings: TaskSettings) -> bool:
+    """Whether clusters keep their own models. Shapley pay and robust aggregation need one model of all sites."""
+    is_suitable = (settings.combination, settings.pay, settings.probe_mode) == ("mean", "bfln", "public")
+    return settings.may_have_group_models and settings.clusters != 1 and is_suitable and _clusters_by_updates(settings)
+
+
+def _clusters_by_updates(settings: TaskSettings) -> bool:
     is_default_method = Rule[choice_value(settings.rule)] is Rule.PRIOR_ROWS and not uses_prototypes(settings)
-    return settings.may_adapt_clusters and is_default_method and not settings.prefers_one_model
+    return is_default_method and not settings.prefers_one_model
 
 
 def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:
@@ -234,7 +244,7 @@ def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:
         "clip_permille": _permille(settings.clip),
         "step_permille": _permille(settings.server_step),
         "momentum_permille": _permille(settings.momentum),
-        "shared_permille": _permille(settings.shared),
+        "shared_permille": 0 if has_group_models(settings) else _permille(settings.shared),
         "similarity": Similarity.PROTOTYPES if uses_prototypes(settings) else Similarity.UPDATES,
     }
     return fields | {name: value for name, value in given.items() if value is not None}
@@ -330,6 +340,7 @@ def build_terms(
         screen=Screen[choice_value(settings.screen or "unset")],
         skips_label_check=settings.label_check is False,
         adapts_clusters=adapts_clusters(settings),
+        has_group_models=has_group_models(settings),
         **numbers,
     )
     if settings.pay != "shapley":

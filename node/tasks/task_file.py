@@ -417,7 +417,7 @@ class TaskSettings(Section):
     server_step: Annotated[float, Field(ge=1 / PERMILLE, le=MAX_STEP_PERMILLE // PERMILLE)] | None = None
     momentum: Annotated[float, Field(ge=0, le=MAX_MOMENTUM_PERMILLE // PERMILLE)] | None = None
     shared: Annotated[float, Field(ge=0, le=1)] | None = None
-    """Minimum weight of the global model in each cluster's model."""
+    """Minimum weight of the global model in each cluster's model; see `builder.has_group_models` for the default."""
 
     server_optimiser: Annotated[OptimiserName | None, _ANY_CASE] = None
     """FedAvgM, FedAdam, FedYogi or FedAdagrad, with the next four settings as hyperparameters."""
@@ -454,6 +454,7 @@ class TaskSettings(Section):
 
     _has_random_intercepts: bool = PrivateAttr(False)
     _may_adapt_clusters: bool = PrivateAttr(False)
+    _may_have_group_models: bool = PrivateAttr(False)
     _may_compress: bool = PrivateAttr(False)
 
     _module: ModuleSpec | None = PrivateAttr(None)
@@ -514,6 +515,17 @@ class TaskSettings(Section):
     def may_adapt_clusters(self) -> bool:
         """Whether neither the user nor the chain's edition fixes the number of clusters."""
         return self._may_adapt_clusters and self.clusters is None
+
+    def with_group_models(self, *, is_supported: bool) -> Self:
+        """The same settings for a chain on which clusters can, or cannot, keep their own models."""
+        copy = self.model_copy()
+        copy._may_have_group_models = is_supported
+        return copy
+
+    @property
+    def may_have_group_models(self) -> bool:
+        """Whether neither the user nor the chain's edition pulls the clusters' models towards the global one."""
+        return self._may_have_group_models and self.shared is None
 
     def with_automatic_compression(self, *, is_supported: bool) -> Self:
         """The same settings for a chain on which large models do, or do not, default to compressed updates."""

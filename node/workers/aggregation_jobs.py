@@ -10,7 +10,7 @@ from typing import Protocol
 
 from bflnode.consensus.chain.specification import PERMILLE, Similarity, TaskSpecification, Weighting
 from bflnode.consensus.chain.task import SettledClient
-from bflnode.consensus.chain.terms import Terms, compresses
+from bflnode.consensus.chain.terms import Terms, compresses, has_group_models
 from bflnode.fl.aggregate.registry import STRATEGIES, Strategy
 from bflnode.fl.train.interpolation import MEMORY
 from bflnode.storage.blob_store import BlobStore
@@ -91,9 +91,10 @@ def needs_probe(specification: TaskSpecification) -> bool:
     return specification.similarity is Similarity.PROTOTYPES
 
 
-def shares_by_steps(specification: TaskSpecification) -> bool:
+def shares_by_steps(specification: TaskSpecification, terms: Terms | None = None) -> bool:
     """Whether clusters get more of everybody's model the less their members' steps differ from others'."""
-    return specification.shared_permille < PERMILLE and specification.similarity is Similarity.UPDATES
+    is_shrunk = specification.shared_permille < PERMILLE and not has_group_models(terms)
+    return is_shrunk and specification.similarity is Similarity.UPDATES
 
 
 def strategy_of(specification: TaskSpecification) -> Strategy:
@@ -129,13 +130,15 @@ def rule_settings(specification: TaskSpecification) -> RuleSettings:
     )
 
 
-def rule_text(specification: TaskSpecification) -> str:
+def rule_text(specification: TaskSpecification, terms: Terms | None = None) -> str:
     """The rule of a task in a few words, as `prior-rows of median, step 1.5`."""
     settings = rule_settings(specification)
     step = "" if settings.step_permille == PERMILLE else f", step {settings.step_permille / PERMILLE:g}"
     momentum = f", momentum {specification.momentum_permille / PERMILLE:g}" if specification.momentum_permille else ""
     least = "at least " if shares_by_steps(specification) else ""
     shared = f", {least}{settings.shared_permille / PERMILLE:g} shared" if settings.shared_permille != PERMILLE else ""
+    if has_group_models(terms):
+        shared = ", a model per group"
     by = "" if needs_probe(specification) else ", compared by updates"
     return f"{settings.name} of {settings.combination}{step}{momentum}{shared}{by}"
 

@@ -19,7 +19,7 @@ from bflnode.consensus.chain.screen_records import ScreenContext, ScreenedUpdate
 from bflnode.consensus.chain.specification import PERMILLE, ProbeMode, TaskSpecification
 from bflnode.consensus.chain.sum_terms import SumTerms
 from bflnode.consensus.chain.task import Aggregation
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, compresses, manifest_id
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, compresses, has_group_models, manifest_id
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
     ProbeOpening,
@@ -32,6 +32,7 @@ from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.aggregation import round_clusters
 from bflnode.consensus.rounds.clustering import matrix_from_triangle
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo
+from bflnode.consensus.rounds.groups.bases import allowed_clusters
 from bflnode.consensus.rounds.screening import judge, with_sketch_hash
 from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
@@ -284,12 +285,19 @@ class ModelScheme(RoundScheme):
     is_exact = False
 
     def __init__(
-        self, specification: TaskSpecification, blobs: BlobReader, manifest: BlobId, *, is_compressed: bool
+        self,
+        specification: TaskSpecification,
+        blobs: BlobReader,
+        manifest: BlobId,
+        *,
+        is_compressed: bool,
+        has_group_models: bool = False,
     ) -> None:
         super().__init__(specification, blobs)
         self.opens_probe = specification.probe_mode is ProbeMode.AGGREGATOR
         self.format_files = () if manifest == NO_BLOB else (manifest,)
         self._is_compressed = is_compressed
+        self._has_group_models = has_group_models
 
     def update_check(self) -> UpdateCheck:
         """A file must have the model's tensors, and a compressed update must change a weight."""
@@ -340,6 +348,8 @@ class ModelScheme(RoundScheme):
         files = AggregationFiles(models, bases, tuple(map(str, outputs)))
         job = aggregate_job(self._specification, inputs.clients, triangle, labels, files, self._manifest())
         job = replace(job, uses_median_statistics=inputs.screen is not None and inputs.screen.uses_median_statistics)
+        if self._has_group_models:
+            job = replace(job, rule=replace(job.rule, has_group_models=True), triangle=None)
         return OutputPlan(replace(job, clips=self._clips(inputs, paths)), outputs, triangle)
 
     def collect(
@@ -490,7 +500,13 @@ def round_scheme(specification: TaskSpecification, terms: Terms | None, blobs: B
         return SumScheme(specification, blobs, terms)
     if terms is not None and terms.optimiser is not None:
         return OptimisedScheme(specification, blobs, terms)
-    return ModelScheme(specification, blobs, manifest_id(terms), is_compressed=compresses(terms))
+    return ModelScheme(
+        specification,
+        blobs,
+        manifest_id(terms),
+        is_compressed=compresses(terms),
+        has_group_models=has_group_models(terms),
+    )
 
 
 def round_inputs(duty: Aggregate | AttestTo, opening: ProbeOpening | None) -> RoundInputs:
@@ -511,7 +527,9 @@ def round_inputs(duty: Aggregate | AttestTo, opening: ProbeOpening | None) -> Ro
 def round_labels(duty: Aggregate | AttestTo, inputs: RoundInputs, triangle: bytes) -> tuple[int, ...]:
     """The cluster that the chain will assign to each accepted update, given the screened inputs' similarities."""
     accounts = [offered.account for offered in duty.models]
-    labels, _ = round_clusters(triangle, accounts, inputs.verdicts, duty.specification.clusters, duty.cluster_history)
+    bases = [offered.base for offered in duty.models]
+    clusters = allowed_clusters(duty.specification, duty.terms, duty.slot.number)
+    labels, _ = round_clusters(triangle, accounts, inputs.verdicts, clusters, duty.cluster_history, bases)
     return labels
 
 

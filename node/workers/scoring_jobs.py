@@ -11,7 +11,7 @@ from bflnode.fl.aggregate.leave_one_out import lazy_leave_one_out
 from bflnode.fl.data.class_rates import SITE, ClassRates
 from bflnode.fl.data.samples import Shard, load_shard
 from bflnode.fl.models.task_model import TaskModel, task_model
-from bflnode.fl.recipes.label_check import request_label_check
+from bflnode.fl.recipes.label_check import request_label_check, request_training_loss
 from bflnode.fl.recipes.learner import recipe_learner, stop_processes
 from bflnode.fl.recipes.own_loop import assess_loop, with_baseline_state
 from bflnode.fl.recipes.own_model import class_counts
@@ -158,15 +158,20 @@ def run_label_check(job: LabelJob, threads: int) -> LabelCheck:
     run, spec = job.recipe, model.manifest.recipe
     if run is not None and spec is not None:
         call = run.site_config(job.device, threads)
+        if job.measures_loss:
+            learner = recipe_learner(run.installation, spec)
+            return LabelCheck(loss=request_training_loss(learner, joint_tensors(job.joint, model), data, call))
         if not checked_classes(class_counts(run.installation, data, call), known):
             return LabelCheck()
         learner, joint = recipe_learner(run.installation, spec), joint_tensors(job.joint, model)
         return request_label_check(learner, joint, data, call, known, is_binary=job.is_binary)
     from bflnode.fl.train.fitting import TrainingConfig
-    from bflnode.fl.train.label_check import check_labels
+    from bflnode.fl.train.label_check import check_labels, training_loss
 
     config = TrainingConfig(device=cast(Literal["auto", "cpu", "cuda"], job.device), threads=threads)
     train = load_shard(data, exact=False).train
+    if job.measures_loss:
+        return LabelCheck(loss=training_loss(model.network, joint_tensors(job.joint, model), train, config))
     if not checked_classes(train.histogram(), known):
         return LabelCheck()
     joint = joint_tensors(job.joint, model)

@@ -163,6 +163,7 @@ def rule_of(settings: RuleSettings) -> AggregationRule:
         ),
         server_step=settings.step_permille / PERMILLE,
         shared=settings.shared_permille / PERMILLE,
+        has_group_models=settings.has_group_models,
     )
 
 

@@ -293,6 +293,7 @@ class RuleSettings:
     clip_permille: int = 1000
     step_permille: int = 1000
     shared_permille: int = 1000
+    has_group_models: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -563,6 +564,8 @@ class LabelJob:
     manifest: bytes = field(default=b"", repr=False)
     recipe: RecipeRun | None = None
     is_binary: bool = False
+    measures_loss: bool = False
+    """Only measure the model's loss on these labels, so that a newcomer can compare the groups' models."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,7 @@ from bflnode.consensus.chain.evidence import make_evidence
 from bflnode.consensus.chain.genesis import task_id
 from bflnode.consensus.chain.specification import ProbeMode, Rule
 from bflnode.consensus.chain.task import LearningRound, Participant, Phase, SettledRound, Task
+from bflnode.consensus.chain.terms import has_group_models
 from bflnode.consensus.chain.transaction import (
     AdmitBody,
     AggregateBody,
@@ -65,6 +66,7 @@ from bflnode.consensus.rounds import duties as owed
 from bflnode.consensus.rounds.cluster_choice import choose_clusters, cluster_history
 from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
 from bflnode.consensus.rounds.duties import Duty, duties
+from bflnode.consensus.rounds.groups.bases import allowed_clusters
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
     PARTICIPANTS,
@@ -449,10 +451,10 @@ class Harness:
         planted = labels if labels is not None else self.planted(len(current.included))
         matrix = similarity(planted)
         triangle, history = triangle_from_matrix(matrix), cluster_history(self.tree, self.task)
-        clusters = self.task.specification.clusters
+        clusters = allowed_clusters(self.task.specification, self.task.terms, self.slot.number)
         accounts = tuple(current.clients[position].account for position in current.included)[-len(planted) :]
         found = set(choose_clusters(history, accounts, triangle, clusters)[0] if history else cluster(matrix, clusters))
-        is_for_all = self.task.specification.rule is Rule.PRIOR_ROWS
+        is_for_all = self.task.specification.rule is Rule.PRIOR_ROWS and not has_group_models(self.task.terms)
         outputs = tuple(blob("output", self.slot, 0 if is_for_all else label) for label in sorted(found))
         if self.task.terms is not None:
             outputs = (*outputs, blob("common", self.slot))

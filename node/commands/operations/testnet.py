@@ -135,7 +135,7 @@ def init(output: Path, compose: bool, **values: Any) -> None:
         click.echo(f"  validators: {made.options.validators}; the other {made.options.clients} train and follow")
     terms, profile = genesis.tasks[0].terms, profile_of(genesis.tasks[0])
     clusters = "chosen by the data" if terms is not None and terms.adapts_clusters else task.clusters
-    method = f"{rule_text(task)}, clusters {clusters}" if profile.has_clusters else profile.label
+    method = f"{rule_text(task, terms)}, clusters {clusters}" if profile.has_clusters else profile.label
     method += (", compressed updates" if compresses(terms) else "") + optimiser_text(terms)
     click.echo(f"  task {task.name}: {task.rounds} rounds, {model.label}, {method}")
     if not profile.has_clusters:

@@ -102,7 +102,7 @@ def task_values(specification: TaskSpecification, terms: Terms) -> dict[str, obj
         "clip": specification.clip_permille,
         "server_step": specification.step_permille,
         "momentum": specification.momentum_permille,
-        "shared": specification.shared_permille,
+        "shared": None if terms.has_group_models else specification.shared_permille,
         "server_optimiser": terms.optimiser,
         "clusters": _ADAPTIVE if terms.adapts_clusters else specification.clusters,
         "similarity": specification.similarity,

@@ -25,6 +25,7 @@ NEEDS = {
     Kind.TASK_REGISTER: Event.REGISTRATION,
     Kind.COMMIT: Event.MODEL,
     Kind.MASKED_COMMIT: Event.MODEL,
+    Kind.CHOICE_COMMIT: Event.MODEL,
     Kind.SUM_AGGREGATE: Event.MODEL,
     Kind.REVEAL: Event.MODEL,
     Kind.REPORT_REVEAL: Event.METRIC,

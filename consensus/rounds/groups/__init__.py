@@ -1,0 +1,1 @@
+"""The rules of tasks whose clusters keep their own models."""

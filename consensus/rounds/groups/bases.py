@@ -1,0 +1,124 @@
+"""Which model each site trains from, in a task whose clusters keep their own models (`Terms.has_group_models`).
+
+Labels are renumbered in every round, so a site's group is its base model: sites with the same base are one group. A
+site without an aggregated update follows the sites that shared its base. A newcomer has no group, and may name one.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Hashable, Iterable, Sequence
+from dataclasses import replace
+from typing import TypeVar
+
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.task import LearningRound, Participant, RoundClient, SettledRound, Task
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, has_group_models
+from bflnode.consensus.chain.transaction import ChoiceCommit, Commit
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.rounds.sums import previous_round
+from bflnode.consensus.store.tree import StateReader
+
+FIRST_SPLIT_ROUND = 3
+"""Clusters that have parted rarely merge again, and the first two rounds mostly show label skew."""
+
+FIRST_EXCLUSION_ROUND = 5
+"""Until this round a label report only warns, so that an honest minority has time to form its group."""
+
+Model = TypeVar("Model", bound=Hashable)
+
+
+def allowed_clusters(specification: TaskSpecification, terms: Terms | None, number: int) -> int:
+    """The most clusters that a round may have."""
+    return 1 if has_group_models(terms) and number < FIRST_SPLIT_ROUND else specification.clusters
+
+
+def majority_cluster(labels: Sequence[int]) -> int | None:
+    """The cluster with more than half of the sites, whose model is the result."""
+    label, size = Counter(labels).most_common(1)[0]
+    return label if 2 * size > len(labels) else None
+
+
+def successors(bases: Iterable[Model], labels: Iterable[int]) -> dict[Model, list[int]]:
+    """For each base of the aggregated sites, the clusters that they went to: most of them first, then by label."""
+    found: dict[Model, list[int]] = {}
+    counts = Counter(zip(bases, labels, strict=True))
+    for base, label in sorted(counts, key=lambda pair: (-counts[pair], pair[1])):
+        found.setdefault(base, []).append(label)
+    return found
+
+
+def regrouped(
+    participants: Sequence[Participant], current: LearningRound, left_out: Collection[AccountId], default: BlobId
+) -> list[Participant]:
+    """The participants with their next base models, once a round is screened and settled.
+
+    Args:
+        participants: all of the task, also those that have left.
+        current: the round.
+        left_out: the sites whose updates screening has left out.
+        default: the largest cluster's model.
+    """
+    assert current.aggregation is not None, "the round is settled"
+    outputs, labels = current.aggregation.outputs, current.aggregation.labels
+    included = [current.clients[position] for position in current.included]
+    own = {client.account: (client, label) for client, label in zip(included, labels, strict=True)}
+    went_to = successors((client.base for client in included), labels)
+    sizes = Counter(participant.base for participant in participants if not participant.is_newcomer)
+
+    def moved(site: Participant) -> Participant:
+        client, label = own.get(site.account, (None, 0))
+        # A site that has replaced its data during the round is a newcomer whatever its last update was.
+        if client is not None and (client.is_newcomer or not site.is_newcomer):
+            return replace(site, base=outputs[label], is_newcomer=False)
+        if site.is_newcomer:
+            return replace(site, base=default)
+        if clusters := went_to.get(site.base):
+            return replace(site, base=outputs[clusters[0]], is_newcomer=len(clusters) > 1)
+        if site.account in left_out and sizes[site.base] == 1:  # its model holds nothing but its own doubtful updates
+            return replace(site, base=default, is_newcomer=True)
+        return site
+
+    return [moved(site) for site in participants]
+
+
+def offered_bases(reader: StateReader, task: Task, client: RoundClient) -> tuple[BlobId, ...]:
+    """The other models that a client may train from: for a newcomer, those of the last round's groups."""
+    last = previous_round(reader, task) if client.is_newcomer and not task.only_evaluates else None
+    if last is None or last.aggregation is None:
+        return ()
+    sizes, outputs = Counter(last.aggregation.labels), last.aggregation.outputs
+    return tuple(dict.fromkeys(outputs[label] for label in sizes if sizes[label] > 1 and outputs[label] != client.base))
+
+
+def committed_base(reader: StateReader, task: Task, client: RoundClient, body: Commit) -> BlobId:
+    """The base model of a client that sends this COMMIT; raises the `Rejection` UNSUPPORTED."""
+    if not isinstance(body, ChoiceCommit):
+        return client.base
+    if body.base not in offered_bases(reader, task, client):
+        raise Rejection(Reason.UNSUPPORTED, fault="the client may not choose this base model", base=body.base)
+    return body.base
+
+
+def previous_base(last: SettledRound | None, terms: Terms | None, site: Participant | RoundClient) -> BlobId:
+    """The model from which a site's momentum looks ahead, or `NO_BLOB`.
+
+    The difference between two groups' models is no direction of progress. So momentum restarts for a newcomer, and for
+    a whole cluster whose members came from different models.
+    """
+    clients = () if last is None else last.clients
+    before = next((client.base for client in clients if client.account == site.account), NO_BLOB)
+    if last is None or last.aggregation is None or not has_group_models(terms):
+        return before
+    outputs = last.aggregation.outputs
+    origins = {client.base for client in clients if client.cluster >= 0 and outputs[client.cluster] == site.base}
+    return before if origins == {before} and not site.is_newcomer else NO_BLOB
+
+
+def only_warned(task: Task, participants: Sequence[Participant]) -> frozenset[AccountId]:
+    """The sites whose label reports exclude nobody: all in the first rounds, then those in one of several groups."""
+    if not has_group_models(task.terms):
+        return frozenset()
+    sizes = Counter(site.base for site in participants)
+    groups = {base for base, size in sizes.items() if size > 1}
+    is_early = task.round < FIRST_EXCLUSION_ROUND
+    return frozenset(site.account for site in participants if is_early or (len(groups) > 1 and site.base in groups))

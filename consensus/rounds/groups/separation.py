@@ -1,0 +1,100 @@
+"""Finds groups of sites by a scale-free test on their mean similarities. Start at `find_groups`.
+
+The gap between groups is 0.3 on digits, but 0.05 on photographs, where label skew alone gives more. So a gap is judged
+against the spread of the similarities that the groups leave unexplained, as in an analysis of variance. This is a
+consensus rule, so all arithmetic is in integers. Similarities and gaps are in units of 1e-4.
+"""
+
+from collections.abc import Sequence
+from itertools import combinations, combinations_with_replacement
+
+import numpy as np
+
+from bflnode.consensus.rounds.clustering import SIMILARITY_ONE, Integers, spectral_partitions
+
+MIN_RATIO = 4
+"""The separation that creates a further group, in standard deviations of the residual similarities."""
+
+MIN_GAP = 300
+"""The least separation of any groups. Below it, sites are alike for all purposes, however regular the difference."""
+
+MIN_LEVELLED_SITES = 6
+"""With fewer sites, removing their levels would leave too little from which to estimate the spread."""
+
+Groups = Sequence[Sequence[int]]
+
+
+def find_groups(means: Integers, earlier_count: int, max_count: int) -> list[list[int]]:
+    """The spectral partition into the most groups that are significantly separated; else one group.
+
+    Args:
+        means: the sites' mean similarities.
+        earlier_count: the last round's number of groups. That many need only `MIN_GAP`, because a merge discards what
+            the groups have learned apart.
+        max_count: the upper bound.
+    """
+    count = len(means)
+    matrix = _without_levels(means) if count >= MIN_LEVELLED_SITES else means
+    if pair_range(matrix) >= MIN_GAP:
+        for labels in spectral_partitions(matrix, min(max_count, count // 2)):
+            groups = [[site for site in range(count) if labels[site] == label] for label in range(max(labels) + 1)]
+            gap = separation(matrix, groups)
+            if gap >= MIN_GAP and (len(groups) <= earlier_count or _is_significant(matrix, groups, gap)):
+                return groups
+    return [list(range(count))]
+
+
+def pair_range(matrix: Integers) -> int:
+    """The highest similarity of two sites less the lowest. No separation exceeds it, also when means round down."""
+    pairs = matrix[np.triu_indices(len(matrix), k=1)]
+    return int(pairs.max() - pairs.min()) if pairs.size else 0
+
+
+def _without_levels(means: Integers) -> Integers:
+    """The similarities less each site's least-squares effect: a small site resembles everybody less."""
+    count = len(means)
+    totals = means.sum(axis=1)
+    effects = (count * totals - totals.sum()) // (count * (count - 2))
+    levelled: Integers = np.clip(means - np.add.outer(effects, effects), -SIMILARITY_ONE, SIMILARITY_ONE)
+    np.fill_diagonal(levelled, SIMILARITY_ONE)
+    return levelled
+
+
+def _is_significant(matrix: Integers, groups: Groups, gap: int) -> bool:
+    """Each group, and each pair of groups, has its own mean: some groups are more alike than others."""
+    squares = freedom = 0
+    for first, second in combinations_with_replacement(groups, 2):
+        block = matrix[np.ix_(first, second)]
+        values = block[np.triu_indices(len(first), k=1)] if first is second else block
+        squares += int((values * values).sum()) - int(values.sum()) ** 2 // values.size
+        freedom += values.size - 1
+    if len(matrix) >= MIN_LEVELLED_SITES:
+        freedom -= len(matrix) - len(groups)
+    return gap**2 * freedom >= MIN_RATIO**2 * squares
+
+
+def separation(means: Integers, groups: Groups) -> int:
+    """The separation of the two closest groups. A single site is no group."""
+    if len(groups) == 1 or any(len(group) == 1 for group in groups):
+        return 0
+    return min(_pair_separation(means, first, second) for first, second in combinations(groups, 2))
+
+
+def _pair_separation(means: Integers, first: Sequence[int], second: Sequence[int]) -> int:
+    """The mean lead of the similarity within each group over that between them, but at most twice the smaller lead.
+
+    The cap keeps sizes from forming groups: small sites resemble large ones more than each other.
+    """
+    between = mean_between(means, first, second)
+    leads = [_mean_within(means, group) - between for group in (first, second)]
+    return min(sum(leads) // 2, 2 * min(leads))
+
+
+def _mean_within(means: Integers, group: Sequence[int]) -> int:
+    size = len(group)
+    return (int(means[np.ix_(group, group)].sum()) - size * SIMILARITY_ONE) // (size * (size - 1))
+
+
+def mean_between(means: Integers, first: Sequence[int], second: Sequence[int]) -> int:
+    """The mean similarity of the sites of two disjoint groups."""
+    return int(means[np.ix_(first, second)].sum()) // (len(first) * len(second))

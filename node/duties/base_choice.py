@@ -1,0 +1,55 @@
+"""A newcomer's choice among the groups' models: the one with the lowest loss on its training data.
+
+This is the rule of IFCA (Ghosh et al. 2020). The losses stay at the site. The choice leaves it only in the COMMIT to an
+update that the gate has released, whose ledger entry names the base.
+"""
+
+import logging
+from dataclasses import replace
+from functools import partial
+
+from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.rounds.duties import Train
+from bflnode.node.workers.worker_protocol import JointModel
+
+from .context import Work, look_at_data
+from .label_check import label_job
+from .models import fetch_task_model
+
+_log = logging.getLogger(__name__)
+
+
+class BaseChoice(Work):
+    """The choices of one account."""
+
+    async def chosen(self, duty: Train) -> Train:
+        """The duty with the base model that suits the site best; raises `CannotFulfilError` if the gate refuses."""
+        if not duty.other_bases or duty.specification.classes < 2:
+            return duty
+        bases = (duty.base, *duty.other_bases)
+        base = self._trained_before(duty, bases) or await self._best(duty, bases)
+        return replace(duty, base=base, scored=NO_BLOB if duty.scored == NO_BLOB else base)
+
+    def _trained_before(self, duty: Train, bases: tuple[BlobId, ...]) -> BlobId | None:
+        """After a restart or a void attempt, the site sends the update that it has."""
+        used = {entry.base for entry in self._tools.journal.attempts(duty.slot) if entry.model}
+        return next((base for base in bases if base.hex() in used), None)
+
+    async def _best(self, duty: Train, bases: tuple[BlobId, ...]) -> BlobId:
+        tools, specification, number = self._tools, duty.specification, duty.slot.number
+        context, task = self._task(duty.slot.task, specification, duty.terms)
+        plan = await look_at_data(specification, partial(self._gate.plan_model, context, task, number))
+        model = await fetch_task_model(tools, specification, duty.terms)
+        losses = []
+        for base in bases:
+            await tools.exchange.fetch(base, max_bytes=specification.model_bytes)
+            job = await label_job(tools, duty, model, JointModel(str(await self._path(base)), ()), plan)
+            loss = (await tools.trainer.run(replace(job, measures_loss=True))).loss
+            assert loss is not None, "the job measures it"
+            losses.append(loss)
+        best = bases[losses.index(min(losses))]
+        _log.info(
+            "learning round %d: of %d groups' models, %s suits this site best", number, len(bases), best.hex()[:12]
+        )
+        return best

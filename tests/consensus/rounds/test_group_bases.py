@@ -1,0 +1,229 @@
+"""Nobody loses their group: the base models of late, absent and screened-out sites on a ledger."""
+
+from dataclasses import replace
+
+import pytest
+
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.screen_records import CONFUSED
+from bflnode.consensus.chain.specification import Combination, Rule, Similarity
+from bflnode.consensus.chain.task import Exclusion, Phase
+from bflnode.consensus.chain.terms import NO_BLOB, contract_faults, unsupported_term
+from bflnode.consensus.chain.transaction import ChoiceCommit, ScreenedAggregate
+from bflnode.consensus.codec.rejection import Reason
+from bflnode.consensus.rounds.aggregation import round_clusters
+from bflnode.consensus.rounds.cluster_choice import cluster_history
+from bflnode.consensus.rounds.clustering import triangle_from_matrix
+from bflnode.consensus.rounds.duties import Train
+from bflnode.consensus.rounds.groups.bases import allowed_clusters
+from bflnode.consensus.rounds.label_check import heeds_label_report
+from bflnode.consensus.rounds.screening import context_for, judge
+from bflnode.node.state.results import received_model
+from bflnode.node.state.retention import Retention
+from tests.consensus.economy.contract_harness import ORDER, TERMS, VALUED_TERMS, accept, network, publish
+from tests.consensus.harness import blob, similarity
+
+from .test_label_check import reveal
+
+GROUPED = replace(TERMS, adapts_clusters=True, has_group_models=True)
+METHOD = {"rule": Rule.PRIOR_ROWS, "similarity": Similarity.UPDATES, "shared_permille": 0, "momentum_permille": 700}
+
+
+class Sites:
+    """A running task. A round is played from a letter for each actor: its kind of data, or a dash if it is absent."""
+
+    def __init__(self, kinds, terms=GROUPED, clusters=8):
+        self.harness = harness = network(actors=8)
+        harness.registers = False
+        members = [actor for actor, kind in enumerate(kinds) if kind != "-"]
+        publish(harness, terms, rounds=40, clusters=clusters, clients_start=len(members), clients_max=8, **METHOD)
+        accept(harness)
+        harness.block(*(harness.register(actor) for actor in members))
+
+    def play(self, kinds, rounds=1, oversized=(), reporting=(), within=7_000, between=0):
+        """Returns each actor's cluster in the last of these rounds."""
+        for _ in range(rounds):
+            settled = self._round(kinds, oversized, reporting, within, between)
+        labels = {self.harness.actor(client.account): client.cluster for client in settled.clients}
+        return "".join("-" if labels.get(actor, -1) < 0 else str(labels[actor]) for actor in range(len(kinds)))
+
+    def _round(self, kinds, oversized, reporting, within, between):
+        harness = self.harness
+        present = [actor for actor, kind in enumerate(kinds) if kind != "-"]
+        harness.block(*(harness.commit(actor) for actor in present if self.duty(actor)))
+        while harness.phase is Phase.COMMIT:
+            harness.wait_until_due()
+        harness.block(*(reveal(harness, actor, CONFUSED * (actor in reporting)) for actor in present))
+        harness.play_to(Phase.AGGREGATE)
+        current, task = harness.round, harness.task
+        clients = [current.clients[position] for position in current.included]
+        norms, agreements = tuple(10_000 if actor in oversized else 100 for actor in present), (5_000,) * len(present)
+        verdicts = judge(context_for(current, current.included), norms, agreements)
+        accepted = [kinds[actor] for actor, verdict in zip(present, verdicts, strict=True) if verdict.is_accepted]
+        triangle = triangle_from_matrix(similarity(accepted, within, between))
+        most = allowed_clusters(task.specification, task.terms, task.round)
+        accounts, bases = [one.account for one in clients], [one.base for one in clients]
+        labels, _ = round_clusters(triangle, accounts, verdicts, most, cluster_history(harness.tree, task), bases)
+        outputs = tuple(blob("output", current.slot, label) for label in range(max(labels) + 2))
+        body = ScreenedAggregate(current.slot, triangle, outputs, None, norms, agreements)
+        harness.block(harness.sign(harness.actor(current.aggregator), body))
+        return harness.play_round()
+
+    def duty(self, actor):
+        return next((duty for duty in self.harness.duties(actor) if isinstance(duty, Train)), None)
+
+    def base(self, actor):
+        return self.harness.participant(actor).base
+
+    def choice(self, actor, base):
+        plain = self.harness.commit(actor).body
+        return self.harness.sign(actor, ChoiceCommit(plain.slot, plain.commitment, base))
+
+    def register_again(self, actor, samples=100):
+        self.harness.block(self.harness.leave(actor))
+        self.harness.block(self.harness.register(actor, samples=samples))
+
+
+def parted(kinds):
+    sites = Sites(kinds)
+    sites.play(kinds, 3)
+    return sites
+
+
+@pytest.mark.parametrize(("terms", "clusters"), [(GROUPED, 8), (replace(GROUPED, adapts_clusters=False), 3)])
+def test_no_models_part_before_round_three(terms, clusters):
+    sites = Sites("aaabbx", terms, clusters)
+    assert [sites.play("aaabbx") for _ in range(3)] == ["000000", "000000", "000112"]
+
+
+@pytest.mark.parametrize("fault", [{"kinds": "aaaab-"}, {"kinds": "aaaabb", "oversized": (5,)}])
+def test_a_site_without_an_accepted_update_keeps_its_group_and_its_momentum(fault):
+    sites = parted("aaaabb")
+    assert sites.play(**fault) == "00001-"
+    harness = sites.harness
+    assert sites.base(5) == sites.base(4) != sites.base(0)
+    assert (sites.duty(5).other_bases, sites.duty(5).restarts_momentum) == ((), False)
+    given = sites.base(5)
+    assert received_model(harness.tree, harness.settled(4), harness.account(5)) == given
+    assert sites.play("aaaabb") == "000011"
+    assert received_model(harness.tree, harness.settled(4), harness.account(5)) == given
+
+
+def test_a_whole_group_keeps_its_model_while_it_is_dropped_and_returns():
+    sites = parted("aaaabb")
+    model, harness = sites.base(4), sites.harness
+    sites.play("aaaa--", 6)
+    assert harness.participant(4).is_leaving
+    assert model in set(Retention(harness.tree, (), (), 1).files_kept(harness.task))
+    harness.block(harness.register(4), harness.register(5))
+    sites.play("aaaa--")
+    assert sites.duty(4).base == sites.duty(5).base == model
+    assert sites.play("aaaabb") == "000011"
+
+
+@pytest.mark.parametrize("later", [{}, {"within": 300, "between": 400}], ids=["learning", "converged"])
+def test_a_late_site_names_its_group_and_the_chain_replays(later):
+    sites = parted("aaabbcc-")
+    harness = sites.harness
+    harness.block(harness.register(7))
+    sites.play("aaabbcc-")
+    duty = sites.duty(7)
+    assert (duty.base, duty.other_bases) == (sites.base(0), (sites.base(3), sites.base(5)))
+    assert duty.restarts_momentum
+    assert harness.round.screen.sites[7].previous_base == NO_BLOB
+    harness.block(sites.choice(7, chosen := sites.base(5)))
+    assert [sites.play("aaabbccc", **later) for _ in range(4)] == ["00011222"] * 4
+    assert harness.settled(5).clients[7].base == chosen
+    assert sites.duty(7).other_bases == ()
+    assert harness.replayed().root == harness.tree.root
+
+
+def test_naming_a_group_does_not_earn_its_pay():
+    sites = parted("aaaabb-")
+    sites.harness.block(sites.harness.register(6))
+    sites.play("aaaabb-")
+    sites.harness.block(sites.choice(6, sites.base(4)))
+    assert sites.play("aaaabbx") == "0000112"
+    paid = [client.gross for client in sites.harness.settled(5).clients]
+    assert paid[6] < paid[4] < paid[0]
+
+
+def test_only_a_newcomer_chooses_and_only_among_groups():
+    sites = parted("aaabbx-")
+    sites.harness.block(sites.harness.register(6))
+    sites.play("aaabbx-")
+    for actor, base in ((0, sites.base(3)), (6, sites.base(5)), (6, sites.base(0)), (6, blob("other"))):
+        assert sites.harness.rejection(sites.choice(actor, base)).reason is Reason.UNSUPPORTED
+
+
+def test_an_older_edition_refuses_a_choice():
+    harness = network(edition=8)
+    body = ChoiceCommit(harness.task.slot, blob("commitment"), blob("base"))
+    assert harness.rejection(harness.sign(0, body)).reason is Reason.UNSUPPORTED
+
+
+def test_a_site_that_was_absent_while_the_groups_parted_chooses():
+    sites = Sites("aaabbb")
+    sites.play("aaabbb", 2)
+    assert sites.play("aaabb-") == "00011-"
+    assert sites.duty(5).other_bases == (sites.base(3),)
+
+
+def test_a_site_that_corrects_its_data_starts_again_as_a_newcomer():
+    sites = parted("aaaax")
+    sites.register_again(4, samples=90)
+    sites.play("aaaa-")
+    assert sites.duty(4).base == sites.base(0)
+    assert sites.play("aaaaa") == "00000"
+
+
+def test_a_single_site_that_is_left_out_loses_its_own_model():
+    sites = parted("aaaax")
+    assert sites.base(4) != sites.base(0)
+    sites.play("aaaax", oversized=(4,))
+    assert sites.base(4) == sites.base(0)
+    assert sites.play("aaaaa") == "00000"
+
+
+def test_clusters_that_merge_restart_their_momentum():
+    sites = parted("aaabbb")
+    assert not sites.duty(0).restarts_momentum
+    for _ in range(30):
+        if sites.play("aaaaaa") == "000000":
+            break
+    assert len({sites.base(actor) for actor in range(6)}) == 1
+    assert all(sites.duty(actor).restarts_momentum for actor in range(6))
+    assert {site.previous_base for site in sites.harness.round.screen.sites} == {NO_BLOB}
+    sites.play("aaaaaa")
+    assert not sites.duty(0).restarts_momentum
+
+
+@pytest.mark.parametrize(("kinds", "excluded"), [("aaaaabb", []), ("aaaaaaa", [5, 6]), ("aaaabbx", [6])])
+def test_a_label_report_excludes_from_round_five_and_only_outside_groups(kinds, excluded):
+    sites = Sites(kinds)
+    sites.play(kinds)
+    assert all("-" not in sites.play(kinds, reporting=(5, 6)) for _ in range(3))
+    harness = sites.harness
+    assert [actor for actor in (5, 6) if heeds_label_report(harness.round, harness.account(actor))] == excluded
+    sites.play(kinds, reporting=(5, 6))
+    clients = harness.settled(5).clients
+    assert [actor for actor, client in enumerate(clients) if client.exclusion is Exclusion.LABELS] == excluded
+
+
+def test_only_edition_nine_has_the_term():
+    assert [unsupported_term(GROUPED, rules_of(edition)) for edition in (8, 9)] == ["has_group_models", ""]
+
+
+@pytest.mark.parametrize(
+    ("changes", "terms"),
+    [
+        ({"shared_permille": 300}, GROUPED),
+        ({"combination": Combination.MEDIAN}, GROUPED),
+        ({"similarity": Similarity.PROTOTYPES}, GROUPED),
+        ({}, replace(VALUED_TERMS, has_group_models=True)),
+    ],
+)
+def test_the_term_needs_the_default_method(changes, terms):
+    assert not list(contract_faults(replace(ORDER, **METHOD), GROUPED))
+    faults = contract_faults(replace(ORDER, **METHOD | changes), terms)
+    assert "terms.has_group_models" in [fault.field for fault in faults]

@@ -1,0 +1,96 @@
+"""The scale-free test for groups, on planted similarities."""
+
+import hashlib
+
+import numpy as np
+import pytest
+
+from bflnode.consensus.codec.types import MAX_CLIENTS
+from bflnode.consensus.rounds.clustering import by_first_appearance
+from bflnode.consensus.rounds.groups.separation import MIN_GAP, find_groups
+from bflnode.consensus.store.task_tables import ClusterHistory
+
+from .test_cluster_choice import Sites
+
+
+def planted(kinds, level, gap, noise=0, effects=0, seed=0):
+    """Uniform errors up to `noise`, from a hash, so that no version of numpy changes them."""
+    count, labels = len(kinds), np.array(list(kinds))
+    words = np.frombuffer(hashlib.shake_256(bytes([seed])).digest(2 * count * count), "<u2").astype(np.int64)
+    errors = np.triu(words.reshape(count, count) % (2 * noise + 1) - noise, 1)
+    own = np.zeros(count, np.int64) + effects
+    matrix = level + gap * (labels[:, None] == labels) + errors + errors.T + np.add.outer(own, own)
+    np.fill_diagonal(matrix, 10_000)
+    return matrix
+
+
+def found(matrix, earlier_count=1, most=8):
+    labels = {site: label for label, group in enumerate(find_groups(matrix, earlier_count, most)) for site in group}
+    return "".join(str(labels[site]) for site in range(len(matrix)))
+
+
+def scale_free():
+    sites = Sites()
+    sites.history = ClusterHistory(is_scale_free=True)
+    return sites
+
+
+@pytest.mark.parametrize("kinds", ["0101", "00011", "000011", "012012", "00112233", "000001111222"])
+@pytest.mark.parametrize("scale", [1, 6])
+def test_the_result_does_not_depend_on_the_scale(kinds, scale):
+    assert found(planted(kinds, 2_000, 600 * scale, 80 * scale)) == kinds
+    assert found(planted(kinds, 2_000, 0, 300 * scale)) == "0" * len(kinds)
+
+
+def test_a_small_gap_forms_no_groups_however_regular():
+    assert [found(planted("0011", 5_000, gap)) for gap in (MIN_GAP - 1, MIN_GAP)] == ["0000", "0011"]
+
+
+def test_sizes_neither_hide_groups_nor_form_them():
+    effects = [-900, -300, 0, 900, -700, 100, 400, 800]
+    assert found(planted("00001111", 4_000, 700, 60, effects)) == "00001111"
+    assert found(planted("00000000", 4_000, 0, 60, [-1_000] * 4 + [1_000] * 4)) == "00000000"
+
+
+def test_groups_that_exist_need_only_the_gap():
+    matrix = planted("00001111", 4_000, 1_000, 800)
+    assert [found(matrix, earlier_count) for earlier_count in (1, 2)] == ["00000000", "00001111"]
+
+
+def test_some_groups_may_be_closer_than_others():
+    assert (
+        found(planted("001122", 0, 800, 50) + planted("000011", 0, 4_000) - 10_000 * np.eye(6, dtype=int)) == "001122"
+    )
+
+
+def test_the_sums_hold_the_most_sites_with_extreme_similarities():
+    kinds = "01" * (MAX_CLIENTS // 2)
+    assert found(planted(kinds, -10_000, 20_000), most=2) == kinds
+
+
+def test_three_rounds_suffice_however_low_the_similarities():
+    sites = scale_free()
+    assert [sites.play("aabb", within=1_200, between=600) for _ in range(3)] == ["0000", "0000", "0011"]
+
+
+@pytest.mark.parametrize("early", ["0000", "0011"])
+def test_rounds_after_convergence_change_nothing(early):
+    sites = scale_free()
+    sites.play(early, 5)
+    assert sites.play("abab", 50, within=300, between=-6_000) == early
+
+
+def test_vectors():
+    """Edition 9's choices near the thresholds, which no later version may change."""
+    digest, counts = hashlib.sha256(), set()
+    for seed, kinds in enumerate(["0101", "00011", "000011", "012012", "00112233", "000001111222"] * 4):
+        sites = scale_free()
+        for number in range(8):
+            present = [site for site in range(len(kinds)) if site != number - 4]
+            matrix = planted(kinds, 1_000 + 300 * number, 250 + 40 * seed, 500, seed=8 * seed + number)
+            labels = sites.observe(present, matrix[np.ix_(present, present)])
+            assert labels == by_first_appearance(labels)
+            digest.update(bytes(labels) + sites.history.to_bytes())
+            counts.add(max(labels) + 1)
+    assert counts == {1, 2, 3, 4}
+    assert digest.hexdigest() == "a9bae4c0914558246fe2953c979dc867173e8454b5a9400771909104f888fc12"

@@ -70,11 +70,11 @@ def await_baselines(sites: Sites, task: str, report: Report, only: Home | None =
     wait_for_baselines(homes, task, report, lambda text: report(f"Warning: {text.removesuffix('.')}."))
 
 
-def _check_cluster(site: str | None, which: str, cluster: int | None) -> None:
+def _check_cluster(site: str | None, which: str, cluster: object) -> None:
     if cluster is None:
         return
     if isinstance(cluster, bool) or not isinstance(cluster, int) or cluster < 0:
-        raise SettingsError(f"`cluster` must be a number from groups(), not {cluster!r}")
+        raise SettingsError(f"`cluster` must be an int from groups(), not {cluster!r}")
     if which != GLOBAL and (site is not None or which):
         raise SettingsError("`cluster` selects a shared model, not a site's own: leave out `site` and `which`")
 

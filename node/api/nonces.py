@@ -18,6 +18,15 @@ _NONCE_USED = re.compile(r"(transaction \w+ was dropped: )?wrong-nonce: ")
 """How a node's message starts if it refuses or drops a transaction whose nonce a final block has used. No block can
 include that transaction any more, so sending a new one cannot pay twice. A nonce that is too high only waits."""
 
+_NONCE_AHEAD = re.compile(r"wrong-nonce: nonce=\d+, expected=(\d+)")
+
+
+def pending_reason(obstacle: str) -> str:
+    """The obstacle of a transaction in the mempool, in words that do not read as a rejection."""
+    if ahead := _NONCE_AHEAD.fullmatch(obstacle):
+        return f"queued behind the account's earlier transaction (nonce {ahead[1]})"
+    return obstacle
+
 
 def with_unused_nonce(
     reader: Questions, nonce: int, attempt: Callable[[int], Answer], errors: tuple[type[Exception], ...]

@@ -9,19 +9,21 @@ from bflnode.consensus.codec.types import ChainId
 from bflnode.node.api.chain_types import Account, Sent
 from bflnode.node.api.errors import NOT_FOUND, InspectionError, RpcError
 from bflnode.node.api.methods import Questions
-from bflnode.node.api.nonces import with_unused_nonce
+from bflnode.node.api.nonces import pending_reason, with_unused_nonce
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state.unconfirmed import IsAttempt, attempts_at, unconfirmed_payments
 from bflnode.node.wait_notices import long_step, print_to_stderr
 
 from .errors import NodeStoppedError, NotReadyError, OperationError
-from .waiting import WAIT_S, Notify, ignore
+from .waiting import WAIT_S, HaltWatch, Notify, ignore, on_interrupt
 
 VALID_FOR_MS = 3_600_000
 """What no block has taken for an hour is void: its sender can be sure that it won't come later."""
 
 POLL_S = 0.2
+
+MAY_GO_THROUGH = "The request may still go through: repeat the command, which does not pay twice."
 
 
 def require_running(reader: Reader, home: Home) -> None:
@@ -53,7 +55,7 @@ def send(
         body: what to send.
         account: the home's account, for its nonce, if the caller has read it already.
         wait_s: the time-out for the block; None returns without waiting.
-        notify: is told that an earlier payment is resumed.
+        notify: is told that an earlier payment is resumed, and the reason for a long wait.
         prepare: is called with each newly signed transaction before it is sent, and may raise to prevent that.
         is_attempt: recognises the earlier attempts of a request whose body depends on defaults.
         follow: the caller's last step before it reports the payment, which stays unconfirmed if that step raises.
@@ -65,7 +67,7 @@ def send(
     """
     own, chain = account or reader.account(), reader.status()
     now_ms = max(chain["head_time_ms"], time.time_ns() // 1_000_000)
-    with attempts_at(home, chain["chain_id"], body, is_attempt) as attempts:
+    with attempts_at(home, chain["chain_id"], body, is_attempt) as attempts, on_interrupt(MAY_GO_THROUGH):
 
         def attempt(nonce: int) -> Sent:
             key, chain_id = home.load_account_key(), ChainId(bytes.fromhex(chain["chain_id"]))
@@ -73,7 +75,7 @@ def send(
             if prepare is not None:
                 prepare(transaction)
             attempts.add(transaction)
-            return submit(reader, transaction, wait_s)
+            return submit(reader, transaction, wait_s, notify)
 
         answer = _resume(reader, attempts.earlier, own["nonce"], now_ms)
         if answer is None:
@@ -89,7 +91,7 @@ def send(
                 "To pay a second time, repeat the command once it is confirmed."
             )
             if wait_s is not None:
-                answer = wait_for_block(reader, answer["id"], wait_s)
+                answer = wait_for_block(reader, answer["id"], wait_s, notify)
         if follow is not None:
             follow(answer)
         if answer["status"] == "included" or not attempts.earlier:
@@ -126,16 +128,17 @@ def _find(reader: Questions, transaction: Transaction) -> Sent | None:
     return {"id": found["id"], "status": found["status"], "height": found["height"]}
 
 
-def submit(reader: Questions, transaction: Transaction, wait_s: float | None = WAIT_S) -> Sent:
+def submit(reader: Questions, transaction: Transaction, wait_s: float | None = WAIT_S, notify: Notify = ignore) -> Sent:
     """Hand a signed transaction to the running node, and wait for its block; raises as `send`."""
     answer = reader.broadcast_tx(transaction=transaction.encoded.hex())
-    return answer if wait_s is None else wait_for_block(reader, answer["id"], wait_s)
+    return answer if wait_s is None else wait_for_block(reader, answer["id"], wait_s, notify)
 
 
-def wait_for_block(reader: Questions, identifier: str, wait_s: float = WAIT_S) -> Sent:
-    """Wait until a block includes a transaction; raises as `send`. A long wait is reported on standard error."""
-    deadline, why = time.monotonic() + wait_s, ""
-    with long_step(print_to_stderr, f"transaction {identifier} is waiting for a block", lambda: why):
+def wait_for_block(reader: Questions, identifier: str, wait_s: float = WAIT_S, notify: Notify = ignore) -> Sent:
+    """Wait until a block includes a transaction; raises as `send`. Without `notify`, a long wait is printed."""
+    deadline, why, halt = time.monotonic() + wait_s, "", HaltWatch(reader)
+    report, step = print_to_stderr if notify is ignore else notify, f"transaction {identifier} is waiting for a block"
+    with long_step(report, step, lambda: why + halt.text), on_interrupt(MAY_GO_THROUGH):
         while time.monotonic() < deadline:
             try:
                 found = reader.tx(reference=identifier)
@@ -144,9 +147,11 @@ def wait_for_block(reader: Questions, identifier: str, wait_s: float = WAIT_S) -
                 raise OperationError(dropped + str(error).removeprefix(dropped)) from error
             if found["status"] == "included":
                 return {"id": identifier, "status": "included", "height": found["height"]}
-            why = f", {found['obstacle']}" if found["obstacle"] else ""
+            why = f", {pending_reason(found['obstacle'])}" if found["obstacle"] else ""
+            halt.update()
             time.sleep(POLL_S)
     raise NotReadyError(
-        f"transaction {identifier} is still pending after {wait_s:g} s{why}: check later with `bflnode tx`, or repeat "
-        "the command, which does not pay twice. `bflnode health` shows whether the chain has halted"
+        f"transaction {identifier} is still pending after {wait_s:g} s{why}. It may still be included: check later "
+        "with `bflnode tx`, or repeat the command, which does not pay twice"
+        + (halt.text or ". `bflnode health` shows whether the chain has halted")
     )

@@ -2,8 +2,8 @@
 
 import math
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
@@ -24,6 +24,9 @@ WAIT_S = 60.0
 
 POLL_S = 0.5
 """Between two requests for a task's status or result."""
+
+HALT_POLL_S = 2.0
+"""Between two requests for the chain's status, while a transaction waits."""
 
 LARGE_MODEL_BYTES = 64 * 2**20
 """From this size on, hashing, storing or loading a model can take seconds, and is announced."""
@@ -85,11 +88,46 @@ def _delay_text(reader: "Questions", progress: TaskProgress | None) -> str:
     with suppress(QuestionError):  # the caller's next query reports a lost connection
         status, names = reader.status(), reader.names()
         if status.get("is_halted"):
-            return printable(f"The chain has halted: {with_names(status['advice'], names)}")
+            return _halt_text(status["advice"], names)
         for wait in status.get("waits", ()):
             if progress is not None and wait["task"] == progress["task"] and not progress["jobs"]:
                 return printable("".join(wait_texts(wait, partial(account_label, accounts=names))[:1]))
     return ""
+
+
+def _halt_text(advice: str, names: Mapping[str, str]) -> str:
+    return printable(f"The chain has halted: {with_names(advice, names)}")
+
+
+class HaltWatch:
+    """Follows whether the chain has halted during a wait for a block. Only `update` queries the node.
+
+    Attributes:
+        text: continues a line about the wait with the cause of a halt; empty while there is none.
+    """
+
+    def __init__(self, reader: "Questions") -> None:
+        self._reader, self._due_s = reader, time.monotonic() + HALT_POLL_S
+        self.text = ""
+
+    def update(self) -> None:
+        """Ask the node, unless the last answer is recent."""
+        if time.monotonic() >= self._due_s:
+            self._due_s = time.monotonic() + HALT_POLL_S
+            with suppress(QuestionError):  # the caller's next query reports a lost connection
+                status = self._reader.status()
+                self.text = f". {_halt_text(status['advice'], self._reader.names())}" if status.get("is_halted") else ""
+
+
+@contextmanager
+def on_interrupt(advice: str) -> Iterator[None]:
+    """Add advice to a `KeyboardInterrupt` as a note, which the command line and tracebacks print. The first stays."""
+    try:
+        yield
+    except KeyboardInterrupt as interrupt:
+        if not hasattr(interrupt, "__notes__"):
+            interrupt.add_note(advice)
+        raise
 
 
 class Reconnection:

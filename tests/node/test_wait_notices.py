@@ -3,8 +3,12 @@
 from threading import Event
 from types import SimpleNamespace
 
+import pytest
+
+from bflnode.consensus.codec.rejection import Premature, Reason
 from bflnode.node import wait_notices
-from bflnode.node.operations import sending
+from bflnode.node.operations import sending, waiting
+from bflnode.node.operations.errors import NotReadyError
 from bflnode.node.queries.reader import Reader
 from tests.waiting import DEADLINE_S
 
@@ -30,4 +34,28 @@ def test_a_wait_for_a_block_names_the_transaction_and_its_obstacle(monkeypatch, 
         is_reported = f"transaction {reference} is waiting for a block, behind nonce 3" in lines
         return {"status": "included" if is_reported else "waiting", "height": 7, "obstacle": "behind nonce 3"}
 
-    assert sending.wait_for_block(SimpleNamespace(tx=tx), "ab12") == {"id": "ab12", "status": "included", "height": 7}
+    node = SimpleNamespace(tx=tx, status=dict)
+    assert sending.wait_for_block(node, "ab12") == {"id": "ab12", "status": "included", "height": 7}
+
+
+def test_a_queued_transaction_names_the_halted_chain_and_does_not_read_as_rejected(monkeypatch):
+    monkeypatch.setattr(wait_notices, "NOTICE_S", 0)
+    monkeypatch.setattr(wait_notices, "interval_s", lambda _: 0.01)
+    monkeypatch.setattr(waiting, "HALT_POLL_S", 0)
+    lines, obstacle = [], str(Premature(Reason.WRONG_NONCE, nonce=4, expected=3))
+    queued, halted = "queued behind the account's earlier transaction (nonce 3)", "The chain has halted: no quorum"
+
+    def tx(reference):
+        is_reported = any(f"{queued}. {halted}" in line for line in lines)
+        return {"status": "included" if is_reported else "waiting", "height": 7, "obstacle": obstacle}
+
+    node = SimpleNamespace(tx=tx, status=lambda: {"is_halted": True, "advice": "no quorum"}, names=dict)
+    assert sending.wait_for_block(node, "ab12", DEADLINE_S, lines.append)["status"] == "included"
+
+    clock = iter([0, 0, 2])
+    monkeypatch.setattr(sending, "time", SimpleNamespace(monotonic=clock.__next__, sleep=lambda _: None))
+    lines.clear()
+    with pytest.raises(NotReadyError) as timeout:
+        sending.wait_for_block(node, "ab12", 1, lambda _: None)
+    assert f"{queued}. It may still be included" in str(timeout.value)
+    assert str(timeout.value).endswith(halted)

@@ -361,8 +361,9 @@ def _outcome(run: Callable[[], Any], advice: HomeAdvice) -> int:
     except click.ClickException as error:
         _complain(error.format_message())
         return error.exit_code
-    except (click.Abort, KeyboardInterrupt):
-        _complain("interrupted")
+    except (click.Abort, KeyboardInterrupt) as error:
+        notes = getattr(error.__cause__ or error, "__notes__", ())  # click raises `Abort` from the interrupt
+        _complain(". ".join(("interrupted", *notes)))
         return INTERRUPTED
     except BrokenPipeError:
         # The reader of our output has gone (`| head`); nothing more can be written, at exit neither.

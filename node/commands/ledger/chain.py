@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from bflnode.node.api.nonces import pending_reason
 from bflnode.node.commands.console.members import Labels, chosen_task, labels_of, task_labels
 from bflnode.node.commands.console.options import (
     examples,
@@ -241,7 +242,7 @@ def _render_transaction(answer: "chain_types.Transaction", label: Labels, tasks:
     if answer["status"] == "included":
         place = f"block {answer['height']}, position {answer['index']}, {moment(answer['time_ms'])}"
     else:
-        place = f"pending, {answer['obstacle']}" if answer["obstacle"] else "pending, not yet in a block"
+        place = f"pending, {pending_reason(answer['obstacle'] or 'not yet in a block')}"
     facts(
         [
             ("transaction", answer["id"]),

@@ -121,19 +121,22 @@ def send_approved(home: "Home", file: "DecisionFile") -> dict[str, Any]:
 def await_outcome(home: "Home", file: "DecisionFile") -> dict[str, Any]:
     """The state of a decision that the node has, after waiting for a block if it has enough approvals."""
     from bflnode.node.config.account_names import with_names
-    from bflnode.node.operations.waiting import WAIT_S
+    from bflnode.node.operations.waiting import WAIT_S, HaltWatch, on_interrupt
     from bflnode.node.stewardship.decisions import applied_as, described, member_names, next_steps
     from bflnode.node.stewardship.sent_decisions import APPLIED, MIN_CODE_DIGITS, SentDecision, SentDecisions
 
     store, deadline_s = SentDecisions(home), time.monotonic() + WAIT_S
     sent = SentDecision(file, file.decision.number, home.load_account())
-    with reading(home) as reader, long_step(notify, "waiting for a block with the decision"):
-        while True:
-            sent = store.get(sent.key) or sent
-            obstacle = reader.check_decision(sent.file.decision.to_bytes().hex())["obstacle"]
-            if sent.ending or obstacle or not reader.is_running or time.monotonic() > deadline_s:
-                break
-            time.sleep(POLL_S)
+    with on_interrupt("The decision may still be applied: see `bflnode decision list`."), reading(home) as reader:
+        halt = HaltWatch(reader)
+        with long_step(notify, "waiting for a block with the decision", lambda: halt.text):
+            while True:
+                sent = store.get(sent.key) or sent
+                obstacle = reader.check_decision(sent.file.decision.to_bytes().hex())["obstacle"]
+                if sent.ending or obstacle or not reader.is_running or time.monotonic() > deadline_s:
+                    break
+                halt.update()
+                time.sleep(POLL_S)
         chain, is_running = reader.decisions(), reader.is_running
     approve = f"`bflnode decision approve {sent.file.code[:MIN_CODE_DIGITS]}`"
     if sent.ending == APPLIED:

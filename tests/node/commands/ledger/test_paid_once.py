@@ -32,7 +32,8 @@ def most_of(key):
 
 def assert_resumed(*command, meanwhile=lambda: None):
     with unconfirmed():
-        run(*command)
+        interrupted = run(*command)
+    assert "interrupted. The request may still go through: repeat the command" in " ".join(interrupted.stderr.split())
     meanwhile()
     before = read("account")
 

@@ -1,6 +1,6 @@
 """The evidence about who is in a dataset: its identifiers, its records and its table's columns."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
@@ -15,7 +15,7 @@ from bflnode.fl.data.overlap import fingerprints
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard
 from bflnode.fl.data.splitting import light_records
 from bflnode.fl.support.bulk import sorted_distinct
-from bflnode.fl.tables.schemas.persons import BLANK, hash_identifiers
+from bflnode.fl.tables.schemas.persons import BLANK, hash_identifiers, is_named_identifier
 from bflnode.fl.tables.values.table import Table
 
 from .linkage import Trace, trace_shard, trace_table
@@ -68,6 +68,15 @@ class People:
             with suppress(DatasetError):
                 hashes = sorted_distinct(hash_identifiers(self.table.column(unit)))
         return hashes[:0] if (hashes == BLANK).any() else hashes
+
+    def likely_identifiers(self, known: Iterable[str]) -> dict[str, NDArray[np.uint64]]:
+        """By column, the hashes of undeclared identifiers such as `PatientNo`.
+
+        There are none if the people have declared identifiers, or if the file has one of the `known` columns.
+        """
+        if self.table is None or len(self.units) or any(len(self.column_identifiers(one)) for one in known):
+            return {}
+        return {one.name: self.column_identifiers(one.name) for one in self.table.columns if is_named_identifier(one)}
 
     def has_any(self, identifiers: NDArray[np.uint64]) -> bool:
         """Whether any of these hashes is one of the declared identifiers."""

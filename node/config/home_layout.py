@@ -133,6 +133,11 @@ class HomeLayout:
         return self.root / "data" / "privacy" / "models"
 
     @property
+    def sample_records(self) -> Path:
+        """Folder of the keyed hashes of the people in this home's probe and validation sets."""
+        return self.root / "data" / "privacy" / "samples"
+
+    @property
     def seals(self) -> Path:
         """Directory of the keys of validation sets that this account's tasks have sealed."""
         return self.root / "data" / "seals"

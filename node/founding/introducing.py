@@ -30,6 +30,7 @@ from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on, is_wildc
 from bflnode.node.p2p.transport.peer_identity import public_key
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.outputs.sample_checks import SampleSets
 from bflnode.node.privacy.outputs.task_files import described_site_model, release_files, site_samples
 from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.owner.setup import founding_context, member_rows, set_approval
@@ -181,10 +182,12 @@ def _store(
 def _release_task_files(store: DatasetStore, task: Draft) -> tuple[str, ...]:
     """Pass the founding task's files through the gate if they may come from this site's data; return warnings."""
     described = (described_site_model(store, model) for model in task.supplied.models)
-    files = [*filter(None, described), *site_samples(store, task.supplied)]
+    samples = SampleSets(store, task.supplied)
+    files = [*filter(None, described), *samples.renamed(), *site_samples(store, task.supplied)]
     context = founding_context(task.body)
     release_files(Gate(store), context, context.tasks[0], files)
-    return tuple(file.warning for file in files)
+    samples.record(task.body)
+    return (*(file.warning for file in files), *samples.warnings())
 
 
 def _offered_columns(store: DatasetStore) -> set[str]:

@@ -15,6 +15,9 @@ from bflnode.node.config.account_names import known_names, named_account
 from bflnode.node.config.home import Home
 from bflnode.node.duties.requester import SealKeys
 from bflnode.node.formatting import size_text
+from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.outputs.sample_checks import SampleSets
+from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state.unconfirmed import IsAttempt
 from bflnode.node.tasks.publish import Draft
@@ -22,9 +25,8 @@ from bflnode.storage.blob_store import BlobStore
 
 from .errors import OperationError
 from .quote import Plan
-from .review import is_resumed, publishes_draft
+from .review import earlier_attempt_text, file_refusal, is_resumed, publishes_draft, review_supplied
 from .sending import require_running, send
-from .site_files import review_files
 from .waiting import LARGE_MODEL_BYTES, POLL_S, WAIT_S, Notify, PhaseLines, ignore
 
 ACCEPTANCE_WAIT_S = 60.0
@@ -58,13 +60,15 @@ def publish_draft(
 
     Raises as `send`, and `PolicyError` if the gate refuses a file that comes from this site's data.
     """
-    files = review_files(reader, home, order)
-    files.check()
+    files = review_supplied(reader, home, order)
+    if refusal := file_refusal(files):
+        raise PolicyError(". ".join(filter(None, (refusal, earlier_attempt_text(reader, home, order, is_attempt)))))
     if (size_bytes := sum(map(len, order.files))) >= LARGE_MODEL_BYTES:
         notify(f"storing the task's files ({size_text(size_bytes)}), and sending the task")
 
     def serve_files(transaction: Transaction) -> None:
         files.release(Hash(transaction.id))
+        SampleSets(DatasetStore.of(home), order.supplied).record(order.body)
         _keep_files(home, order)
         if record is not None:
             record(transaction.id.hex())

@@ -22,8 +22,11 @@ from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Storage, load_configuration
 from bflnode.node.formatting import short, tokens_text
+from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
 from bflnode.node.privacy.guarantee import privacy_text
+from bflnode.node.privacy.outputs.sample_checks import SampleSets
+from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state.decision_file import MORE_TOKENS
 from bflnode.node.state.unconfirmed import IsAttempt, unconfirmed_payments
@@ -35,7 +38,7 @@ from bflnode.node.tasks.publish import Draft, waiting_text
 from bflnode.node.tasks.sizing import footprint
 
 from .quote import Plan
-from .site_files import review_files
+from .site_files import FileReview, review_files
 from .training_review import training_notes
 
 
@@ -44,8 +47,11 @@ def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt
     plan = plan_for(reader, order, load_configuration(home).storage.keep_rounds)
     candidates = {one["account"] for one in plan["candidates"]}
     plan["candidate_names"] = {account: name for name, account in known_names(home).items() if account in candidates}
-    review_files(reader, home, order).amend(plan)
+    files = review_supplied(reader, home, order)
+    files.amend(plan)
     if is_resumed(reader, home, order, is_attempt):
+        if earlier := file_refusal(files) and earlier_attempt_text(reader, home, order, is_attempt):
+            plan["obstacle"] += f". {earlier}"
         return plan
     if warning := name_in_use_warning(reader, plan["name"]):
         plan["notes"].append(warning)
@@ -54,10 +60,46 @@ def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt
     return plan
 
 
+def review_supplied(reader: Reader, home: Home, order: Draft) -> FileReview:
+    """`review_files`, with the findings about samples whose identifiers are undeclared or missing."""
+    files, samples = review_files(reader, home, order), SampleSets(DatasetStore.of(home), order.supplied)
+    renamed = samples.renamed()
+    notes = (f"Warning: {text}." for text in (*(file.warning for file in renamed), *samples.warnings()))
+    return replace(files, site_files=(*renamed, *files.site_files), notes=(*files.notes, *notes))
+
+
+def file_refusal(files: FileReview) -> str:
+    """Why the gate would refuse a supplied file; empty if it would not."""
+    try:
+        files.check()
+    except PolicyError as error:
+        return str(error)
+    return ""
+
+
 def is_resumed(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt | None = None) -> bool:
     """Whether publishing would resume an unconfirmed payment for this task; `is_attempt` is as in `publish_draft`."""
     sent = unconfirmed_payments(home, reader.status()["chain_id"])
     return any(map(is_attempt or partial(publishes_draft, order), sent))
+
+
+def earlier_attempt_text(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt | None = None) -> str:
+    """The fate of this request's unconfirmed attempt, for a refusal whose advice would lead to a second payment."""
+    matches = is_attempt or partial(publishes_draft, order)
+    sent = [one.id.hex() for one in unconfirmed_payments(home, reader.status()["chain_id"]) if matches(one)]
+    if not sent:
+        return ""
+    second = "A changed request pays for a second task"
+    for line in reader.tasks():
+        if line["id"] in sent:
+            number = line["number"]
+            end = f"; `bflnode task cancel {number}` ends the first" if line["status"] in OPEN else ""
+            published = f"Your earlier attempt has already published task {number} ({line['name']}) with this file"
+            return f"{published}. {second}{end}"
+    return (
+        f"Your earlier attempt with this file is in no block yet, but may still be included: check `bflnode tx "
+        f"{sent[-1]}` first. {second}"
+    )
 
 
 def publishes_draft(order: Draft, transaction: Transaction) -> bool:

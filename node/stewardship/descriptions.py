@@ -164,6 +164,7 @@ def withdrawal_consequences(answer: dict[str, Any]) -> list[str]:
     for one in answer["unreached"]:
         state = "still holds them, and no task can use it" if one["is_blocked"] else "may still hold them"
         lines.append(f"NOT REACHED: dataset {one['dataset']} {state}; {one['reason']}.")
+    lines += [f"NOT REACHED: {one['text']}." for one in answer.get("samples", ())]
     if answer["people"]:
         lines += [f"Out of reach: {text}." for text in answer["out_of_reach"]]
     return [*lines, *(f"Warning: {text}." for text in answer["warnings"])]

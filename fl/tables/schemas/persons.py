@@ -108,6 +108,11 @@ def is_identifier(column: Column) -> bool:
     return _IDENTIFIER.fullmatch(name) is not None
 
 
+def is_named_identifier(column: Column) -> bool:
+    """`is_identifier` without names such as `id`, which row numbers have too."""
+    return _IDENTIFIER.fullmatch(_letters(column.name)) is not None
+
+
 def is_personal(column: Column) -> bool:
     """Whether the column seems to hold identifiers, or parts of names, which different persons can share."""
     name = _letters(column.name)

@@ -171,7 +171,8 @@ def _unknown_text(plan: "WithdrawalPlan", given: Sequence[str], unit: str) -> st
     text = f"no dataset has the identifier {shown}{more}{f' in the column {unit}' if unit else ''}"
     text += ", so nobody was withdrawn: check the spelling and whether your export has new identifiers, "
     text += "or give --allow-unknown to keep it out of later imports"
-    return ". ".join([text, *(f"Dataset {one.dataset} was not searched: {one.reason}" for one in plan.unreached)])
+    skipped = (f"Dataset {one.dataset} was not searched: {one.reason}" for one in plan.unreached)
+    return ". ".join([text, *skipped, *(f"However, {one.text}" for one in plan.samples if one.is_certain)])
 
 
 def _list_text(home: "Home", plan: "WithdrawalPlan") -> str:

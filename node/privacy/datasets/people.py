@@ -78,6 +78,10 @@ class Holder:
         """Whether all these records have this dataset's kind of identifier, which then tells who is among them."""
         return self._has_held(new.complete_identifiers(self.unit)) and not is_renumbered(self.people, new)
 
+    def has_likely_identifiers_of(self, new: People) -> bool:
+        """Whether a file has some of this dataset's identifiers under another heading, which it does not declare."""
+        return any(map(self._has_held, new.likely_identifiers([self.unit]).values()))
+
     def _has_held(self, identifiers: Tokens) -> bool:
         return self.people.has_any(identifiers) or any(one.has_people(identifiers) for one in self.former)
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.data.splitting import held_out
+from bflnode.fl.dp.linkage import Tokens
 from bflnode.fl.dp.people import People
 from bflnode.fl.dp.replacement import Replacement
 from bflnode.fl.dp.row_matching import is_renumbered
@@ -14,7 +15,7 @@ from bflnode.node.privacy.policy import PolicyError
 
 from .people import Holder, Match, datasets_text
 from .store import DatasetStore
-from .withdrawal_checks import Filtered, identified_keys, withdrawals
+from .withdrawal_checks import Filtered, identified_keys, no_identifiers_text, withdrawals
 from .withdrawal_list import load_withdrawals
 from .withdrawn_records import record_owners
 
@@ -33,6 +34,36 @@ def require_identifiers(store: DatasetStore, new: People) -> None:
             )
 
 
+def identifier_columns(store: DatasetStore, holders: Sequence[Holder]) -> list[str]:
+    """The names of the columns by which this home identifies people."""
+    return list(dict.fromkeys((*load_withdrawals(store.home).columns, *(one.unit for one in holders))))
+
+
+def sample_identifiers(new: People, columns: Sequence[str]) -> list[tuple[str, Tokens]]:
+    """The hashed identifiers of samples, with their columns. `columns` are from `identifier_columns`."""
+    found = [
+        ("" if new.shard is None else new.shard.unit, new.units),
+        *((column, new.column_identifiers(column)) for column in columns),
+        *((column, hashes) for name, hashes in new.likely_identifiers(columns).items() for column in (name, *columns)),
+    ]
+    return [(column, hashes) for column, hashes in found if len(hashes)]
+
+
+def unchecked_warnings(
+    store: DatasetStore, label: str, forms: Sequence[People], holders: Sequence[Holder]
+) -> list[str]:
+    """The warnings of `data add` for a sample set, in any of its forms, that may have withdrawn people unnoticed."""
+    if not load_withdrawals(store.home).people:
+        return []
+    for new in forms:
+        if new.shard is not None:
+            for unit in (new.shard.unit, *identifier_columns(store, holders)):
+                if len(new.complete_identifiers(unit)):
+                    return _compare_numbering(store, new, None).texts(label, unit, "use")
+    remedy = 'remove them yourself, or name its identifier column with unit = "COLUMN" in its column mapping file'
+    return [f"{no_identifiers_text(label)}: if it may hold some, {remedy}"]
+
+
 def has_withdrawn_people(store: DatasetStore, new: People, holders: Sequence[Holder]) -> bool:
     """Whether samples have somebody whom `data add` would leave out; `holders` are all datasets of the home.
 
@@ -41,10 +72,9 @@ def has_withdrawn_people(store: DatasetStore, new: People, holders: Sequence[Hol
     if new.shard is None or not load_withdrawals(store.home).people:
         return False
     listed, units = withdrawals(store), [one.unit for one in holders if one.identifies(new)]
-    columns = dict.fromkeys((*listed.columns, *(one.unit for one in holders)))
+    columns = identifier_columns(store, holders)
     identifiers = [
-        (new.shard.unit, new.units),
-        *((column, new.column_identifiers(column)) for column in columns),
+        *sample_identifiers(new, columns),
         *((unit, new.complete_identifiers(unit)) for unit in units),
     ]
     if any(any(listed.contains(store.person_keys(found).tolist(), name)) for name, found in identifiers if len(found)):
@@ -67,27 +97,39 @@ class NumberingCheck:
 
     def warnings(self, name: str, stored: Filtered) -> list[str]:
         """The warnings for the import, once the people who could be found have been left out."""
+        if stored.has_found_all and not self.conflicting:
+            return []
+        return self.texts(f"dataset {name}", stored.shard.unit, "add it again with --force, and with")
+
+    def texts(self, subject: str, unit: str, retry: str) -> list[str]:
+        """The warnings for data with this identifier column. `retry` starts the advice to use other identifiers."""
         if self.conflicting:
             return [
-                f"dataset {name} gives the identifiers of {datasets_text(self.conflicting)} to other people, so a "
-                "withdrawal can miss its person and remove another: add it again with --force, and with identifiers "
-                "that are unique across your exports"
+                f"{subject} gives the identifiers of {datasets_text(self.conflicting)} to other people, so a "
+                f"withdrawal can miss its person and remove another: {retry} identifiers that are unique across your "
+                "exports"
             ]
-        if not self.foreign or stored.has_found_all:
+        if not self.foreign:
             return []
         return [
-            f"cannot tell whether dataset {name} holds people who have withdrawn from {datasets_text(self.foreign)}, "
+            f"cannot tell whether {subject} holds people who have withdrawn from {datasets_text(self.foreign)}, "
             "because it has other identifiers: if it does, give those to "
-            f"`bflnode data withdraw --unit {shlex.quote(stored.shard.unit)}`"
+            f"`bflnode data withdraw --unit {shlex.quote(unit)}`"
         ]
 
 
 def check_numbering(store: DatasetStore, new: People, budget: str) -> NumberingCheck:
     """Compare an import's identifiers before it is stored. Datasets of another budget are declared disjoint."""
-    listed = load_withdrawals(store.home)
-    if not listed.people or new.shard is None or not len(new.units):
+    if not load_withdrawals(store.home).people or new.shard is None or not len(new.units):
         return NumberingCheck()
-    affected = {name for change in listed.history for name in change.rows if store.policy(name).budget == budget}
+    return _compare_numbering(store, new, budget)
+
+
+def _compare_numbering(store: DatasetStore, new: People, budget: str | None) -> NumberingCheck:
+    """Samples have no budget, and are compared with all datasets."""
+    listed = load_withdrawals(store.home)
+    changed = {name for change in listed.history for name in change.rows}
+    affected = {name for name in changed if budget in (None, store.policy(name).budget)}
     alike, conflicting = set(), []
     for holder in (Holder(store, name) for name in sorted(affected)):
         is_shared = holder.people.has_any(new.units) or any(one.has_people(new.units) for one in holder.former)

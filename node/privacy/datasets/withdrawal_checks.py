@@ -103,6 +103,11 @@ def identified_keys(store: Datasets, shard: Shard) -> list[int] | None:
     return keys
 
 
+def no_identifiers_text(subject: str) -> str:
+    """The start of the warning for an import or a sample set that cannot be compared with the list."""
+    return f"{subject} has no identifiers, so people who have withdrawn cannot be left out of it"
+
+
 def without_withdrawn(store: Datasets, name: str, shard: Shard, source: Table | None = None) -> Filtered:
     """Leave the listed people out of a dataset that is about to be stored; the caller holds the ledger's lock.
 
@@ -120,7 +125,7 @@ def without_withdrawn(store: Datasets, name: str, shard: Shard, source: Table | 
         return Filtered(shard)
     keys = identified_keys(store, shard)
     if keys is None:
-        text = f"dataset {name} has no identifiers, so people who have withdrawn cannot be left out of it"
+        text = no_identifiers_text(f"dataset {name}")
         return Filtered(shard, warning=f"{text}: if it may hold some, add it again with --force --unit COLUMN")
     recognised = recognised_people(listed, store.person_keys, shard, keys, source)
     owners = [*recognised.items(), *zip(keys, listed.owners(keys, shard.unit), strict=True)]

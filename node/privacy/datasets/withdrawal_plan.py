@@ -19,6 +19,7 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import RELEASES
 
 from .fitted_models import fitted_models
+from .published_samples import SampleEffect, sample_effects
 from .sent_data import Sent, sent_without_noise
 from .store import DatasetStore, version_of
 from .used_data import may_lack_tasks, used_data
@@ -89,6 +90,7 @@ class WithdrawalPlan:
         unknown: the positions of those that are in no dataset.
         clears_cache: whether the embedding cache is deleted.
         deleted_models: the id and name of each task whose personalised or local-only models are deleted.
+        samples: the probe and validation sets of this home's tasks that have, or may have, the people.
     """
 
     before: WithdrawalList
@@ -102,6 +104,7 @@ class WithdrawalPlan:
     clears_cache: bool
     warnings: tuple[str, ...]
     deleted_models: tuple[tuple[str, str], ...] = ()
+    samples: tuple[SampleEffect, ...] = ()
 
     @property
     def people(self) -> int:
@@ -188,6 +191,9 @@ def plan_withdrawal(
     missing = {key for index, key in enumerate(new, len(before.people)) if index not in found}
     tasks = tuple(_task_effects(store, context, removals, unreached))
     has_embeddings = any(one.people.shard and one.people.shard.preprocessing.encoder for one in datasets)
+    named = [after.people[index] for index in set(after.owners(keys, unit))] if keys else after.people
+    sources = {*(one.name for one in removals), *blocked}
+    samples = sample_effects(store, context, [one for person in named for one in person.identifiers], sources)
     return WithdrawalPlan(
         before,
         after,
@@ -203,6 +209,7 @@ def plan_withdrawal(
             *_unknown_tasks(store, context, removals),
         ),
         deleted_models=tuple(_deleted_models(store, context, removals, unreached)),
+        samples=tuple(samples),
     )
 
 

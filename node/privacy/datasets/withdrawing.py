@@ -91,6 +91,7 @@ def plan_json(plan: WithdrawalPlan) -> Json:
         "unreached": [asdict(one) for one in plan.unreached],
         "out_of_reach": list(OUT_OF_REACH),
         "tasks": [asdict(one) for one in plan.tasks],
+        "samples": [asdict(one) for one in plan.samples],
         "deleted_models": [{"task": key, "name": name} for key, name in plan.deleted_models],
         "clears_embedding_cache": plan.clears_cache,
         "warnings": list(plan.warnings),

@@ -177,3 +177,26 @@ def test_a_founders_probe_set_is_recognised_by_identifiers(tmp_path, monkeypatch
     assert published(Home(Path("strangers"))) == []
     assert "All members get it without noise" in " ".join(init("own", visits(names(range(40)))).output.split())
     assert [entry.note for entry in published(Home(Path("own")))] == ["sample of records"]
+
+
+def test_identifiers_are_recognised_under_another_heading(home):
+    strangers = [f"south{number}" for number in range(40)]
+    assert NEEDS_NOISE in obstacle(TABLE_TASK, probe=visits([*strangers, "north7"], "PatientNo"))
+    allow_and_withdraw("west1")
+    assert INCLUDES in obstacle(TABLE_TASK, probe=visits([*strangers, "west1"], "PatientNo"))
+    assert obstacle(TABLE_TASK, probe=visits(strangers, "PatientNo")) == ""
+
+
+def test_samples_get_the_warning_of_an_import_where_the_node_cannot_tell(home):
+    def doubts(identifiers, column):
+        assert obstacle(TABLE_TASK, probe=visits(identifiers, column)) == ""
+        notes = read("task", "publish", "task.toml", "--dry-run")["notes"]
+        return "".join(note for note in notes if "withdrawn" in note)
+
+    strangers = [f"south{number}" for number in range(40)]
+    assert doubts(strangers, "remark") == ""
+    allow_and_withdraw("north7")
+    for column in ("remark", "PatientNo"):
+        assert "the probe set has no identifiers, so people who have withdrawn cannot" in doubts(strangers, column)
+    assert "cannot tell whether the probe set holds people who have withdrawn" in doubts(strangers, "patient")
+    assert doubts(names(range(8, 48)), "patient") == ""

@@ -20,7 +20,7 @@ from typing import Annotated, TypeAlias, TypeVar
 from bflnode.consensus.chain.block import Header
 from bflnode.consensus.chain.specification import STRATEGY_RULES, Weighting
 from bflnode.consensus.chain.task import SettledClient, SettledRound, Task
-from bflnode.consensus.chain.terms import NO_BLOB, is_analysis, plan_id
+from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, is_analysis, plan_id
 from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Fault, Transaction
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.encoding import encode
@@ -433,7 +433,7 @@ def describe_result(task: Task, settled: SettledRound, model: BlobId = NO_BLOB) 
         task=task,
         settled=settled,
         output=aggregation.outputs[-1],
-        members=len(majority if majority and getattr(task.terms, "has_group_models", False) else settled.included),
+        members=len(majority if majority and has_group_models(task.terms) else settled.included),
         approvals=_approvals(settled),
     )
     if model == NO_BLOB:
@@ -461,8 +461,7 @@ def describe_model(task: Task, settled: SettledRound, account: AccountId) -> Pro
         raise Rejection(Reason.NOT_PARTICIPANT, client=account, number=settled.slot.number, left_out="spoilt_sum")
     if client.revealed is None or client.cluster >= len(aggregation.outputs):
         raise Rejection(Reason.MALFORMED, fault="the learning round contradicts itself", number=settled.slot.number)
-    has_group_models = task.terms is not None and getattr(task.terms, "has_group_models", False)
-    is_of_all = STRATEGY_RULES[task.specification.rule].mixes_global_model and not has_group_models
+    is_of_all = STRATEGY_RULES[task.specification.rule].mixes_global_model and not has_group_models(task.terms)
     members = [
         other for other in settled.clients if other.cluster >= 0 and (is_of_all or other.cluster == client.cluster)
     ]

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-from bflnode.consensus.chain.terms import INITIAL_MODEL
+from bflnode.consensus.chain.terms import INITIAL_MODEL, has_group_models
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.class_rates import GIVEN
@@ -143,7 +143,7 @@ class _ModelOrigins:
         It has only its members' weights, so today's policy and withdrawals apply to it as to an update.
         """
         for task in self._context.tasks if model.id else ():
-            if task.terms is None or not getattr(task.terms, "has_group_models", False):
+            if not has_group_models(task.terms):
                 continue
             keys = [self._store.home.load_account(), *([task.participant.account] if task.participant else [])]
             own = {account_text(key) for key in (*keys, *self._context.former_keys)}

@@ -17,7 +17,7 @@ from threading import Lock
 from bflnode.consensus.chain.block import Block
 from bflnode.consensus.chain.past import past_tasks_of
 from bflnode.consensus.chain.task import Exclusion, LearningRound, SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import selection_of
+from bflnode.consensus.chain.terms import has_group_models, selection_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.rejection import Rejection
@@ -62,7 +62,7 @@ from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state.journal import Journal, RoundEntry, thinned
 from bflnode.node.state.next_step import finished_task, with_next_step
 from bflnode.node.state.participation import task_notes
-from bflnode.node.state.result_groups import has_group_models, last_group_cautions, result_groups
+from bflnode.node.state.result_groups import last_group_cautions, result_groups
 from bflnode.node.state.results import attendance_cautions
 from bflnode.node.state.served_task import last_successful_round, read_choice, served_task, was_cancelled
 from bflnode.node.state.task_history import TaskHistory
@@ -398,7 +398,7 @@ class Inspector:
             details["selection"]["cautions"] += cautions
         else:
             details["remarks"] += cautions
-        if has_group_models(task):
+        if has_group_models(task.terms):
             details["remarks"] += last_group_cautions(self._state, task, self.names())
         prospect = prospect_json(self._state, task, self.account_id)
         return {

@@ -8,6 +8,7 @@ from bflnode.consensus.chain.terms import (
     INITIAL_MODEL,
     NO_BLOB,
     compresses,
+    has_group_models,
     input_version,
     manifest_id,
     optimiser_of,
@@ -36,7 +37,6 @@ from bflnode.node.privacy.outputs.label_warnings import label_warning
 from bflnode.node.privacy.outputs.lost_records import unscored_reason
 from bflnode.node.privacy.outputs.personal_models import personal_memory
 from bflnode.node.state.journal import Journal
-from bflnode.node.state.result_groups import has_group_models
 from bflnode.node.state.results import result_cautions
 from bflnode.node.state.served_task import has_stopped_training
 from bflnode.node.task_profile import Personalisation, profile_of
@@ -444,7 +444,7 @@ def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
 
 def _cluster_cautions(part: SiteTask) -> list[str]:
     """After a withdrawal, a site falls back on its received model, which may have no weights but its own."""
-    if not has_group_models(part.task) or part.received == part.result:
+    if not has_group_models(part.task.terms) or part.received == part.result:
         return []
     return [
         "The shared model is the mean of this site's cluster only, so it can reflect the withdrawn people as much as "

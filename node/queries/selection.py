@@ -4,7 +4,13 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from bflnode.consensus.chain.selection_terms import MILLIONTHS, PooledMetric
 from bflnode.consensus.chain.task import LearningRound, SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import NO_BLOB, scores_initial_model, scores_received_models, selection_of
+from bflnode.consensus.chain.terms import (
+    NO_BLOB,
+    has_group_models,
+    scores_initial_model,
+    scores_received_models,
+    selection_of,
+)
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.lightclient.proof_file import ProvenResult, describe_result
 from bflnode.consensus.store.tables import METRICS, SETTLED, settled_key
@@ -17,7 +23,6 @@ from bflnode.node.state.result_groups import (
     cluster_round,
     clusters_text,
     group_cautions,
-    has_group_models,
     result_groups,
 )
 from bflnode.node.state.results import best_model, has_cluster_models, received_model
@@ -140,7 +145,7 @@ def best_cautions(state: StateReader, found: ProvenResult, account: AccountId) -
     is_of_clusters = scores_received_models(task.terms) and not found.is_initial and has_cluster_models(found.settled)
     if (
         is_of_clusters
-        and not has_group_models(task)
+        and not has_group_models(task.terms)
         and found.cluster is None
         and received_model(state, found.settled, account) == NO_BLOB
     ):
@@ -171,7 +176,7 @@ def find_group(
     state: StateReader, task: Task, record: LearningRound | SettledRound, cluster: int | None, names: Mapping[str, str]
 ) -> ProvenResult | None:
     """`group_result` for any round; None unless it has groups with models of their own members only."""
-    if cluster is None or isinstance(record, LearningRound) or not has_group_models(task):
+    if cluster is None or isinstance(record, LearningRound) or not has_group_models(task.terms):
         return None
     groups = result_groups(state, task, record, names)
     return group_result(state, describe_result(task, record), groups, cluster) if groups else None

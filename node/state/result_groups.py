@@ -3,10 +3,11 @@
 from collections.abc import Mapping, Sequence
 
 from bflnode.consensus.chain.task import SettledRound, Task
-from bflnode.consensus.chain.terms import NO_BLOB, optimiser_of
+from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, optimiser_of
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.store.tables import SETTLED, settled_key
+from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.store.membership import current_key
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.learning_types import Group
 from bflnode.node.config.account_labels import account_label
@@ -18,11 +19,6 @@ from .served_task import last_successful_round
 
 MAX_NAMED_SITES = 6
 """A sentence names at most this many sites of one group, and counts the others."""
-
-
-def has_group_models(task: Task) -> bool:
-    """Whether a task's cluster models are the means of their own members only."""
-    return task.terms is not None and getattr(task.terms, "has_group_models", False)
 
 
 def result_groups(
@@ -42,7 +38,7 @@ def result_groups(
     groups = [_group(label, model, number, result) for label, model in enumerate(models)]
     for position, label in zip(settled.included, aggregation.labels, strict=True):
         groups[label]["sites"].append(account_text(settled.clients[position].account))
-    if state is not None and has_group_models(task):
+    if state is not None and has_group_models(task.terms):
         _add_absent_sites(state, settled, groups, result)
     for group in groups:
         group["names"] = [account_label(site, names) for site in group["sites"]]
@@ -63,16 +59,27 @@ def _group(cluster: int, model: BlobId, number: int, result: BlobId) -> Group:
 
 
 def _add_absent_sites(state: StateReader, settled: SettledRound, groups: list[Group], result: BlobId) -> None:
-    for position, client in enumerate(settled.clients):
-        if position in settled.included or (model := received_model(state, settled, client.account)) == NO_BLOB:
+    for account in _absent_sites(state, settled):
+        if (model := received_model(state, settled, account)) == NO_BLOB:
             continue
         group = next((one for one in groups if one["model"] == model.hex()), None)
         if group is None:
             if not (made_in := cluster_round(state, settled, model)):
                 continue
             groups.append(group := _group(len(groups) + 1, model, made_in, result))
-        group["sites"].append(account_text(client.account))
-        group["absent"].append(account_text(client.account))
+        group["sites"].append(account_text(account))
+        group["absent"].append(account_text(account))
+
+
+def _absent_sites(state: StateReader, settled: SettledRound) -> list[AccountId]:
+    """A round's clients that it did not aggregate, and after the last round the sites that have left the task."""
+    absent = [one.account for position, one in enumerate(settled.clients) if position not in settled.included]
+    task, number = settled.slot.task, settled.slot.number
+    if SETTLED.get(state, settled_key(task, number + 1)) is not None:
+        return absent
+    clients = {current_key(state, one.account) for one in settled.clients}
+    former = (current_key(state, one.account) for _, one in PARTICIPANTS.scan(state, task) if one.included)
+    return absent + sorted(set(former) - clients)
 
 
 def cluster_round(state: StateReader, settled: SettledRound, model: BlobId) -> int:
@@ -89,7 +96,7 @@ def group_cautions(task: Task, number: int, groups: Sequence[Group], *, is_last:
 
     Clusters are numbered anew in every round, so the default `advice` selects the round unless it `is_last`.
     """
-    if not groups or not has_group_models(task):
+    if not groups or not has_group_models(task.terms):
         return []
     fitted = next((one for one in groups if one["is_result"]), None)
     if fitted is None:
@@ -114,7 +121,7 @@ def _advice(task: Task, number: int, is_last: bool) -> str:
 
 def last_group_cautions(state: StateReader, task: Task, names: Mapping[str, str], advice: str = "") -> list[str]:
     """`group_cautions` for a task's latest result."""
-    number = last_successful_round(state, task) if has_group_models(task) else 0
+    number = last_successful_round(state, task) if has_group_models(task.terms) else 0
     if not number or (settled := SETTLED.get(state, settled_key(task.id, number))) is None:
         return []
     groups = result_groups(state, task, settled, names)

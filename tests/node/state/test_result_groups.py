@@ -1,0 +1,167 @@
+"""The groups of sites beside a task's result: their models, their proofs, and the caution that names them."""
+
+from dataclasses import replace
+from functools import partial
+
+import pytest
+
+from bflnode.consensus.chain.specification import Rule, Similarity
+from bflnode.consensus.chain.transaction import AggregateBody
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.rounds.clustering import triangle_from_matrix
+from bflnode.consensus.rounds.groups.bases import FIRST_SPLIT_ROUND, majority_cluster
+from bflnode.node.api.errors import InspectionError
+from bflnode.node.commands.proofs.proof_report import proven_facts
+from bflnode.node.queries.reader import open_reader
+from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
+from tests.consensus.harness import Harness, blob, similarity
+from tests.consensus.rounds.test_selection import ACCURACY, commit, report, reveal
+from tests.node.command_line import read
+from tests.node.stored_homes import home_of
+
+pytestmark = pytest.mark.slow
+
+REQUESTER = 6
+
+GROUPED = replace(TERMS, has_group_models=True)
+
+
+def aggregate(harness, actor):
+    """The planted clusters, each with its own model. The result is a majority's model."""
+    slot, planted = harness.slot, harness.labels
+    labels = planted if slot.number >= FIRST_SPLIT_ROUND else (0,) * len(planted)
+    models, majority = [blob("output", slot, label) for label in sorted(set(labels))], majority_cluster(labels)
+    outputs = (*models, blob("mean", slot) if majority is None else models[majority])
+    opening = Harness.aggregate(harness, actor).body.opening
+    return harness.sign(actor, AggregateBody(slot, triangle_from_matrix(similarity(planted)), outputs, opening))
+
+
+def trained(labels, terms=GROUPED, rounds=3):
+    """A task of one site per label, after its third round."""
+    harness, sites = network(actors=7), len(labels)
+    harness.registers, harness.labels, harness.aggregate = False, labels, partial(aggregate, harness)
+    sizes = {"rounds": rounds, "clusters": len(set(labels)), "clients_start": sites, "clients_min": 3}
+    publish(harness, terms, REQUESTER, rule=Rule.PRIOR_ROWS, similarity=Similarity.UPDATES, shared_permille=0, **sizes)
+    accept(harness)
+    harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(sites)))
+    for _ in range(3):
+        harness.play_round()
+    return harness
+
+
+def named_home(folder, harness, actor=REQUESTER):
+    home = home_of(folder / f"home{actor}", harness, actor)
+    home.names_file.write_text(
+        "".join(f'{n} = "{account_text(k.account)}"\n' for n, k in zip("abcdefg", harness.keys, strict=True))
+    )
+    return home
+
+
+def proven(home, found):
+    with open_reader(home) as reader:
+        proof = reader.proof(kind="result", reference=found["id"], number=found["round"], task="order")["proof"]
+    (file := home.root / "proof").write_bytes(bytes.fromhex(proof))
+    return read("proof", "check", file, "--genesis", home.genesis_file, "--trusting-period", "any")["proven"]
+
+
+MEAN = "The result is a mean that fits none of them in particular, and can be much worse than their own models"
+
+FIRST = "The result is cluster 0's model, and can be much worse at the other sites"
+
+
+@pytest.mark.parametrize(
+    ("labels", "groups", "fit", "members"),
+    [
+        ((0, 0, 1, 1), "2 groups of sites have their own models: cluster 0 (a, b) and cluster 1 (c, d)", MEAN, 4),
+        (
+            (0, 0, 0, 1, 1),
+            "2 groups of sites have their own models: cluster 0 (a, b, c) and cluster 1 (d, e)",
+            FIRST,
+            3,
+        ),
+        (
+            (0, 0, 0, 1),
+            "3 sites share a model: cluster 0 (a, b, c); 1 site is set apart with its own model: cluster 1 (d)",
+            FIRST,
+            3,
+        ),
+    ],
+)
+def test_the_result_says_which_sites_it_fits_and_each_group_has_a_proven_model(labels, groups, fit, members, tmp_path):
+    harness = trained(labels)
+    home = named_home(tmp_path, harness)
+    with open_reader(home) as reader:
+        result, remarks = reader.result("order"), reader.task("order")["remarks"]
+        models = [reader.result("order", cluster=label) for label in labels]
+        with pytest.raises(InspectionError, match=r"has no cluster 2: it has cluster 0 \(a, b.* and cluster 1 \("):
+            reader.result("order", cluster=2)
+        with pytest.raises(InspectionError, match=r"has no cluster 7: it has cluster 0 \(a, b"):
+            reader.model(cluster=7, task="order")
+    advice = "`bflnode task result 1 --cluster N -o FILE`, or in Python with `model(cluster=N)`"
+    single = "A task with `clusters = 1` trains a single model."
+    assert result["cautions"] == [f"After round 3, {groups}. {fit}. Get a cluster's model with {advice}. {single}"]
+    assert result["cautions"][0] in remarks
+    assert [one["id"] for one in models] == [harness.participant(actor).base.hex() for actor in range(len(labels))]
+    assert models[-1]["cautions"] == []
+
+    whole, last = proven(home, result), proven(home, models[-1])
+    assert (whole["output"], whole["members"]) == (result["id"], members)
+    assert fit in dict(proven_facts("result", whole))["caution"]
+    assert (last["output"], last["cluster"], last["members"]) == (models[-1]["id"], 1, labels.count(1))
+
+
+def test_a_task_with_one_cluster_has_no_groups(tmp_path):
+    with open_reader(named_home(tmp_path, trained((0, 0, 0)))) as reader:
+        assert (reader.result("order")["groups"], reader.result("order")["cautions"]) == ([], [])
+        with pytest.raises(InspectionError, match="all sites share one model, so leave out the cluster"):
+            reader.result("order", cluster=0)
+
+
+@pytest.mark.parametrize("rounds", [4, 8], ids=["absent", "left"])
+def test_a_group_that_missed_the_last_round_keeps_its_model_and_an_absent_site_its_group(rounds, tmp_path):
+    harness = trained((0, 0, 1, 1, 2, 2), rounds=rounds)
+    kept = harness.participant(5).base.hex()
+    harness.labels = (0, 1, 2)
+    for _ in range(3, rounds):
+        harness.play_round(actors=(0, 1, 2))
+    home = named_home(tmp_path, harness)
+    with open_reader(home) as reader:
+        groups = reader.result("order")["groups"]
+        found = reader.result("order", cluster=groups[-1]["cluster"])
+        assert reader.model(cluster=groups[-1]["cluster"], task="order")["id"] == kept
+    assert [(one["names"], len(one["absent"]), one["round"]) for one in groups[-2:]] == [
+        (["c", "d"], 1, rounds),
+        (["e", "f"], 2, 3),
+    ]
+    assert found["id"] == proven(home, found)["output"] == kept
+
+
+def test_the_best_round_has_its_own_groups(tmp_path):
+    harness = trained((0, 0, 1, 1), replace(GROUPED, selection=ACCURACY), rounds=5)
+    best = harness.participant(3).base.hex()
+    for value in (0.9, 0.1):
+        for act in (commit, reveal):
+            harness.block(*(act(harness, actor, report(value)) for actor in range(4)))
+        harness.play_round()
+    with open_reader(named_home(tmp_path, harness)) as reader:
+        (caution,) = [text for text in reader.result("order", "best")["cautions"] if "much worse" in text]
+        assert "After round 3, 2 groups" in caution
+        assert "`bflnode task result 1 --best --cluster N -o FILE`" in caution
+        assert reader.result("order", "best", 1)["id"] == best != reader.result("order", cluster=1)["id"]
+    with open_reader(named_home(tmp_path, harness, 0)) as reader:
+        assert reader.result("order", "best", 1)["id"] == best != reader.result("order", "best")["id"]
+
+
+def test_a_site_whose_group_missed_the_best_round_gets_the_model_that_it_kept(tmp_path):
+    harness = trained((0, 0, 0, 1, 1), replace(GROUPED, selection=ACCURACY), rounds=6)
+    kept, harness.labels = harness.participant(4).base.hex(), (0, 0, 1)
+    for value in (0.1, 0.9):
+        for act in (commit, reveal):
+            harness.block(*(act(harness, actor, report(value)) for actor in range(3)))
+            while harness.phase.name == act.__name__.upper():
+                harness.wait_until_due()
+        harness.play_round(actors=range(3))
+    assert harness.task.best.round == 4
+    with open_reader(named_home(tmp_path, harness, 4)) as reader:
+        found = reader.result("order", "best")
+    assert (found["id"], found["round"], found["groups"][-1]["model"]) == (kept, 3, kept)

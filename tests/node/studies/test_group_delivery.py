@@ -1,0 +1,92 @@
+"""Each group's model reaches a command and a program on real nodes, and passes the gate like an update."""
+
+import re
+import shutil
+from html import unescape
+from pathlib import Path
+
+import httpx
+import pytest
+import trio
+
+from bflnode import load_model
+from bflnode.node.config.settings import change_settings
+from bflnode.node.privacy.datasets.used_data import UsedData
+from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.rpc.server import make_application
+from bflnode.node.studies.errors import SettingsError, StudyError
+from bflnode.studies import connect
+from tests.node.command_line import complaint, read, run
+from tests.node.duties.test_final_scoring import scored
+from tests.node.nodes import by_command, running, small_network, until_done
+from tests.node.rpc.test_logins import LOCAL, PROXY, PUBLIC, SECRET, TOKEN
+
+pytestmark = pytest.mark.slow
+
+
+async def test_each_groups_model_is_delivered_and_guarded(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    homes = small_network(tmp_path, rounds=3, clusters=2).homes
+    (homes[0].root / "config" / "proxy.secret").write_text(SECRET)
+    settings = {"public_url": f"{PUBLIC}/node", "stewards": ["ada"], "proxy_secret_file": "config/proxy.secret"}
+    change_settings(homes[0], {"dashboard": settings})
+    async with running(homes) as nodes:
+        await until_done(nodes)
+        for node in nodes:
+            await scored(node)
+        result = await by_command(nodes[0], "task", "result", 0, "--cluster", 1, "--described")
+        assert result.exit_code == 0, result.output
+        await check_pages(nodes[0])
+    await trio.to_thread.run_sync(check_stopped_homes, homes, monkeypatch)
+
+
+async def check_pages(node):
+    transport = httpx.ASGITransport(make_application(RpcMethods(node, ""), TOKEN), client=("127.0.0.1", 1))
+    async with httpx.AsyncClient(transport=transport, base_url=LOCAL, headers=PROXY, follow_redirects=True) as browser:
+        assert (await browser.get("/tasks/0")).text.count("can be much worse") == 1
+        page = (await browser.get("/steward/tasks/0")).text
+        assert page.count("can be much worse") == 1
+        for kind, link in zip(("model", "proof"), re.findall(r'href="[./]*(/[^"]*cluster=1)"', page), strict=True):
+            Path(kind).write_bytes((await browser.get(unescape(link))).content)
+        assert "must be a number" in (await browser.get("/steward/tasks/0/model?cluster=x")).text
+
+
+def check_stopped_homes(homes, monkeypatch):
+    place = ("--home", homes[0].root)
+    result = read("task", "result", 0, "-o", "result", *place)
+    groups = result["groups"]
+    assert sorted(name for one in groups for name in one["names"]) == [home.root.name for home in homes]
+    assert " ".join(run("task", "result", 0, "-o", "again", *place).output.split()).count("`clusters = 1`") == 1
+    assert "it has cluster 0 (node" in complaint(run("task", "result", 0, "--cluster", 2, *place), 1)
+    (written,) = Path().glob("*-cluster-1.safetensors")
+    assert load_model(written).id == groups[1]["model"] != groups[0]["model"]
+    read("proof", "check", f"{written}.proof", "--genesis", homes[0].genesis_file, "--model", written)
+    downloaded = read("proof", "check", "proof", "--genesis", homes[0].genesis_file, "--model", "model")
+    assert downloaded["proven"]["output"] == groups[1]["model"]
+
+    lines = []
+    results = connect(homes[0].root, report=lines.append).training(0).wait()
+    assert any("`model(cluster=N)`" in line for line in lines)
+    assert [row["sites"] for row in results.groups().records] == [", ".join(sorted(one["names"])) for one in groups]
+    for number, group in enumerate(groups):
+        saved = results.save(f"cluster{number}.st", cluster=number)
+        assert results.model(cluster=number).id == load_model(saved).id == group["model"]
+    with pytest.raises(StudyError, match="has no cluster 5: it has cluster 0"):
+        results.model(cluster=5)
+    with pytest.raises(SettingsError, match="not a site's own"):
+        results.model(which="personalised", cluster=0)
+
+    minority = next(one for one in groups if not one["is_result"])
+    start = f'architecture = "{result["architecture"]}"\ninitial = "cluster{minority["cluster"]}.st"'
+    Path("task.toml").write_text(f'name = "next"\nreward = 0.001\n{start}\n')
+    for home in homes:
+        plan = read("task", "publish", "task.toml", "--dry-run", "--home", home.root)
+        is_guarded = any("that comes from dataset" in note for note in plan["notes"])
+        assert is_guarded == (home.root.name in minority["names"]), plan["notes"]
+
+    home = next(one for one in homes if one.root.name in minority["names"])
+    shutil.rmtree(home.own_models)  # as a withdrawal does, which needs identifiers that these images lack
+    monkeypatch.setattr(UsedData, "precedes_withdrawal", True)
+    shared = read("model", "get", "-o", "shared", "--home", home.root)
+    assert any("mean of this site's cluster only" in text for text in shared["cautions"])
+    assert read("model", "get", "--which", "global", "-o", "global", "--home", home.root)["id"] == result["id"]

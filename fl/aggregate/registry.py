@@ -40,8 +40,8 @@ class Strategy:
 STRATEGIES: Mapping[str, Strategy] = MappingProxyType(
     {
         "prior-rows": Strategy(
-            description="cluster models mixed with the global model, and each classifier row averaged over the "
-            "clients that have its class",
+            description="a model per group of sites, and each classifier row averaged over the clients that have its "
+            "class",
             technique="averaging by class",
             algorithm="prior_rows:PriorRowsAveraging",
             method="prior_rows:PriorRows",

@@ -307,7 +307,8 @@ def _aggregation_options() -> list[click.Option]:
         _setting(
             "shared",
             f"Minimum weight of the global model in each cluster's model under {mixing}; 1 gives one global model. "
-            f"Default: {_by_rule('shared_permille')}; 1 with robust aggregation.",
+            "By default each group of sites keeps its own model. Where it cannot (Shapley pay, prototypes, editions "
+            f"before 9): {_by_rule('shared_permille')}; 1 with robust aggregation.",
         ),
     ]
 

@@ -358,7 +358,7 @@ class RoundClient(Record):
     is_unchanged: bool = False
     """Whether it revealed its base model, or a model of its own again; see `copies`."""
     is_newcomer: bool = False
-    """As in `Participant`. Its COMMIT may then replace `base`."""
+    """As in `Participant`, or since its COMMIT has replaced `base`."""
 
     @property
     def is_candidate(self) -> bool:

@@ -385,7 +385,7 @@ class MaskedCommit(Commit):
 
 @dataclass(frozen=True, slots=True)
 class ChoiceCommit(Commit):
-    """The COMMIT of a newcomer that has trained from another group's model; see `consensus.rounds.groups`."""
+    """The COMMIT of a client that has trained from another group's model; see `consensus.rounds.groups`."""
 
     base: BlobId
 

@@ -19,7 +19,7 @@ from bflnode.consensus.store.workspace import Workspace
 from bflnode.consensus.validators.leaders import head_start_ms
 
 from .aggregators import require_place
-from .cluster_choice import choose_clusters, cluster_history
+from .cluster_choice import choose_clusters, round_history
 from .clustering import centroids, cluster, matrix_from_triangle
 from .groups.bases import allowed_clusters
 from .screening import claimed_verdicts
@@ -48,7 +48,7 @@ def accept_aggregation(
         return accept_sum(task, current, sender, body, transaction)
     accounts = [current.clients[position].account for position in current.included]
     bases = [current.clients[position].base for position in current.included]
-    history = cluster_history(work.view, task)
+    history = round_history(work.view, task, current)
     clusters = allowed_clusters(specification, task.terms, current.slot.number)
     labels, representatives = round_clusters(body.triangle, accounts, screened, clusters, history, bases)
     if optimiser_of(task.terms) is not None:

@@ -7,14 +7,14 @@ spectral clustering only proposes partitions. This is a consensus rule, so all a
 gaps and weights are in units of 1e-4; `benchmarks.cluster_choice` measures the effect of the thresholds.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import lru_cache
 from statistics import median_low
 
 import numpy as np
 
-from bflnode.consensus.chain.task import Exclusion, LearningRound, Participant, Task
+from bflnode.consensus.chain.task import Exclusion, LearningRound, Task
 from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, BlobId
 from bflnode.consensus.store.task_tables import CLUSTER_HISTORIES, ClusterHistory, ComparedSite
 from bflnode.consensus.store.tree import StateReader
@@ -71,28 +71,28 @@ def cluster_history(reader: StateReader, task: Task) -> ClusterHistory | None:
     return CLUSTER_HISTORIES.get(reader, task.id) or ClusterHistory(is_scale_free=task.terms.has_group_models)
 
 
+def round_history(reader: StateReader, task: Task, current: LearningRound) -> ClusterHistory | None:
+    """The `cluster_history` without a round's newcomers, whose earlier updates say nothing about them now."""
+    history = cluster_history(reader, task)
+    newcomers = {client.account for client in current.clients if client.is_newcomer}
+    if history is None or not newcomers:
+        return history
+    return _with_only(history, [index for index, site in enumerate(history.sites) if site.account not in newcomers])
+
+
 def record_similarities(work: Workspace, current: LearningRound, task: Task) -> None:
     """Add a round that is being settled to its task's history. `current.included` has the accepted updates."""
-    history = cluster_history(work.view, task)
+    history = round_history(work.view, task, current)
     if history is None or current.aggregation is None:
         return
     accounts = tuple(current.clients[position].account for position in current.included)
     clusters = allowed_clusters(task.specification, task.terms, current.slot.number)
     bases = tuple(current.clients[position].base for position in current.included)
     _, updated = choose_clusters(history, accounts, current.aggregation.triangle, clusters, bases)
-    if not history.is_scale_free:  # where `forget_newcomers` covers this
+    if not history.is_scale_free:  # with group models, such a site becomes a newcomer
         mislabelled = {client.account for client in current.clients if client.exclusion is Exclusion.LABELS}
         updated = _without_isolated(updated, mislabelled)
     CLUSTER_HISTORIES.put(work.view, task.id, updated)
-
-
-def forget_newcomers(work: Workspace, task: Task, participants: Iterable[Participant]) -> None:
-    """When a round opens, remove its newcomers from the history: their earlier updates say nothing about them now."""
-    newcomers = {site.account for site in participants if site.is_newcomer}
-    history = CLUSTER_HISTORIES.get(work.view, task.id) if newcomers else None
-    if history is not None:
-        kept = [index for index, site in enumerate(history.sites) if site.account not in newcomers]
-        CLUSTER_HISTORIES.put(work.view, task.id, _with_only(history, kept))
 
 
 def _with_only(history: ClusterHistory, kept: list[int]) -> ClusterHistory:

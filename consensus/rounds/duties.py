@@ -44,7 +44,7 @@ from bflnode.consensus.store.task_tables import VALUATIONS, ClusterHistory, Stag
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.validators.leaders import acting_aggregators
 
-from .cluster_choice import cluster_history
+from .cluster_choice import round_history
 from .groups.bases import offered_bases, previous_base
 from .publication import can_open, may_accept
 from .registration import has_broken_too_often
@@ -136,7 +136,8 @@ class Train:
     only_evaluates: bool = False
     """Whether there is no update, but only that report."""
     other_bases: tuple[BlobId, ...] = ()
-    """The other groups' models, from which a newcomer may train instead."""
+    """The other groups' models, from which a newcomer or a site with new data may train instead."""
+    is_newcomer: bool = False
     restarts_momentum: bool = False
     """Whether `base` does not continue the previous round's, so that training starts from it directly."""
 
@@ -475,7 +476,8 @@ def _train_duty(reader: StateReader, current: LearningRound, task: Task, partici
     if has_group_models(task.terms):
         client = current.clients[position]
         restarts = previous_base(previous_round(reader, task), task.terms, client) == NO_BLOB
-        duty = replace(duty, other_bases=offered_bases(reader, task, client), restarts_momentum=restarts)
+        others = offered_bases(reader, task, client)
+        duty = replace(duty, other_bases=others, is_newcomer=client.is_newcomer, restarts_momentum=restarts)
     return [replace(duty, scored=scored, only_evaluates=task.only_evaluates)]
 
 
@@ -510,7 +512,7 @@ def _aggregate_duty(reader: StateReader, current: LearningRound, task: Task) -> 
         terms=task.terms,
         state=current.state,
         screen=context_for(current, [model.index for model in models]),
-        cluster_history=cluster_history(reader, task),
+        cluster_history=round_history(reader, task, current),
     )
 
 
@@ -533,7 +535,7 @@ def _attest_duty(reader: StateReader, current: LearningRound, task: Task, accoun
             terms=task.terms,
             state=current.state,
             screen=context_for(current, current.included),
-            cluster_history=cluster_history(reader, task),
+            cluster_history=round_history(reader, task, current),
         )
     ]
 

@@ -67,7 +67,7 @@ from .aggregation import accept_aggregation, line_position
 from .aggregators import miss_turn
 from .availability import available_models, has_quorum_voted, is_availability_known
 from .copies import ordering_height, remember_revealed
-from .groups.bases import committed_base
+from .groups.bases import with_choice
 from .label_check import checked_label_report
 from .registration import expire_registrations, open_next, tick
 from .replacement import give_up_place, has_places, has_probe, next_aggregator, replace_aggregator
@@ -193,11 +193,12 @@ def _commit(work: Workspace, sender: AccountId, body: Commit, transaction: Trans
         raise Rejection(Reason.NOT_PARTICIPANT, sender=sender, fault="it has left the task")
     order = sum(client.committed is not None for client in current.clients)
     key = masking_key(work.task(body.slot.task), current, body)
-    base = committed_base(work.view, work.task(body.slot.task), current.clients[position], body)
+    if isinstance(body, ChoiceCommit):
+        current = with_choice(work.view, work.task(body.slot.task), current, position, body.base)
     committed = Committed(body.commitment, order, transaction, key, ordering_height(work))
     if work.rules.waits_by_heads and not work.task(body.slot.task).only_evaluates:
         _note_pace(work, current, sender)
-    _put_client(work, current, position, replace(current.clients[position], committed=committed, base=base))
+    _put_client(work, current, position, replace(current.clients[position], committed=committed))
 
 
 def _note_pace(work: Workspace, current: LearningRound, sender: AccountId) -> None:

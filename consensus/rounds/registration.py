@@ -42,7 +42,6 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import EventKind, Workspace
 
 from .aggregators import with_election
-from .cluster_choice import forget_newcomers
 from .copies import ordering_height, remember_model
 from .screening import opening_context
 from .selection import scored_model
@@ -270,7 +269,6 @@ def open_round(work: Workspace, task: Task) -> None:
         participants = reliable
     for participant in participants:
         remember_model(work, task.id, participant.base, SeenModel(None, task.round, ordering_height(work)))
-    forget_newcomers(work, task, participants)
     now_ms = work.context.time_ms
     opened = LearningRound(
         slot=task.slot,

@@ -1,4 +1,4 @@
-"""A newcomer's choice among the groups' models: the one with the lowest loss on its training data.
+"""The choice of a newcomer, or of a site with new data: the group's model with the lowest loss on its training data.
 
 This is the rule of IFCA (Ghosh et al. 2020). The losses stay at the site. The choice leaves it only in the COMMIT to an
 update that the gate has released, whose ledger entry names the base.
@@ -8,9 +8,13 @@ import logging
 from dataclasses import replace
 from functools import partial
 
+import trio
+
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.duties import Train
+from bflnode.node.privacy.gate import Plan
+from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.workers.worker_protocol import JointModel
 
 from .context import Work, look_at_data
@@ -29,17 +33,27 @@ class BaseChoice(Work):
             return duty
         bases = (duty.base, *duty.other_bases)
         base = self._trained_before(duty, bases) or await self._best(duty, bases)
-        return replace(duty, base=base, scored=NO_BLOB if duty.scored == NO_BLOB else base)
+        if base == duty.base:
+            return duty
+        return replace(duty, base=base, scored=NO_BLOB if duty.scored == NO_BLOB else base, restarts_momentum=True)
 
     def _trained_before(self, duty: Train, bases: tuple[BlobId, ...]) -> BlobId | None:
         """After a restart or a void attempt, the site sends the update that it has."""
         used = {entry.base for entry in self._tools.journal.attempts(duty.slot) if entry.model}
         return next((base for base in bases if base.hex() in used), None)
 
+    def _has_new_data(self, duty: Train, plan: Plan) -> bool:
+        """Whether the site's last update of an earlier round is from another version of its dataset."""
+        entries = reversed(self._gate.ledger.entries(duty.slot.task.hex()))
+        last = next((one for one in entries if one.event is Event.MODEL and one.round < duty.slot.number), None)
+        return last is not None and last.version != plan.entry.version
+
     async def _best(self, duty: Train, bases: tuple[BlobId, ...]) -> BlobId:
         tools, specification, number = self._tools, duty.specification, duty.slot.number
         context, task = self._task(duty.slot.task, specification, duty.terms)
         plan = await look_at_data(specification, partial(self._gate.plan_model, context, task, number))
+        if not (duty.is_newcomer or await trio.to_thread.run_sync(self._has_new_data, duty, plan)):
+            return duty.base
         model = await fetch_task_model(tools, specification, duty.terms)
         losses = []
         for base in bases:

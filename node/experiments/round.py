@@ -250,7 +250,7 @@ class Simulation(ABC):
     def _with_group(self, job: "ClientJob", duty: Train | None) -> "ClientJob":
         if duty is None:
             return job
-        others = tuple(self._folder.model(base.hex()) for base in duty.other_bases)
+        others = tuple(self._folder.model(base.hex()) for base in duty.other_bases if duty.is_newcomer)
         return replace(job, other_bases=others, restarts_momentum=duty.restarts_momentum)
 
     def _retain_models(self, number: int, revealed: Mapping[int, BlobId]) -> tuple[str, ...]:

@@ -12,7 +12,6 @@ from typing import TypeVar
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import LearningRound, Participant, RoundClient, SettledRound, Task
 from bflnode.consensus.chain.terms import NO_BLOB, Terms, has_group_models
-from bflnode.consensus.chain.transaction import ChoiceCommit, Commit
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.sums import previous_round
@@ -63,15 +62,16 @@ def regrouped(
     included = [current.clients[position] for position in current.included]
     own = {client.account: (client, label) for client, label in zip(included, labels, strict=True)}
     went_to = successors((client.base for client in included), labels)
+    newcomers = {client.account for client in current.clients if client.is_newcomer}
     sizes = Counter(participant.base for participant in participants if not participant.is_newcomer)
 
     def moved(site: Participant) -> Participant:
         client, label = own.get(site.account, (None, 0))
-        # A site that has replaced its data during the round is a newcomer whatever its last update was.
+        # A site that has registered other data during the round is a newcomer whatever its last update was.
         if client is not None and (client.is_newcomer or not site.is_newcomer):
             return replace(site, base=outputs[label], is_newcomer=False)
-        if site.is_newcomer:
-            return replace(site, base=default)
+        if site.is_newcomer or site.account in newcomers:
+            return replace(site, base=default, is_newcomer=True)
         if clusters := went_to.get(site.base):
             return replace(site, base=outputs[clusters[0]], is_newcomer=len(clusters) > 1)
         if site.account in left_out and sizes[site.base] == 1:  # its model holds nothing but its own doubtful updates
@@ -82,21 +82,28 @@ def regrouped(
 
 
 def offered_bases(reader: StateReader, task: Task, client: RoundClient) -> tuple[BlobId, ...]:
-    """The other models that a client may train from: for a newcomer, those of the last round's groups."""
-    last = previous_round(reader, task) if client.is_newcomer and not task.only_evaluates else None
+    """The other models that a client may train from: those of the last round's groups."""
+    last = previous_round(reader, task) if has_group_models(task.terms) and not task.only_evaluates else None
     if last is None or last.aggregation is None:
         return ()
     sizes, outputs = Counter(last.aggregation.labels), last.aggregation.outputs
     return tuple(dict.fromkeys(outputs[label] for label in sizes if sizes[label] > 1 and outputs[label] != client.base))
 
 
-def committed_base(reader: StateReader, task: Task, client: RoundClient, body: Commit) -> BlobId:
-    """The base model of a client that sends this COMMIT; raises the `Rejection` UNSUPPORTED."""
-    if not isinstance(body, ChoiceCommit):
-        return client.base
-    if body.base not in offered_bases(reader, task, client):
-        raise Rejection(Reason.UNSUPPORTED, fault="the client may not choose this base model", base=body.base)
-    return body.base
+def with_choice(reader: StateReader, task: Task, current: LearningRound, position: int, base: BlobId) -> LearningRound:
+    """The round once a client has named another base, which makes it a newcomer; raises the `Rejection` UNSUPPORTED.
+
+    Any client may, because the chain cannot see that a site has replaced its data.
+    """
+    clients, screen = list(current.clients), current.screen
+    if base not in offered_bases(reader, task, clients[position]):
+        raise Rejection(Reason.UNSUPPORTED, fault="the base is not another group's model", base=base)
+    clients[position] = replace(clients[position], base=base, is_newcomer=True)
+    if screen is not None:  # its earlier updates give neither momentum nor a direction to compare with
+        sites = list(screen.sites)
+        sites[position] = replace(sites[position], previous_base=NO_BLOB, sketch=b"")
+        screen = replace(screen, sites=tuple(sites))
+    return replace(current, clients=tuple(clients), screen=screen)
 
 
 def previous_base(last: SettledRound | None, terms: Terms | None, site: Participant | RoundClient) -> BlobId:

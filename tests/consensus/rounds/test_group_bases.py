@@ -12,7 +12,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, contract_faults, unsupported_
 from bflnode.consensus.chain.transaction import ChoiceCommit, ScreenedAggregate
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.rounds.aggregation import round_clusters
-from bflnode.consensus.rounds.cluster_choice import cluster_history
+from bflnode.consensus.rounds.cluster_choice import round_history
 from bflnode.consensus.rounds.clustering import triangle_from_matrix
 from bflnode.consensus.rounds.duties import Train
 from bflnode.consensus.rounds.groups.bases import allowed_clusters
@@ -63,7 +63,9 @@ class Sites:
         triangle = triangle_from_matrix(similarity(accepted, within, between))
         most = allowed_clusters(task.specification, task.terms, task.round)
         accounts, bases = [one.account for one in clients], [one.base for one in clients]
-        labels, _ = round_clusters(triangle, accounts, verdicts, most, cluster_history(harness.tree, task), bases)
+        labels, _ = round_clusters(
+            triangle, accounts, verdicts, most, round_history(harness.tree, task, current), bases
+        )
         outputs = tuple(blob("output", current.slot, label) for label in range(max(labels) + 2))
         body = ScreenedAggregate(current.slot, triangle, outputs, None, norms, agreements)
         harness.block(harness.sign(harness.actor(current.aggregator), body))
@@ -102,7 +104,7 @@ def test_a_site_without_an_accepted_update_keeps_its_group_and_its_momentum(faul
     assert sites.play(**fault) == "00001-"
     harness = sites.harness
     assert sites.base(5) == sites.base(4) != sites.base(0)
-    assert (sites.duty(5).other_bases, sites.duty(5).restarts_momentum) == ((), False)
+    assert (sites.duty(5).is_newcomer, sites.duty(5).restarts_momentum) == (False, False)
     given = sites.base(5)
     assert received_model(harness.tree, harness.settled(4), harness.account(5)) == given
     assert sites.play("aaaabb") == "000011"
@@ -134,7 +136,7 @@ def test_a_late_site_names_its_group_and_the_chain_replays(later):
     harness.block(sites.choice(7, chosen := sites.base(5)))
     assert [sites.play("aaabbccc", **later) for _ in range(4)] == ["00011222"] * 4
     assert harness.settled(5).clients[7].base == chosen
-    assert sites.duty(7).other_bases == ()
+    assert not sites.duty(7).is_newcomer
     assert harness.replayed().root == harness.tree.root
 
 
@@ -148,11 +150,11 @@ def test_naming_a_group_does_not_earn_its_pay():
     assert paid[6] < paid[4] < paid[0]
 
 
-def test_only_a_newcomer_chooses_and_only_among_groups():
+def test_a_choice_must_be_another_group_s_model():
     sites = parted("aaabbx-")
     sites.harness.block(sites.harness.register(6))
     sites.play("aaabbx-")
-    for actor, base in ((0, sites.base(3)), (6, sites.base(5)), (6, sites.base(0)), (6, blob("other"))):
+    for actor, base in ((6, sites.base(5)), (6, sites.base(0)), (6, blob("other"))):
         assert sites.harness.rejection(sites.choice(actor, base)).reason is Reason.UNSUPPORTED
 
 
@@ -166,7 +168,7 @@ def test_a_site_that_was_absent_while_the_groups_parted_chooses():
     sites = Sites("aaabbb")
     sites.play("aaabbb", 2)
     assert sites.play("aaabb-") == "00011-"
-    assert sites.duty(5).other_bases == (sites.base(3),)
+    assert (sites.duty(5).is_newcomer, sites.duty(5).other_bases) == (True, (sites.base(3),))
 
 
 def test_a_site_that_corrects_its_data_starts_again_as_a_newcomer():
@@ -175,6 +177,15 @@ def test_a_site_that_corrects_its_data_starts_again_as_a_newcomer():
     sites.play("aaaa-")
     assert sites.duty(4).base == sites.base(0)
     assert sites.play("aaaaa") == "00000"
+
+
+@pytest.mark.parametrize(("before", "after", "labels"), [("aaaax", "aaaaa", "00000"), ("bbaaa", "bbaab", "00110")])
+def test_a_site_that_replaces_its_data_without_registering_names_its_new_group(before, after, labels):
+    sites = parted(before)
+    sites.play(before, 3)
+    sites.harness.block(sites.choice(4, sites.base(0)))
+    assert sites.harness.round.screen.sites[4].previous_base == NO_BLOB
+    assert [sites.play(after) for _ in range(4)] == [labels] * 4
 
 
 def test_a_single_site_that_is_left_out_loses_its_own_model():

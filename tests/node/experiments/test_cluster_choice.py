@@ -25,8 +25,9 @@ METHOD = 'methods = [{ name = "prior-rows" }]\n'
         (f"{SHIFT}task = {{}}", 1, 3),
         (f"{SHIFT}{METHOD}", 1, 3),
         (f'{SHIFT}{METHOD}chain = {{ use = "never" }}', 1, 3),
-        ("task = { clusters = 2 }", 2, 2),
-        ('methods = [{ name = "prior-rows", clusters = 2 }]', 2, 2),
+        ("task = { clusters = 2 }", 1, 2),
+        ("task = { clusters = 2, shared = 0.3 }", 2, 2),
+        ('methods = [{ name = "prior-rows", clusters = 2 }]', 1, 2),
         (f"{METHOD}edition = 6", 2, 2),
     ],
 )

@@ -1,0 +1,84 @@
+"""Groups on real nodes: a late site and a site with new data find their group, and the chain re-executes."""
+
+import numpy as np
+import pytest
+from PIL import Image
+
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.duties.client import ClientWork
+from bflnode.node.state.privacy_ledger import Event
+from tests.node.command_line import read
+from tests.node.duties.test_compression import verified
+from tests.node.duties.test_label_check import BUILT_IN, succeed
+from tests.node.duties.test_own_models import IMAGES, write_recipe
+from tests.node.networks import eventually
+from tests.node.nodes import client_of, learning_round, running, settled_rounds, small_network, until_done
+from tests.node.tasks.site_data import COLOURS
+
+TASK = 'name = "colours"\nreward = 0.1\nrounds = 6\nwait_for_all = true\ntraining.learning_rate = 0.001\n'
+
+
+async def add_images(node, folder, convention, *options):
+    """Each convention shifts the names of the colours by one."""
+    generator, names = np.random.default_rng(list(node.key.account)), list(COLOURS)
+    for number, colour in enumerate(COLOURS.values()):
+        (place := folder / names[(number + convention) % len(names)]).mkdir(parents=True)
+        for sample in range(30):
+            pixels = generator.integers(0, 40, (8, 8, 3)) + colour
+            Image.fromarray(pixels.astype(np.uint8)).save(place / f"{sample}.png")
+    await succeed(node, "data", "add", "images", folder, "--task", "colours", *options)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("model", "conventions"),
+    [(f'{BUILT_IN}compression = "int8"', (0, 0, 0, 1, 1, 2, 2)), ('recipe = "own"', (0, 0, 0, 2, 2))],
+    ids=["built-in", "own model"],
+)
+async def test_a_late_site_and_one_with_new_data_train_from_their_group_s_model(
+    tmp_path, monkeypatch, model, conventions
+):
+    count, reveal, held = len(conventions), ClientWork.reveal, {4}
+    homes, recipe = small_network(tmp_path, clients=count - 3).homes, write_recipe(tmp_path / "own", IMAGES)
+
+    async def reveal_later(self, duty):
+        await eventually(lambda: duty.slot.number not in held)
+        return await reveal(self, duty)
+
+    monkeypatch.setattr(ClientWork, "reveal", reveal_later)
+    (tmp_path / "task.toml").write_text(f"{TASK}participants = {count}\n{model}")
+    async with running(homes) as nodes:
+        await until_done(nodes)
+        await succeed(nodes[0], "task", "publish", tmp_path / "task.toml", "--yes")
+        await eventually(lambda: all(len(all_tasks(node.chain.tree)) == 2 for node in nodes))
+
+        async def join(number, convention, *options):
+            await add_images(nodes[number], tmp_path / f"{number}-{convention}", convention, *options)
+            if "recipe" in model:
+                RecipeStore(homes[number]).add(recipe, ["images"])
+
+        for number, convention in enumerate(conventions):
+            await join(number, convention)
+        await eventually(lambda: (one := learning_round(nodes[0])) and one.slot.number == 4 and one.phase > 1)
+        await join(count, 2)
+        await join(0, 2, "--force")
+        await eventually(lambda: all_tasks(nodes[0].chain.tree)[1].clients == count + 1)
+        held.clear()
+        await until_done(nodes)
+        rounds = settled_rounds(nodes[0], 1)
+        released = [one for one in nodes[count].participant.gate.ledger.entries() if one.event is Event.MODEL]
+
+    def groups(number):
+        labels = {at: client_of(rounds[number - 1], node.key.account).cluster for at, node in enumerate(nodes[:count])}
+        return {frozenset(at for at in labels if labels[at] == label) for label in labels.values()}
+
+    assert groups(2) == {frozenset(range(count))}
+    assert groups(4) == {frozenset(np.flatnonzero(np.equal(conventions, one))) for one in conventions}
+    for settled in rounds[4:]:
+        moved, late, member = (client_of(settled, nodes[at].key.account) for at in (0, count, count - 1))
+        assert (moved.base, moved.cluster) == (late.base, late.cluster) == (member.base, member.cluster)
+        assert len(settled.aggregation.centroids) == len(set(conventions))
+    assert released[-1].base == late.base.hex()
+    assert verified(homes[1]) == (True, [1, 6])
+    assert read("reward", "audit", "--home", homes[1].root)["is_valid"]

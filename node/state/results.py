@@ -117,7 +117,13 @@ def result_models(reader: StateReader, task: Task) -> tuple[BlobId, ...]:
         return ()
     outputs = final_outputs(reader, task)
     last = outputs[-1:] if has_solver_state(task.terms) else outputs
-    return tuple(dict.fromkeys((*last, *best_outputs(reader, task))))
+    return tuple(dict.fromkeys((*last, *best_outputs(reader, task), *_held_models(reader, task))))
+
+
+def _held_models(reader: StateReader, task: Task) -> list[BlobId]:
+    """With group models, those of all contributors: a group that has missed the last round keeps an earlier one."""
+    sites = PARTICIPANTS.scan(reader, task.id) if has_group_models(task.terms) else ()
+    return [site.base for _, site in sites if site.included]
 
 
 def other_clusters_models(reader: StateReader, task: Task, account: AccountId) -> frozenset[BlobId]:
@@ -172,7 +178,7 @@ def kept_result(genesis: Genesis, reader: StateReader, task: Task, keys: Collect
     personal = {blob for key in keys for blob in _personal_models(reader, task, key)}
     if not (is_own or personal) or not (outputs := final_outputs(reader, task)):
         return None
-    files = frozenset({*outputs, *best_outputs(reader, task), *description_files(task)})
+    files = frozenset({*outputs, *best_outputs(reader, task), *_held_models(reader, task), *description_files(task)})
     content = result_models(reader, task) if profile_of(task).has_model else (state_among(outputs),)
     shared = description_files(task).union(content)
     return KeptResult(task.number, task.specification.name, is_own, (files | personal) - {NO_BLOB}, shared - {NO_BLOB})

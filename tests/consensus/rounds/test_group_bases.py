@@ -18,7 +18,7 @@ from bflnode.consensus.rounds.duties import Train
 from bflnode.consensus.rounds.groups.bases import allowed_clusters
 from bflnode.consensus.rounds.label_check import heeds_label_report
 from bflnode.consensus.rounds.screening import context_for, judge
-from bflnode.node.state.results import received_model
+from bflnode.node.state.results import received_model, result_models
 from bflnode.node.state.retention import Retention
 from tests.consensus.economy.contract_harness import ORDER, TERMS, VALUED_TERMS, accept, network, publish
 from tests.consensus.harness import blob, similarity
@@ -117,6 +117,7 @@ def test_a_whole_group_keeps_its_model_while_it_is_dropped_and_returns():
     sites.play("aaaa--", 6)
     assert harness.participant(4).is_leaving
     assert model in set(Retention(harness.tree, (), (), 1).files_kept(harness.task))
+    assert model in result_models(harness.tree, harness.task)
     harness.block(harness.register(4), harness.register(5))
     sites.play("aaaa--")
     assert sites.duty(4).base == sites.duty(5).base == model

@@ -202,7 +202,7 @@ def test_sites_score_their_received_models_from_edition_6(edition):
     harness = in_edition(edition)
 
     def scored():
-        found = (_train_duty(harness.round, harness.task, harness.participant(n), harness.account(n)) for n in CLIENTS)
+        found = (_train_duty(harness.tree, harness.round, harness.task, harness.participant(n)) for n in CLIENTS)
         return [duty.scored for [duty] in found]
 
     assert scored() == [ORDER.initial_model if edition == 6 else NO_BLOB] * 3

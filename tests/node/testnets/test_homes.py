@@ -177,7 +177,7 @@ def test_a_combination_and_its_numbers_are_what_was_asked_for(tmp_path: Path) ->
 
 @pytest.mark.parametrize(
     ("rule", "numbers", "similarity"),
-    [("prior-rows", (1250, 700, 300), Similarity.UPDATES), ("paa", (1000, 0, 1000), Similarity.PROTOTYPES)],
+    [("prior-rows", (1250, 700, 0), Similarity.UPDATES), ("paa", (1000, 0, 1000), Similarity.PROTOTYPES)],
 )
 def test_settings_are_those_of_the_rule_unless_asked_otherwise(
     tmp_path: Path, rule: str, numbers: tuple[int, int, int], similarity: Similarity

@@ -17,7 +17,13 @@ from bflnode.consensus.chain.terms import checks_labels
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.rounds.duties import Train
-from bflnode.consensus.rounds.label_check import NO_REPORT, has_binary_label_reports, heeds_label_report
+from bflnode.consensus.rounds.groups.bases import FIRST_EXCLUSION_ROUND
+from bflnode.consensus.rounds.label_check import (
+    NO_REPORT,
+    has_binary_label_reports,
+    heeds_label_report,
+    takes_label_reports,
+)
 from bflnode.consensus.store.tables import SETTLED, round_of, settled_key
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.label_check import LabelCheck, finding_text
@@ -166,6 +172,9 @@ class LabelChecking(Work):
             text = f"in dataset {plan.entry.dataset}, {finding_text(found, names)}"
             if self._is_report_wanted(duty.slot):
                 text += ", so its updates can be left out unpaid"
+            elif takes_label_reports(self._round(duty.slot)):
+                text += f", so from round {FIRST_EXCLUSION_ROUND} it can go unpaid, "
+                text += "unless it is in one of several groups"
         source, dataset, slot = self._source(duty), plan.entry.dataset, duty.slot
         was_omitted = source is not None and source.verdict is not None and source.verdict.is_omitted
         is_urgent = has_binary_label_reports(duty.terms) or was_omitted or slot.number == duty.specification.rounds

@@ -42,7 +42,10 @@ class SealKeys:
         try:
             return TaskUnseal(duty.task, Hash(read_seed(path)))
         except HomeError as error:
-            remedy = "restore it from a backup and restart the node; without it all clients are paid equally"
+            remedy = (
+                "unless you deleted it after a withdrawal, restore it from a backup and restart the node; without it "
+                "all clients are paid equally"
+            )
             raise CannotFulfilError(f"the validation set stays sealed: {error}: {remedy}") from error
 
     def _file(self, seal: Hash) -> Path:

@@ -94,7 +94,7 @@ async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_co
     homes = small_network(tmp_path).homes
     hold_round(2)
     async with running(homes) as nodes:
-        await start_task(nodes, tmp_path, f'{BUILT_IN}rounds = 4\ncompression = "int8"\nclusters = 2')
+        await start_task(nodes, tmp_path, f'{BUILT_IN}rounds = 4\ncompression = "int8"\nclusters = 2\nshared = 0.3')
         await eventually(lambda: is_held(nodes, 2))
         assert f"{CONFUSION}, so its updates can be left out unpaid" in await health(nodes[0])
     hold_round(3)
@@ -135,7 +135,7 @@ async def test_a_site_that_confirms_its_labels_is_included_again_also_after_a_re
     homes = small_network(tmp_path).homes
     hold_round(2)
     async with running(homes) as nodes:
-        await start_task(nodes, tmp_path, f"{BUILT_IN}rounds = 4")
+        await start_task(nodes, tmp_path, f"{BUILT_IN}rounds = 4\nclusters = 1")
         await eventually(lambda: is_held(nodes, 2))
         advice = re.search("`bflnode (data labels .*?)`", await health(nodes[0]))[1]
         await succeed(nodes[0], *advice.split())
@@ -155,6 +155,17 @@ async def test_a_site_that_confirms_its_labels_is_included_again_also_after_a_re
     paid, unpaid = (Exclusion.NONE, True), (Exclusion.LABELS, False)
     assert [(one.exclusion, one.gross > 0) for one in own] == [paid, unpaid, paid, paid, paid, paid]
     assert verified(homes[1]) == (True, [1, 4, 2])
+
+
+@pytest.mark.slow
+async def test_by_default_a_site_is_warned_at_once_and_reports_only_from_round_five(tmp_path, caplog):
+    async with running(small_network(tmp_path).homes) as nodes:
+        await start_task(nodes, tmp_path, f"{BUILT_IN}rounds = 5")
+        await until_done(nodes)
+        assert [entry.round for entry in reports(nodes[0])] == [5]
+        own = [client_of(settled, nodes[0].key.account) for settled in settled_rounds(nodes[0], 1)]
+    assert [one.exclusion for one in own] == [Exclusion.NONE] * 4 + [Exclusion.LABELS]
+    assert f"learning round 2 of task 'colours': {CONFUSION}, so from round 5 it can go unpaid" in caplog.text
 
 
 @pytest.mark.slow

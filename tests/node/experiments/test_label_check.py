@@ -39,12 +39,20 @@ def _swapped(monkeypatch):
 
 @pytest.mark.usefixtures("_swapped")
 def test_a_client_that_confirms_is_left_out_once_also_in_a_resumed_run(make):
-    folder = make({}, **DIGITS | {"rounds": 4}, confirm_labels=[3])
+    folder = make({"clusters": 1}, **DIGITS | {"rounds": 4}, confirm_labels=[3])
     rounds = [play(folder, number) for number in (1, 2, 3, 4)]
     assert [len(settled.included) for settled in rounds] == [4, 3, 4, 4]
     write_report([folder], folder.path, with_plots=False)
     assert "| 3 | 1 of 4 | failed the label check (1) |" in (folder.path / "report.md").read_text()
-    assert play(make({}, **DIGITS | {"rounds": 4}, confirm_labels=[3]), 4) == rounds[-1]
+    assert play(make({"clusters": 1}, **DIGITS | {"rounds": 4}, confirm_labels=[3]), 4) == rounds[-1]
+
+
+@pytest.mark.usefixtures("_swapped")
+def test_by_default_a_swap_is_named_at_once_and_left_out_from_round_five(make, caplog):
+    folder = make({}, **DIGITS | {"rounds": 5})
+    assert len(play(folder, 2).included) == 4
+    assert "this site's '0' with '1'" in caplog.text
+    assert [play(folder, number).included for number in (4, 5)] == [(0, 1, 2, 3), (0, 1, 2)]
 
 
 @pytest.mark.parametrize("settings", [{"confirm_labels": [4]}, {"confirm_labels": [3], "edition": 7}])
@@ -72,12 +80,40 @@ def test_a_task_without_the_check_is_still_screened(make, caplog, task):
     assert "confuses" not in caplog.text
 
 
-def without_client(job, client, output):
+@pytest.mark.parametrize(("groups", "clients"), [(2, 5), (2, 4)], ids=["a majority", "no majority"])
+def test_a_site_subtracts_its_update_only_from_a_model_that_has_it(make, monkeypatch, tmp_path, groups, clients):
+    run_job, added_to, aggregations, joints = aggregation.run_job, LabelChecks.added_to, [], {}
+
+    def aggregate_also_without_each(job, *arguments, **options):
+        if isinstance(job, AggregateJob) and max(job.labels):
+            largest = max(job.labels, key=job.labels.count)
+            has_majority = 2 * job.labels.count(largest) > clients
+            members = [at for at, label in enumerate(job.labels) if label == largest or not has_majority]
+            aggregations.append(expected := [])
+            for client in range(clients):
+                run_job(without_client(job, client, tmp_path / "others", members), *arguments, **options)
+                expected.append(read_tensors((tmp_path / "others").read_bytes()))
+        return run_job(job, *arguments, **options)
+
+    def record(self, job):
+        joints[job.owners[0]] = added_to(self, job).joint
+        return job
+
+    monkeypatch.setattr(aggregation, "run_job", aggregate_also_without_each)
+    monkeypatch.setattr(LabelChecks, "added_to", record)
+    play(make({}, **DIGITS | {"rounds": 5}, clients=clients, shift={"name": "rotation", "groups": groups}), 5)
+    assert len(aggregations) == 3
+    for client, expected in enumerate(aggregations[1]):
+        for name, tensor in read_tensors(joints[client]).items():
+            np.testing.assert_allclose(tensor, expected[name], atol=1e-5)
+
+
+def without_client(job, client, output, members=None):
     """The job that computes the global model of all accepted clients but one."""
-    others = [at for at in range(len(job.labels)) if at != client]
+    others = [at for at in members or range(len(job.labels)) if at != client]
     lists = {name: getattr(job, name) for name in ("input_paths", "base_paths", "weights", "classes")}
     lists = {name: tuple(values[at] for at in others) for name, values in lists.items()}
-    clips = tuple(replace(clip, index=others.index(clip.index)) for clip in job.clips if clip.index != client)
+    clips = tuple(replace(clip, index=others.index(clip.index)) for clip in job.clips if clip.index in others)
     return replace(job, **lists, clips=clips, labels=(0,) * len(others), triangle=None, output_paths=(str(output),))
 
 
@@ -85,6 +121,7 @@ def without_client(job, client, output):
     ("task", "scale", "verdict"),
     [
         ({"weighting": "samples", "clusters": 2}, 4, "is_clipped"),
+        ({"weighting": "samples", "clusters": 2, "shared": 0.3}, 4, "is_clipped"),
         ({"rule": "paa", "compression": "int8"}, 1000, "is_oversized"),
     ],
 )

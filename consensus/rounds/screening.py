@@ -65,7 +65,7 @@ AGREEMENT_DIVISOR = 6
 
 SCREENED_OUT = frozenset({Exclusion.OVERSIZED, Exclusion.DISAGREES})
 LEFT_OUT = SCREENED_OUT | {Exclusion.LABELS}
-"""The exclusions of clients that delivered an update, and that still receive the global model."""
+"""The exclusions of clients that delivered an update. They still receive a model: the global one, or their group's."""
 
 
 def judge(

@@ -42,11 +42,12 @@ class SealKeys:
         try:
             return TaskUnseal(duty.task, Hash(read_seed(path)))
         except HomeError as error:
-            remedy = (
-                "unless you deleted it after a withdrawal, restore it from a backup and restart the node; without it "
-                "all clients are paid equally"
-            )
+            remedy = "restore it from a backup and restart the node; without it all clients are paid equally"
             raise CannotFulfilError(f"the validation set stays sealed: {error}: {remedy}") from error
+
+    def is_withheld(self, duty: UnsealData) -> bool:
+        """Whether the owner has marked the key as never to be published, as a withdrawal advises."""
+        return self._file(duty.seal).with_suffix(".withheld").exists()
 
     def _file(self, seal: Hash) -> Path:
         return self._folder / f"{seal.hex()}.key"

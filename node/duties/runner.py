@@ -381,6 +381,8 @@ class DutyRunner:
             has_credential=self.credential is not None,
             is_client=self.is_client,
         )
+        seals = self._seals
+        owed = tuple(one for one in owed if not (isinstance(one, UnsealData) and seals and seals.is_withheld(one)))
         return self._policy.chosen(self._chain.tree, owed)
 
     async def _fulfil(self, duty: Duty, progress: _Progress) -> None:

@@ -124,4 +124,5 @@ def cancel_task(reader: Reader, home: Home, reference: str, *, wait_s: float | N
 def require_open(found: Task) -> None:
     """Raise `OperationError` if the task has ended."""
     if found["status"] in ENDED:
-        raise OperationError(f"task {found['name']} is over: {found['status']}")
+        state = "only its contributions remain to be evaluated" if found["status"] == "valuing" else found["status"]
+        raise OperationError(f"task {found['name']} is over: {state}")

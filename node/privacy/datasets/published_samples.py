@@ -139,9 +139,10 @@ def _withholding(task: TaskView | None, key_file: Path) -> str:
     state = "It is still sealed, but the node publishes its key after training, even if you cancel in a round"
     if task is not None and not task.is_open:
         state = "Training is over, so this node publishes its key as soon as it runs, and may have done so already"
+    marker, key = (shlex.quote(str(path)) for path in (key_file.with_suffix(".withheld"), key_file))
     return (
-        f"{state}. To keep it secret, run `rm {shlex.quote(str(key_file))}` now, and do not restore that file. "
-        "Participants are then paid equally, a day after training"
+        f"{state}. To keep it secret, run `touch {marker} && rm {key}` now. The task then waits for the key until a "
+        "day after training, and pays its participants equally"
     )
 
 

@@ -1,10 +1,13 @@
 """A withdrawal names the tasks whose samples have the person, and says which of them are still sealed."""
 
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
 
+from bflnode.consensus.rounds.duties import UnsealData
+from bflnode.node.duties.requester import SealKeys
 from bflnode.node.operations import publishing
 from tests.e2e.withdrawal.search import search
 from tests.node.command_line import complaint, read, run
@@ -59,7 +62,11 @@ async def test_a_withdrawal_and_a_refused_repetition_name_the_task_with_the_pers
     assert "still sealed" in validation["text"]
     assert search(home.root, {"identifier": b"stranger"}) == set()
 
-    Path(validation["key_file"]).rename("key")
+    keys, duty = SealKeys(home.seals), UnsealData(bytes(32), bytes.fromhex(Path(validation["key_file"]).stem))
+    shutil.copy(validation["key_file"], "key")
+    assert not keys.is_withheld(duty)
+    subprocess.run(validation["text"].split("`")[1], shell=True, check=True)
+    assert keys.is_withheld(duty)
     assert "stays so unless its key is restored" in samples("stranger3")[1]["text"]
     Path("key").rename(validation["key_file"])
 

@@ -36,6 +36,7 @@ async def order(
     rounds: int = 1,
     samples: bytes | None = None,
     key_is_lost: Callable[[Callable[[], bool]], Awaitable[None]] | None = None,
+    is_withheld: bool = False,
 ) -> Hash:
     """Have the first node order a model of digits, valued by others, and wait until it has been paid for.
 
@@ -46,6 +47,7 @@ async def order(
         rounds: to learn for.
         samples: what is sealed in place of the first node's own data.
         key_is_lost: lets time pass until a condition holds; given where the requester has lost the samples' key.
+        is_withheld: the key is still there, as after a restore, but marked as a withdrawal advises.
     """
     requester = nodes[0]
     wanted = Order(
@@ -68,8 +70,10 @@ async def order(
     for content in files:
         requester.blobs.put(content)
     assert requester.participant._seals is not None
-    if key_is_lost is None:
+    if key_is_lost is None or is_withheld:
         requester.participant._seals.keep(made.key)
+    if is_withheld:
+        (requester.home.seals / f"{terms.seal.hex()}.withheld").touch()
     task = Hash(await send(requester, TaskPublish(specification, terms)))
 
     def is_done() -> bool:
@@ -138,6 +142,8 @@ async def test_contracts_are_valued_whoever_lies_or_is_silent(tmp_path: Path, mo
         assert (valuation.key is not None, valuation.losses, valuation.centre_income) == (True, b"", 0)
         assert len({worth.amount for worth in worths}) == 1
 
-        valuation, worths = found(nodes[0], await order(nodes, tmp_path, honest, key_is_lost=pass_time))
-        assert (valuation.key, valuation.centre_income) == (None, 0)
-        assert len({worth.amount for worth in worths}) == 1
+        for is_withheld in (True, False):
+            task = await order(nodes, tmp_path, honest, key_is_lost=pass_time, is_withheld=is_withheld)
+            valuation, worths = found(nodes[0], task)
+            assert (valuation.key, valuation.centre_income) == (None, 0)
+            assert len({worth.amount for worth in worths}) == 1

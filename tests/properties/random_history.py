@@ -206,6 +206,7 @@ def reached(harness: Harness) -> Counter[str]:
         counts.update(["rounds", *(f"exclusion {one.exclusion.name}" for one in settled.clients if one.exclusion)])
         counts["unchanged models"] += sum(client.is_unchanged for client in settled.clients)
         counts["masked rounds"] += is_masked(terms)
+        counts["rounds with group models"] += terms.has_group_models
         counts["Shapley rounds"] += terms.pay is Pay.SHAPLEY
         if aggregation is not None:
             counts["rounds with several chosen clusters"] += terms.adapts_clusters and len(aggregation.centroids) > 1

@@ -13,12 +13,13 @@ from bflnode.consensus.chain.selection_terms import SelectionTerms
 from bflnode.consensus.chain.specification import Combination, Rule, Similarity, TaskSpecification
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.task import LearningRound, Phase, RoundClient, Task
-from bflnode.consensus.chain.terms import NO_BLOB, Election, Screen, Terms, is_masked, sums_of
+from bflnode.consensus.chain.terms import NO_BLOB, Election, Pay, Screen, Terms, is_masked, sums_of
 from bflnode.consensus.chain.transaction import AggregateBody, Body, Fault, SumOutcome
 from bflnode.consensus.codec.types import TOKEN, AccountId, BlobId
 from bflnode.consensus.rounds.aggregation import round_clusters
-from bflnode.consensus.rounds.cluster_choice import cluster_history
+from bflnode.consensus.rounds.cluster_choice import round_history
 from bflnode.consensus.rounds.clustering import SIMILARITY_ONE, triangle_from_matrix
+from bflnode.consensus.rounds.groups.bases import allowed_clusters, offered_bases
 from bflnode.consensus.rounds.label_check import CONFUSED, NO_REPORT, takes_label_reports
 from bflnode.consensus.rounds.screening import MIN_SITES, claimed_verdicts
 from bflnode.consensus.store.tables import TASKS
@@ -48,13 +49,22 @@ def random_task(random: Random, rules: Rules, *, is_founding: bool) -> tuple[Tas
     selection = SelectionTerms("loss", False, random.randint(0, 3), True) if random.random() < 0.3 else None
     if not is_founding and random.random() < 0.25:
         return _masked_task(random, specification, selection)
-    return specification, replace(
+    terms = replace(
         TERMS if is_founding else random.choice([TERMS, VALUED_TERMS]),
         election=random.choice(list(Election)),
         screen=random.choice([Screen.UNSET, Screen.ON, Screen.STRICT]),
         adapts_clusters=rules.adapts_clusters and random.random() < 0.8,
         selection=selection,
     )
+    is_default = (specification.rule, specification.combination, terms.pay) == (
+        Rule.PRIOR_ROWS,
+        Combination.MEAN,
+        Pay.BFLN,
+    )
+    if rules.has_group_models and is_default and terms.election is not Election.STAKE:
+        specification = replace(specification, similarity=Similarity.UPDATES, shared_permille=0)
+        terms = replace(terms, has_group_models=True)
+    return specification, terms
 
 
 def _masked_task(
@@ -127,7 +137,10 @@ class RandomRound:
         committer = self.harness.chain_id, slot, client.account
         if is_masked(self.task.terms):  # it commits to a public key, for which the salt serves
             return transactions.MaskedCommit(slot, transactions.model_commitment(*committer, salt, salt), salt)
-        return transactions.Commit(slot, transactions.model_commitment(*committer, model, salt, report))
+        offered = offered_bases(self.harness.tree, self.task, client)
+        base = offered[salt[1] % len(offered)] if offered and salt[0] % 3 == 0 else client.base
+        commitment = transactions.model_commitment(*committer, model, salt, report)
+        return transactions.commit_body(slot, commitment, given=client.base, chosen=base)
 
     def _reveal(self, client: RoundClient) -> Body:
         model, salt, report = self._secrets(client)
@@ -165,8 +178,10 @@ class RandomRound:
             body = self._with_measurements(body, current.screen, accounts)
         verdicts = claimed_verdicts(current, body)
         accepted = [account for index, account in enumerate(accounts) if not verdicts or verdicts[index].is_accepted]
-        triangle, history = self._similarities(accepted), cluster_history(self.harness.tree, task)
-        _, centroids = round_clusters(triangle, accounts, verdicts, task.specification.clusters, history)
+        triangle, history = self._similarities(accepted), round_history(self.harness.tree, task, current)
+        bases = [current.clients[position].base for position in current.included]
+        most = allowed_clusters(task.specification, task.terms, current.slot.number)
+        _, centroids = round_clusters(triangle, accounts, verdicts, most, history, bases)
         return replace(body, triangle=triangle, outputs=tuple(self._new_blob() for _ in range(len(centroids) + 1)))
 
     def _with_measurements(

@@ -55,11 +55,12 @@ aggregators; four attempts and two registrations are far below this."""
 HISTORY_BLOCKS = 120
 """Enough for several tasks to end, and too few for any to be archived."""
 
-SHORT_SEEDS = (0, 8)
+SHORT_SEEDS = (0, 8, 78)
 FEATURES = (
     *(f"action {name}" for name in ("REPLACE_KEY", "REMOVE_MEMBER", "OFFER_VOTE", "OFFER_STAKE")),
     *(f"transaction {name}" for name in ("UPGRADE", "SKETCHED_AGGREGATE", "CHECKED_REVEAL", "TASK_JUDGE")),
     *("masked rounds", "repeated tasks", "rounds with several chosen clusters", "unchanged models"),
+    *("rounds with group models", "transaction CHOICE_COMMIT"),
 )
 """The histories that CI plays, and the events that they must reach together."""
 

@@ -154,9 +154,10 @@ async def test_clients_that_send_no_model_of_their_own_are_not_aggregated_and_no
     ("cheat", "fault", "asked"),
     [
         (WrongMean, Fault.OUTPUT_MISMATCH, {}),
-        (WrongMatrix, Fault.OUTPUT_MISMATCH, {"clusters": 2}),
+        (WrongMatrix, Fault.OUTPUT_MISMATCH, {"clusters": 2, "shared_permille": 300}),
         (WrongMatrix, Fault.MATRIX_MISMATCH, {"similarity": "prototypes"}),
         (WrongMatrix, Fault.MATRIX_MISMATCH, {"shared_permille": 1000}),
+        (WrongMatrix, Fault.MATRIX_MISMATCH, {"clusters": 2}),
     ],
 )
 @pytest.mark.slow

@@ -47,8 +47,9 @@ def test_init_makes_what_was_asked_for(net: Path) -> None:
     [
         *(
             (options, "prior-rows of mean, step 1.25, momentum 0.7, a model per group, compared by updates")
-            for options in ((), ("--clusters", "2"), ("--edition", "6"))
+            for options in ((), ("--clusters", "2"))
         ),
+        (("--edition", "6"), "prior-rows of mean, step 1.25, momentum 0.7, at least 0.3 shared, compared by updates"),
         (("--rule", "paa"), "paa of mean"),
         (
             ("--server-step", "1", "--momentum", "0", "--similarity", "prototypes"),

@@ -194,6 +194,8 @@ class TaskParticipant(TypedDict):
     """Reputation score with the task's requester, in points."""
     epsilon: float | None
     """Privacy loss so far; None without differential privacy."""
+    is_newcomer: NotRequired[bool]
+    """In a task with group models: it belongs to no group yet."""
 
 
 class AwaitedValidator(TypedDict):

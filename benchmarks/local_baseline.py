@@ -20,7 +20,7 @@ from sklearn.linear_model import LogisticRegression
 
 from benchmarks.result_tables import spread, table
 from benchmarks.scorecard.references import plain_loop
-from bflnode.consensus.chain.terms import BFLN_TERMS, SECOND_TRAINING_VERSION
+from bflnode.consensus.chain.terms import BFLN_TERMS, SECOND_TRAINING_VERSION, THIRD_TRAINING_VERSION
 from bflnode.fl.data.samples import Shard, as_float, save_shard
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.simulation.population import PopulationOptions, default_architecture, load_data, make_population
@@ -48,7 +48,7 @@ def baseline_accuracy(network: Architecture, site: Shard, folder: Path, version:
 
 def accuracies(network: Architecture, site: Shard, folder: Path) -> tuple[float, ...]:
     """A site's accuracy with each of `METHODS`."""
-    versions = SECOND_TRAINING_VERSION + 1, SECOND_TRAINING_VERSION
+    versions = THIRD_TRAINING_VERSION, SECOND_TRAINING_VERSION
     train, test = (as_float(part.inputs) for part in (site.train, site.test))
     plain = plain_loop(train, site.train.labels, network.id, test).argmax(axis=1) == site.test.labels
     linear = LogisticRegression(C=10, max_iter=1000).fit(train.reshape(len(train), -1), site.train.labels)

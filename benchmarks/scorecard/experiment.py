@@ -85,7 +85,7 @@ def _shards(case: Case, split: Split, inputs: np.ndarray) -> list[Shard]:
 
 
 def _updates(chain: VirtualChain, number: int, sites: int) -> list[Update]:
-    found = [Update(None, False)] * sites  # the ledger no longer admits an expelled site
+    found = [Update(None, False)] * sites  # an expelled site is missing from the round
     for client in chain.settled(number).clients:
         cluster = client.cluster if client.cluster >= 0 else None
         found[chain.number_of(client.account)] = Update(cluster, label_report(client.revealed) != NO_REPORT)

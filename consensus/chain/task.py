@@ -279,7 +279,7 @@ class Participant(Record):
     is_confirmed: bool = False
     label_strikes: Unsigned = 0
     is_newcomer: bool = False
-    """In a task with group models: it belongs to no group yet, and may choose its base; see `rounds.groups`."""
+    """In a task with group models: it belongs to no group yet; see `rounds.groups`."""
 
 
 class Exclusion(IntEnum):

@@ -19,7 +19,7 @@ from typing import Annotated, TypeAlias, TypeVar
 
 from bflnode.consensus.chain.block import Header
 from bflnode.consensus.chain.specification import STRATEGY_RULES, Weighting
-from bflnode.consensus.chain.task import SettledClient, SettledRound, Task
+from bflnode.consensus.chain.task import Aggregation, SettledClient, SettledRound, Task
 from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, is_analysis, plan_id
 from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Fault, Transaction
 from bflnode.consensus.codec.blob import manifest_of
@@ -426,24 +426,27 @@ def describe_result(task: Task, settled: SettledRound, model: BlobId = NO_BLOB) 
     if task.terms is None or aggregation is None or not aggregation.outputs:
         why = "a genesis task has none" if task.terms is None else "no attempt was aggregated"
         raise Rejection(Reason.WRONG_ROUND, fault=f"there is no global model: {why}", number=settled.slot.number)
-    majority = [
-        label for label in aggregation.labels if aggregation.outputs[label : label + 1] == aggregation.outputs[-1:]
-    ]
+    majority = _member_labels(aggregation, aggregation.outputs[-1]) if has_group_models(task.terms) else []
     found = ProvenResult(
         task=task,
         settled=settled,
         output=aggregation.outputs[-1],
-        members=len(majority if majority and has_group_models(task.terms) else settled.included),
+        members=len(majority or settled.included),
         approvals=_approvals(settled),
     )
     if model == NO_BLOB:
         return found
     if model == task.specification.initial_model:
         return replace(found, output=model, members=0, is_initial=True)
-    labels = [label for label in aggregation.labels if aggregation.outputs[label : label + 1] == (model,)]
+    labels = _member_labels(aggregation, model)
     if not labels:
         raise Rejection(Reason.WRONG_HASH, fault="the model is neither the initial one nor a cluster's of this round")
     return replace(found, output=model, members=len(labels), cluster=labels[0])
+
+
+def _member_labels(aggregation: Aggregation, model: BlobId) -> list[int]:
+    """The label of each client whose cluster has this model."""
+    return [label for label in aggregation.labels if aggregation.outputs[label : label + 1] == (model,)]
 
 
 def describe_model(task: Task, settled: SettledRound, account: AccountId) -> ProvenModel:

@@ -28,7 +28,7 @@ MLP_WARM_UP_STEPS = 1000
 """An `mlp` needs more, and they are cheap. With 300, it was 5 points behind a converged one on spectrograms."""
 
 BASELINE_VERSIONS = (1, 2)
-"""Of a regularised baseline: up to edition 8, and later. The second has `MLP_WARM_UP_STEPS` and no label smoothing.
+"""Versions of the regularised baseline. Version 2, from edition 9, has `MLP_WARM_UP_STEPS` and no label smoothing.
 A site alone soon memorises its few samples, and fitting their smoothed targets exactly cost an `mlp` up to 4 points."""
 
 RESNET_WARM_UP_STEPS = 50

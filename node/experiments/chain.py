@@ -261,9 +261,9 @@ class VirtualChain:
         assert participant is not None, "a client of a learning round is registered"
         return participant.base
 
-    def bases(self) -> dict[int, BlobId]:
-        """The `base` of every client that has ever registered."""
-        return {self._numbers[one.account]: one.base for _, one in PARTICIPANTS.scan(self.tree, self._task)}
+    def participants(self) -> list[int]:
+        """Every client that has ever registered."""
+        return [self._numbers[one.account] for _, one in PARTICIPANTS.scan(self.tree, self._task)]
 
     def training(self, client: int) -> owed.Train | None:
         """A client's duty in the running round; None if the ledger has expelled it."""
@@ -434,9 +434,8 @@ class VirtualChain:
             case owed.RevealModel(slot):
                 salt = self._keys[client].derive_salt("commit", self._genesis.chain_id, slot.to_bytes())
                 model, size = models[client]
-                if current_rules(self.tree).accepts_unchanged_models and model == self._chosen_bases.get(
-                    client, self.base(client)
-                ):
+                base = self._chosen_bases.get(client, self.base(client))
+                if current_rules(self.tree).accepts_unchanged_models and model == base:
                     size = self.task.specification.model_bytes  # an unchanged model is never compressed
                 return reveal_body(slot, model, size, salt, b"", label_report=self._reports.get(client, 0))
             case owed.FetchAndVote(slot):

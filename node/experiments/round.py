@@ -385,7 +385,7 @@ class Simulation(ABC):
         assert settled.aggregation is not None, "a round that is not void has one"
         labels = {chain.number_of(client.account): client.cluster for client in settled.clients if client.cluster >= 0}
         newcomers = settled.aggregation.outputs[largest_cluster(settled.aggregation.labels)].hex()
-        known = chain.bases() if self._has_group_models else revealed
+        known = chain.participants() if self._has_group_models else revealed
         received = {client: chain.base(client).hex() for client in known}
         moments = state_among(settled.aggregation.outputs) if optimiser_of(chain.task.terms) else NO_BLOB
         given = _Given(received, newcomers, labels, () if moments == NO_BLOB else (moments.hex(),))

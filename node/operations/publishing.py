@@ -25,8 +25,9 @@ from bflnode.storage.blob_store import BlobStore
 
 from .errors import OperationError
 from .quote import Plan
-from .review import earlier_attempt_text, file_refusal, is_resumed, publishes_draft, review_supplied
+from .review import earlier_attempt_text, file_refusal, is_resumed, publishes_draft
 from .sending import require_running, send
+from .site_files import review_files
 from .waiting import LARGE_MODEL_BYTES, POLL_S, WAIT_S, Notify, PhaseLines, ignore
 
 ACCEPTANCE_WAIT_S = 60.0
@@ -60,7 +61,7 @@ def publish_draft(
 
     Raises as `send`, and `PolicyError` if the gate refuses a file that comes from this site's data.
     """
-    files = review_supplied(reader, home, order)
+    files = review_files(reader, home, order)
     if refusal := file_refusal(files):
         raise PolicyError(". ".join(filter(None, (refusal, earlier_attempt_text(reader, home, order, is_attempt)))))
     if (size_bytes := sum(map(len, order.files))) >= LARGE_MODEL_BYTES:

@@ -22,10 +22,8 @@ from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Storage, load_configuration
 from bflnode.node.formatting import short, tokens_text
-from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
 from bflnode.node.privacy.guarantee import privacy_text
-from bflnode.node.privacy.outputs.sample_checks import SampleSets
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state.decision_file import MORE_TOKENS
@@ -47,7 +45,7 @@ def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt
     plan = plan_for(reader, order, load_configuration(home).storage.keep_rounds)
     candidates = {one["account"] for one in plan["candidates"]}
     plan["candidate_names"] = {account: name for name, account in known_names(home).items() if account in candidates}
-    files = review_supplied(reader, home, order)
+    files = review_files(reader, home, order)
     files.amend(plan)
     if is_resumed(reader, home, order, is_attempt):
         if earlier := file_refusal(files) and earlier_attempt_text(reader, home, order, is_attempt):
@@ -58,14 +56,6 @@ def review_draft(reader: Reader, home: Home, order: Draft, is_attempt: IsAttempt
     if equal := equal_open_task(reader, order.body):
         plan["notes"].append(duplicate_warning(equal))
     return plan
-
-
-def review_supplied(reader: Reader, home: Home, order: Draft) -> FileReview:
-    """`review_files`, with the findings about samples whose identifiers are undeclared or missing."""
-    files, samples = review_files(reader, home, order), SampleSets(DatasetStore.of(home), order.supplied)
-    renamed = samples.renamed()
-    notes = (f"Warning: {text}." for text in (*(file.warning for file in renamed), *samples.warnings()))
-    return replace(files, site_files=(*renamed, *files.site_files), notes=(*files.notes, *notes))
 
 
 def file_refusal(files: FileReview) -> str:

@@ -26,6 +26,7 @@ from bflnode.node.privacy.context import NO_TASK, Context, TaskView
 from bflnode.node.privacy.disclosure.supplied_weights import starts_from_supplied_weights
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.outputs.model_records import ModelRecord, load_records
+from bflnode.node.privacy.outputs.sample_checks import SampleSets
 from bflnode.node.privacy.outputs.supplied_files import SuppliedModel
 from bflnode.node.privacy.outputs.task_files import (
     WITH_SITE_RATES,
@@ -118,7 +119,10 @@ def review_files(reader: Reader, home: Home, order: Draft) -> FileReview:
         has_noise = source is not None and source.is_private and not starts_from_supplied_weights(source)
         starts_without_noise |= own is not None or (model.is_initial_file and not has_noise)
     notes += [f"Warning: {file.warning}." for file in files]
-    return FileReview(reader, home, order, tuple(files), tuple(notes), starts_without_noise)
+    samples = SampleSets(store, order.supplied)
+    renamed = samples.renamed()
+    notes += [f"Warning: {text}." for text in (*(file.warning for file in renamed), *samples.warnings())]
+    return FileReview(reader, home, order, (*renamed, *files), tuple(notes), starts_without_noise)
 
 
 class _ModelOrigins:

@@ -19,6 +19,5 @@ def method_name(task: Task) -> str:
 def strategy_text(task: Task) -> str:
     """How a task aggregates, in a few words."""
     profile = profile_of(task)
-    return (rule_text(task.specification, task.terms) if profile.has_clusters else profile.label) + optimiser_text(
-        task.terms
-    )
+    method = rule_text(task.specification, task.terms) if profile.has_clusters else profile.label
+    return method + optimiser_text(task.terms)

@@ -438,7 +438,7 @@ class RpcMethods:
         return self._node.participant.reason_against(Hash(bytes.fromhex(task["id"])))
 
     async def result(self, task: str = "", number: str = "", cluster: int | None = None) -> learning_types.Result:
-        """The common model of a task or a cluster's model, fetched from peers if it isn't here."""
+        """A task's global model or a cluster's model, fetched from peers if it isn't here."""
         answer = await self._in_turn(lambda: self._inspector.result(task, number, cluster))
         await self._fetch(answer)
         return answer

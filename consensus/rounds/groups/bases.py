@@ -1,7 +1,7 @@
 """Which model each site trains from, in a task whose clusters keep their own models (`Terms.has_group_models`).
 
 Labels are renumbered in every round, so a site's group is its base model: sites with the same base are one group. A
-site without an aggregated update follows the sites that shared its base. A newcomer has no group, and may name one.
+site without an aggregated update follows the sites that shared its base. A site may also name another group.
 """
 
 from collections import Counter

@@ -171,8 +171,7 @@ def task_result(
         proof = target.with_name(target.name + ".proof")
         for path in (target, proof):
             require_free(path, force)
-        is_kept = any(one["model"] == found["id"] and one["absent"] == one["sites"] for one in found.get("groups", ()))
-        proven_round = number if number and cluster is None and not is_kept else str(found["round"])
+        proven_round = number if number and cluster is None else str(found["round"])
         asked = {"reference": found["id"], "number": proven_round, "task": found["task"]}
         proven = write_proof(reader, proof, kind="result", start=start, **asked)
         if described:

@@ -17,6 +17,7 @@ from bflnode.fl.models.model_file import ModelDescription
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
 from bflnode.node.privacy.context import Context, TaskView
 from bflnode.node.privacy.datasets.people import Holder, Match, datasets_text
+from bflnode.node.privacy.datasets.published_samples import SAMPLES
 from bflnode.node.privacy.datasets.rebuilt_home import ON_HOLD, is_on_hold
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import UsedData
@@ -122,7 +123,7 @@ def site_samples(store: DatasetStore, supplied: SuppliedFiles) -> Iterator[SiteF
     holders = [Holder(store, name) for name in dict.fromkeys((*store.names(), *store.former_names()))]
     for key in dict(supplied.samples):
         forms = [_comparable(store, people) for setting, people in supplied.samples if setting == key]
-        file = SiteFile(f"the {key} set", "sample of records", (), remedy=_SAMPLE_REMEDY)
+        file = SiteFile(f"the {key} set", SAMPLES, (), remedy=_SAMPLE_REMEDY)
         is_listed = any(has_withdrawn_people(store, people, holders) for people in forms)
         for holder in holders:
             if shared := [people for people in forms if holder.match(people) in (Match.SAME, Match.FORMER)]:

@@ -1,6 +1,9 @@
 """Under group models, a cluster's model is the one that its members would have in a task of their own."""
 
+import hashlib
 from dataclasses import replace
+from itertools import count
+from math import prod
 
 import numpy as np
 import pytest
@@ -14,15 +17,16 @@ RULE = AggregationRule(name=PRIOR_ROWS, server_step=1.25, shared=0.0, has_group_
 
 def contributions(architecture, labels, holds=None):
     """Each cluster has a base model of its own."""
-    model, generator = task_model(architecture), np.random.default_rng(0)
-
+    model, numbers = task_model(architecture), count()
     start = parse(model.network.initial_weights(0), model.table)
 
+    def values(shape):
+        """From 1 to 2. A hash gives them, so that no version of numpy changes the vectors."""
+        words = hashlib.shake_256(b"%d" % next(numbers)).digest(2 * prod(shape))
+        return 1 + np.frombuffer(words, "<u2").reshape(shape) / 2**16
+
     def weights():
-        return {
-            spec.name: generator.uniform(1, 2, spec.shape).astype(start[spec.name].dtype)
-            for spec in model.table.tensors
-        }
+        return {spec.name: values(spec.shape).astype(start[spec.name].dtype) for spec in model.table.tensors}
 
     bases = [weights() for _ in set(labels)]
     return [
@@ -60,6 +64,17 @@ def test_a_cluster_takes_only_the_rows_that_it_lacks_from_the_global_model():
         size = first[name].size
         parts = [next(aggregator.outputs({name: span}))[name] for span in (slice(0, size - 1), slice(size - 1, size))]
         assert np.array_equal(np.concatenate(parts), first[name].ravel())
+
+
+def test_vectors():
+    """Edition 9's outputs with a missing class, an unheld class and a majority, which no later version may change."""
+    digest = hashlib.sha256()
+    for labels in ([0, 0, 1, 1], [0, 1, 0, 0]):
+        holds = [[True, False, False], [True, True, False], [True, False, False], [True, False, False]]
+        entries, _ = contributions("mlp/1x1x5/3", labels, holds)
+        for model in Aggregator(RULE, entries, labels, has_global=True).outputs():
+            digest.update(serialize(model))
+    assert digest.hexdigest() == "837e70204ebe7b65bf19931612cfecac0b88075d72afa00cf78af7409feba2de"
 
 
 def test_each_cluster_has_its_own_batch_statistics():

@@ -101,7 +101,12 @@ def sample_losses(outputs: NDArray[np.float64], data: LabelledData) -> NDArray[n
     """Each sample's bounded log loss, or its squared error if the target is numeric."""
     if data.targets is not None:
         return np.asarray((outputs[:, 0] - data.targets) ** 2)
-    return np.asarray(np.minimum(-log_probabilities(outputs)[np.arange(len(data)), data.labels], MAX_SAMPLE_LOSS))
+    return log_losses(outputs, data.labels)
+
+
+def log_losses(logits: NDArray[np.float64], labels: Labels) -> NDArray[np.float64]:
+    """Each sample's log loss, bounded by `MAX_SAMPLE_LOSS`."""
+    return np.asarray(np.minimum(-log_probabilities(logits)[np.arange(len(labels)), labels], MAX_SAMPLE_LOSS))
 
 
 def evaluation_of(logits: NDArray[np.float64], labels: Labels, worst: float = MAX_SAMPLE_LOSS) -> Evaluation:

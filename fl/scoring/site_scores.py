@@ -11,9 +11,10 @@ from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.samples import Labels, Shard
 
 from .comparison import Outputs
-from .evaluation import evaluate_outputs, evaluation_of
+from .evaluation import evaluate_outputs, evaluation_of, log_losses
 from .metrics import Metrics, metrics_of
 from .model_choice import Errors, is_uninformative
+from .verdict import Measured, Verdict
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +25,8 @@ class Assessment:
         units: each sample's person, if persons have several samples.
         is_uninformative: the model is no better than a constant prediction.
         test_classes: the labels that occur in a classifier's test split.
+        log_losses: a classifier's, one per sample.
+        hits: whether a classifier predicted each sample correctly.
     """
 
     metrics: Metrics
@@ -32,6 +35,16 @@ class Assessment:
     units: NDArray[Any] | None = None
     is_uninformative: bool = False
     test_classes: frozenset[int] = frozenset()
+    log_losses: NDArray[np.float64] | None = None
+    hits: NDArray[np.bool_] | None = None
+
+    @property
+    def measured(self) -> Measured:
+        """The input of `compare_with_alone`."""
+        if self.errors is None or len(self.errors.losses) != self.samples:
+            return Measured(self.metrics)
+        losses = self.errors.losses if self.log_losses is None else self.log_losses
+        return Measured(self.metrics, self.samples, losses, self.hits, self.units)
 
     @classmethod
     def of(cls, outputs: Outputs, dataset: Shard) -> Self:
@@ -49,7 +62,8 @@ class Assessment:
         metrics = metrics_of(evaluation_of(logits, labels))
         is_useless = is_uninformative(logits, labels, np.log(rates.values).tolist())
         tested = frozenset(np.unique(labels).tolist())
-        return cls(metrics, len(labels), Errors.of(logits, labels), units, is_useless, tested)
+        losses, hits = log_losses(logits, labels), logits.argmax(axis=1) == labels
+        return cls(metrics, len(labels), Errors.of(logits, labels), units, is_useless, tested, losses, hits)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,13 +86,17 @@ class SiteScores:
     best: str = ""
     is_uninformative: bool = False
     prefers_boosting: bool = False
-    """Cross-validation on the training rows made local boosting the model to beat."""
+    """Only in the scores of release 0.7: cross-validation made local boosting the model to beat."""
     absent_classes: tuple[int, ...] = ()
     """The labels that the training split lacks."""
     untested_classes: tuple[int, ...] = ()
     """The labels that the test split lacks too."""
     label_finding: str = ""
     """Says which classes the task's result ranks backwards, if its labels were checked."""
+    verdict: Verdict | None = None
+    """None without a local-only model, and in the scores of releases before 0.8."""
+    is_boosted: bool = False
+    """The local-only model is gradient boosting."""
 
 
 def absent_labels(counts: Sequence[int]) -> tuple[int, ...]:

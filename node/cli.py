@@ -56,6 +56,7 @@ bflnode.add_lazy_section(
         "start": CommandSource("operations.node:start"),
         "stop": CommandSource("operations.node:stop"),
         "status": CommandSource("operations.node:status"),
+        "logs": CommandSource("operations.debug:logs"),
         "health": CommandSource("operations.node:health"),
         "members": CommandSource("ledger.members:members"),
         "page": CommandSource("operations.page:page"),
@@ -154,10 +155,7 @@ bflnode.add_lazy_section(
 bflnode.hints = {
     "help": "Add --help to any command for its options and examples.",
     "version": "Use `bflnode --version`.",
-    **dict.fromkeys(
-        ("log", "logs"),
-        "A background node logs to run/node.log in its home, and `bflnode journal` shows its learning rounds.",
-    ),
+    "log": "Use `bflnode logs`.",
     "balance": "`bflnode account` shows the balance.",
     "dashboard": "`bflnode page` opens the web dashboard.",
     "verify": "Use `bflnode chain verify` for the chain, or `bflnode proof check FILE` for a proof.",

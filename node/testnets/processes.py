@@ -11,7 +11,7 @@ works from any terminal, and a testnet outlives the command that started it. The
 import contextlib
 import signal
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,6 +24,10 @@ from bflnode.node.api.errors import ElsewhereError, RpcError, UnreachableError
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.task_dependencies import training_obstacle
 from bflnode.node.keys.private_files import close_to_others
+from bflnode.node.log_reading import LOG_TAIL_BYTES as LOG_TAIL_BYTES
+from bflnode.node.log_reading import LOG_TAIL_LINES as LOG_TAIL_LINES
+from bflnode.node.log_reading import follow_logs as follow_logs
+from bflnode.node.log_reading import log_tail as log_tail
 from bflnode.node.queries.reader import RunningNode, find_node, find_running, open_reader
 from bflnode.node.workers.launcher_client import LauncherClient, start_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
@@ -50,12 +54,6 @@ STATUS_TIMEOUT_S = 5.0
 
 MAX_ASKED = 16
 """Nodes asked at the same time: on a busy machine each may take a second to answer."""
-
-LOG_TAIL_LINES = 15
-"""Enough for the end of a traceback."""
-
-LOG_TAIL_BYTES = 256 * 1024
-"""What is read of a log to find its last lines."""
 
 Found = TypeVar("Found")
 
@@ -309,52 +307,3 @@ def status_of(home: Home) -> NodeStatus:
             return NodeStatus(name, home.root, None, None, reader.status())
     except (HomeError, StorageError, UnreachableError, RpcError) as error:
         return NodeStatus(name, home.root, None, None, None, str(error))
-
-
-def log_tail(home: Home, lines: int = LOG_TAIL_LINES) -> list[str]:
-    """The last lines of a node's log; none if it has no log yet."""
-    size = _size(home.log_file)
-    text = _read(home.log_file, max(0, size - LOG_TAIL_BYTES)).decode("utf-8", errors="replace")
-    return text.splitlines()[-lines:] if lines > 0 else []
-
-
-def follow_logs(homes: Sequence[Home], lines: int) -> Iterator[tuple[str, str]]:
-    """The last lines of the logs, then every new one, as (node, line); ends with the caller's interest."""
-    followed = [_FollowedLog(home) for home in homes]
-    for log in followed:
-        yield from ((log.name, line) for line in log.new_lines()[-lines:] if lines > 0)
-    while True:
-        for log in followed:
-            yield from ((log.name, line) for line in log.new_lines())
-        time.sleep(POLL_INTERVAL_S)
-
-
-class _FollowedLog:
-    """How far a log was read; starts near its end."""
-
-    def __init__(self, home: Home) -> None:
-        self.name = home.root.name
-        self._path = home.log_file
-        self._position = max(0, _size(self._path) - LOG_TAIL_BYTES)
-
-    def new_lines(self) -> list[str]:
-        """Whole lines since the last time; from the start when the file was replaced by a shorter one."""
-        if _size(self._path) < self._position:
-            self._position = 0
-        data = _read(self._path, self._position)
-        whole = data[: data.rfind(b"\n") + 1]
-        self._position += len(whole)
-        return whole.decode("utf-8", errors="replace").splitlines()
-
-
-def _size(path: Path) -> int:
-    return path.stat().st_size if path.exists() else 0
-
-
-def _read(path: Path, start: int) -> bytes:
-    """At most `LOG_TAIL_BYTES` of a file that may not exist."""
-    if not path.exists():
-        return b""
-    with path.open("rb") as file:
-        file.seek(start)
-        return file.read(LOG_TAIL_BYTES)

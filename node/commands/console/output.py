@@ -1,12 +1,16 @@
 """How answers look in a terminal: JSON, tables, lists of facts and shortened ids."""
 
+import errno
 import json
+import os
 import re
+import select
 import shutil
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 from typing import Any, TextIO, TypeVar
 
 import click
@@ -178,3 +182,22 @@ def _wrapped(label: str, text: str) -> str:
 def notify(line: str) -> None:
     """Print an operation's progress on standard error."""
     click.echo(line, err=True)
+
+
+def pause_output(seconds: float) -> None:
+    """Sleep between two polls. Raises `BrokenPipeError` once the output has no reader, without waiting for a write."""
+    output = select.poll()
+    with suppress(AttributeError, ValueError):  # standard output is closed, or is not a file
+        output.register(sys.stdout, select.POLLERR | select.POLLHUP)
+    if output.poll(1000 * seconds):
+        raise BrokenPipeError(errno.EPIPE, os.strerror(errno.EPIPE))
+
+
+@contextmanager
+def until_closed() -> Iterator[None]:
+    """End a stream of lines successfully when its reader has had enough, as with `| head`."""
+    try:
+        yield
+    except BrokenPipeError:
+        with Path(os.devnull).open("wb") as nowhere:  # for the flush at exit
+            os.dup2(nowhere.fileno(), sys.stdout.fileno())

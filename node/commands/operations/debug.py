@@ -1,5 +1,7 @@
-"""The verbs for those who look for a defect: `debug dump`."""
+"""The commands for troubleshooting: `logs` and `debug dump`."""
 
+import os
+from collections.abc import Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
@@ -7,11 +9,61 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.commands.console.options import CommandError, OwnPath, examples, local_options, require_free
-from bflnode.node.commands.console.output import emit
+from bflnode.node.commands.console.options import (
+    CommandError,
+    Function,
+    OwnPath,
+    examples,
+    home_option,
+    local_options,
+    require_free,
+)
+from bflnode.node.commands.console.output import emit, notify, pause_output, until_closed
 
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home
+
+
+def log_options(function: Function) -> Function:
+    """`--follow` and `--lines`."""
+    follow = click.option("-f", "--follow", is_flag=True, help="Keep printing new lines until Ctrl-C.")
+    lines = click.option(
+        "-n", "--lines", type=click.IntRange(min=0), default=20, show_default=True, help="Number of lines per log."
+    )
+    return follow(lines(function))
+
+
+@click.command(epilog=examples("bflnode logs", "bflnode logs -f", "bflnode logs -n 1000 --home node0"))
+@home_option
+@log_options
+def logs(home: "Home", follow: bool, lines: int) -> None:
+    """Print the last lines of the node's log, or follow it.
+
+    Works on a running or stopped node. --follow continues when the log rotates or the node restarts.
+    """
+    if not os.access(home.log_file, os.F_OK):
+        home.require()
+        missing = f"{home.root} has no log yet"
+        if not follow:
+            raise CommandError(f"{missing}: its node writes one from the next `bflnode start` on")
+        notify(f"{missing}: waiting for its node to start")
+    with until_closed():
+        print_logs([home], lines, follow=follow)
+
+
+def print_logs(homes: "Sequence[Home]", lines: int, *, follow: bool) -> None:
+    """Print the logs' last lines, each after its node's name if there are several nodes."""
+    from bflnode.node.log_reading import follow_logs, log_tail
+
+    tails = ((home.root.name, line) for home in homes for line in log_tail(home, lines))
+    try:
+        for node, line in follow_logs(homes, lines, pause_output) if follow else tails:
+            click.echo(line if len(homes) == 1 else f"{node} | {line}")
+    except OSError as error:
+        if error.filename is None:  # of the output
+            raise
+        remedy = ": run the command as the node's user" * isinstance(error, PermissionError)
+        raise CommandError(f"cannot read {error.filename}: {error.strerror}{remedy}") from error
 
 
 @click.group(epilog=examples("bflnode debug dump", "bflnode debug dump --home node0 -o report.tar.gz"))
@@ -36,7 +88,7 @@ def debug_dump(output: Path | None, force: bool, home: "Home", as_json: bool) ->
     activity of a running node's async tasks.
 
     It never contains keys, credentials, secret settings, models or training data. Logs and peer lists include network
-    addresses: review the archive before you send it.
+    addresses, and a logged error can quote data: review the archive before you send it.
     """
     from bflnode.node.diagnosis.debug_dump import write_dump
 

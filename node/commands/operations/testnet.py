@@ -24,6 +24,8 @@ from bflnode.node.commands.console.output import emit, facts, notify, paragraph,
 from bflnode.node.config.default_home import DEFAULT_TESTNET
 from bflnode.node.wait_notices import long_step
 
+from .debug import log_options, print_logs
+
 if TYPE_CHECKING:
     from bflnode.node.testnets.folder import Testnet
     from bflnode.node.testnets.processes import NodeStatus
@@ -350,26 +352,11 @@ def _status_row(node: "NodeStatus") -> tuple[object, ...]:
 @testnet.command(epilog=examples("bflnode testnet logs net -n 5", "bflnode testnet logs net node2 -f"))
 @_directory
 @_name
-@click.option("-f", "--follow", is_flag=True, help="Keep printing new lines until Ctrl-C.")
-@click.option(
-    "-n", "--lines", type=click.IntRange(min=0), default=20, show_default=True, help="Number of lines per log."
-)
+@log_options
 def logs(directory: Path, name: str | None, follow: bool, lines: int) -> None:
     """Print the last log lines of all nodes, or of node NAME."""
-    from bflnode.node.testnets import processes
-
     loaded = _load(directory)
-    homes = [loaded.home(name)] if name is not None else list(loaded.homes)
-
-    def show(node: str, line: str) -> None:
-        click.echo(line if len(homes) == 1 else f"{node} | {line}")
-
-    if follow:
-        for node, line in processes.follow_logs(homes, lines):
-            show(node, line)
-    for home in homes:
-        for line in processes.log_tail(home, lines):
-            show(home.root.name, line)
+    print_logs([loaded.home(name)] if name is not None else loaded.homes, lines, follow=follow)
 
 
 @testnet.command(epilog=examples("bflnode testnet add net"))

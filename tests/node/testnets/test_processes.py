@@ -149,33 +149,6 @@ def test_polling_ends_with_what_is_found_or_at_the_deadline() -> None:
     assert processes.poll(lambda: None, 0) is None
 
 
-def test_the_tail_of_a_log_is_its_last_lines(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    assert processes.log_tail(home) == []
-    home.run.mkdir()
-    home.log_file.write_text("".join(f"line {number}\n" for number in range(100)))
-
-    assert processes.log_tail(home, 3) == ["line 97", "line 98", "line 99"]
-    assert processes.log_tail(home, 0) == []
-
-
-def test_followed_logs_give_whole_lines_also_after_they_were_replaced(tmp_path: Path) -> None:
-    homes = [Home(tmp_path / name) for name in ("one", "two")]
-    for home in homes:
-        home.run.mkdir(parents=True)
-    homes[0].log_file.write_text("old\nlast\n")
-    lines = processes.follow_logs(homes, 1)
-
-    assert next(lines) == ("one", "last")
-    homes[1].log_file.write_text("first of two\nhalf")
-    assert next(lines) == ("two", "first of two")
-    with homes[1].log_file.open("a") as log:
-        log.write(" and half\n")
-    assert next(lines) == ("two", "half and half")
-    homes[0].log_file.write_text("new\n")
-    assert next(lines) == ("one", "new")
-
-
 def test_a_process_that_ignores_sigterm_is_killed() -> None:
     read, write = os.pipe()
     pid = os.posix_spawn(

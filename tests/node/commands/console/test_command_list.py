@@ -65,7 +65,7 @@ def test_every_command_is_registered_under_its_own_name() -> None:
     [
         ("help task", "Add --help to any command"),
         ("version", "`bflnode --version`"),
-        ("logs -f", "run/node.log"),
+        ("log -f", "`bflnode logs`"),
         ("balance", "`bflnode account`"),
         ("dashboard", "`bflnode page`"),
         ("verify", "`bflnode chain verify`"),

@@ -7,7 +7,7 @@ import trio
 from starlette.requests import Request
 
 from bflnode.consensus.codec.keys import account_text
-from bflnode.node.p2p.discovery import Discovery
+from bflnode.node.p2p.network import TransportError
 from bflnode.node.pages.site import Pages
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime import presence
@@ -43,13 +43,18 @@ def connections(table):
     return sorted((line["connection"], line["via"]) for line in table["members"] if line["role"] == "validator")
 
 
+async def refuse_dial(address):
+    raise TransportError(f"{address} is behind a firewall")
+
+
 async def test_a_star_names_its_hub_before_and_after_the_halt(tmp_path, monkeypatch):
-    monkeypatch.setattr(Discovery, "suggest", lambda *_: None)
     homes = validators(tmp_path)
     hub = account_text(homes[0].load_account())
     homes[1].names_file.write_text(f'north = "{hub}"')
     async with opened(homes[1:], p2p={"port": 0}) as leaves, going(leaves):
         node = leaves[0]
+        for leaf in leaves:  # otherwise they learn each other's addresses from the hub, and form a mesh
+            monkeypatch.setattr(leaf.network, "dial", refuse_dial)
         async with joining(homes[:1], leaves):
             await until(node, lambda: node.chain.height >= 2)
             table = await table_once(node, lambda outage: outage["relays"] and not outage["unreported"])

@@ -44,7 +44,7 @@ def load_model(
     """Load a trained model as a torch module in evaluation mode.
 
     Args:
-        source: a file written by `bflnode model get`, its bytes, or a node's model URL such as
+        source: a file written by `bflnode model export`, its bytes, or a node's model URL such as
             `http://127.0.0.1:26657/model?cluster=0`. A node's home gives the model that `bflnode model predict` uses.
         architecture: an architecture id such as `mlp/1x8x8/10`; required for a file without metadata.
         recipe: the folder of an own model's code. It must have the task's hash, and runs in this process.

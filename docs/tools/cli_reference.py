@@ -124,6 +124,8 @@ def current_page() -> str:
     assert marker, f"{PAGE} has lost its marker"
     root = click.Context(bflnode, info_name="bflnode")
     blocks = [introduction + MARKER]
+    aliases = (f"| `{typed.replace(', ', '`, `')}` | `{words}` |" for typed, words in bflnode.alias_rows)
+    blocks += ["## Aliases", "\n".join(["| typed | runs |", "|---|---|", *aliases])]
     for heading, commands in bflnode.sections:
         blocks += [f"## {heading}", _summaries(list(commands), root.command_path)]
         blocks += [block for command in commands for context in _tree(command, root) for block in _command(context)]

@@ -51,6 +51,7 @@ class ModelDescription:
         input_version: the version of the image readers that the model was trained with; see `Preprocessing`.
         class_rates: the rates that the weights assume; None if they have learned those of their training data.
         origin: which of a site's models this is, with its round and task; empty for a model of the chain.
+        column_mapping: TOML text by which the exporting site reads its tables; empty if they follow the schema.
     """
 
     id: str
@@ -61,6 +62,7 @@ class ModelDescription:
     input_version: int = FIRST_VERSION
     class_rates: ClassRates | None = None
     origin: str = ""
+    column_mapping: str = ""
 
 
 def described_header(header: bytes, description: ModelDescription) -> bytes:
@@ -76,6 +78,7 @@ def described_header(header: bytes, description: ModelDescription) -> bytes:
         **({"input_version": str(description.input_version)} if description.input_version > FIRST_VERSION else {}),
         **({"class_rates": json.dumps(description.class_rates.to_json())} if description.class_rates else {}),
         **({"origin": description.origin} if description.origin else {}),
+        **({"column_mapping": description.column_mapping} if description.column_mapping else {}),
     }
     return _header({_METADATA: metadata, **json.loads(header[SIZE_PREFIX:])})
 
@@ -159,8 +162,10 @@ def _description(metadata: dict[str, Any]) -> ModelDescription:
     schema, manifest = str(metadata.get("schema", "")), str(metadata.get("manifest", ""))
     version = max(FIRST_VERSION, int(metadata.get("input_version", FIRST_VERSION)))
     rates = ClassRates.from_json(json.loads(metadata["class_rates"]), names) if "class_rates" in metadata else None
-    origin = str(metadata.get("origin", ""))
-    return ModelDescription(metadata["id"], metadata["architecture"], names, schema, manifest, version, rates, origin)
+    origin, mapping = str(metadata.get("origin", "")), str(metadata.get("column_mapping", ""))
+    return ModelDescription(
+        metadata["id"], metadata["architecture"], names, schema, manifest, version, rates, origin, mapping
+    )
 
 
 def _inputs(description: ModelDescription) -> str:

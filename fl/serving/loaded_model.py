@@ -49,7 +49,7 @@ class LoadedModel(nn.Module):
         class_rates: the class rates that the logits assume, with `values` and their `source`. They are applied outside
             `classifier` and `state_dict()`. None if the model has learned the rates of its training data.
         origin: which of a site's models this is, with its round and task; empty for a model of the chain.
-        column_mapping: for a model that was loaded from a home, its dataset's mapping, which `read` applies to tables.
+        column_mapping: the mapping of the site's dataset, which `read` applies; from a home or from `model export`.
     """
 
     origin = ""

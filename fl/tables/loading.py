@@ -37,6 +37,9 @@ from .values.table import Table
 
 _log = logging.getLogger(__name__)
 
+_BY_SCHEMA_COLUMN = ("column", "factor", "offset", "value")
+"""The keys of a column mapping whose entries have the schema's column names."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TableOptions:
@@ -276,7 +279,7 @@ def _with_doubts(message: str, table: Table) -> str:
 def _without_columns(answers: Answers, names: Container[str]) -> Answers:
     kept: dict[str, Any] = {
         key: {name: value for name, value in getattr(answers, key).items() if name not in names}
-        for key in ("column", "factor", "offset", "value")
+        for key in _BY_SCHEMA_COLUMN
     }
     return replace(answers, **kept)
 
@@ -357,7 +360,28 @@ def _without_left_out_values(text: bytes) -> bytes:
     document = parse_toml_text(decode(text))
     if "leave_out" in document:
         document["leave_out"] = dict.fromkeys(document["leave_out"], ())
-    return "".join(f"{toml_key(key)} = {toml_value(value)}\n" for key, value in document.items()).encode()
+    return _mapping_text(document).encode()
+
+
+def prediction_mapping(text: bytes, schema: Schema) -> str:
+    """The part of a site's column mapping that `load_rows` applies to later tables; empty if there is none.
+
+    It may leave the site in a model file, so it has no comments, no `leave_out` and nothing on the identifier column.
+    """
+    document = parse_toml_text(decode(text))
+    kept = {key: document[key] for key in ("decimal", "day_first") if key in document}
+    for key in ("missing", "decimal_in", "suffix"):
+        kept[key] = {name: value for name, value in document.get(key, {}).items() if name != document.get("unit")}
+    used = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
+    for key in _BY_SCHEMA_COLUMN:
+        kept[key] = {name: value for name, value in document.get(key, {}).items() if name in used}
+    # The names of unused columns stay, so that `load_rows` also skips them in the mapping beside a table.
+    kept["column"] |= {name: "" for key in _BY_SCHEMA_COLUMN for name in document.get(key, {}) if name not in used}
+    return _mapping_text({key: value for key, value in kept.items() if value != {}})
+
+
+def _mapping_text(document: Mapping[str, Any]) -> str:
+    return "".join(f"{toml_key(key)} = {toml_value(value)}\n" for key, value in document.items())
 
 
 def _check_advice(path: Path, options: TableOptions) -> str:

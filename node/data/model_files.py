@@ -71,7 +71,8 @@ def load_model(
         chosen = architecture_id or (description.architecture if description else "")
         if not chosen:
             raise ModelFileError(
-                "has no metadata: repeat the command that wrote it as `bflnode task result --described --force` or "
+                "has no metadata: `bflnode model export` writes the model in service with it. For these same weights, "
+                "repeat the command that wrote them as `bflnode task result --described --force` or "
                 "`bflnode model get --described --force`" + ", or give a built-in model's architecture" * (code is None)
             )
         if not defines_inputs(chosen):
@@ -101,6 +102,7 @@ def _with_metadata(
     model: "LoadedModel", description: ModelDescription | None, wanted: ClassRates | GivenRates | None
 ) -> "LoadedModel":
     model.origin = description.origin if description else ""
+    model.column_mapping = description.column_mapping.encode() if description else b""
     assumed = description.class_rates if description else None
     if assumed is None and wanted is not None:
         raise ModelFileError(

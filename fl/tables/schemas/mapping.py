@@ -35,7 +35,7 @@ MAX_BYTES = 2**20
 MAX_NUMBER = 1e100
 """Of factors and offsets; products of it stay finite."""
 
-_TITLE = "# Column mapping file for {name}. It stays on this machine and is never shared.\n"
+_TITLE = "# Column mapping file for {name}. The node never sends it to other members.\n"
 
 
 @dataclass(frozen=True, slots=True)

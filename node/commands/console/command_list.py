@@ -1,9 +1,9 @@
-"""The root's commands: imported on first use, and listed in `--help` by section, with whole summaries."""
+"""The root's commands: imported on first use, reached by aliases, and listed by section with whole summaries."""
 
 import inspect
 import shlex
 import sys
-from collections.abc import Callable, Iterator, Mapping, MutableMapping
+from collections.abc import Callable, Iterator, Mapping, MutableMapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
 from functools import partial
@@ -12,6 +12,7 @@ from types import MappingProxyType
 
 import click
 
+from .option_groups import help_all_option, shows_all
 from .options import Root
 
 _MIN_SIMILARITY = 0.7
@@ -66,13 +67,17 @@ class SectionedRoot(Root):
     """A root command whose help lists its commands under section headings.
 
     Attributes:
-        hints: advice for command lines that people guess, by their first one or two words. The second word `*` stands
-            for any that resembles no subcommand, and replaces `{}` in the advice.
+        aliases: the words that run in place of a command line's first one or two. The second word `*` stands for an
+            argument: any word that is no option and resembles no subcommand. It stays, like the rest of the line.
+        hints: advice for guesses that no single command answers, with keys as for `aliases`. The argument replaces
+            `{}` in the advice.
     """
 
+    aliases: Mapping[str, str] = MappingProxyType({})
     hints: Mapping[str, str] = MappingProxyType({})
     defaults: Mapping[click.Command, str] = MappingProxyType({})
     _sections: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    _main_commands: tuple[str, ...] = ()
 
     @property
     def sections(self) -> tuple[tuple[str, tuple[click.Command, ...]], ...]:
@@ -109,6 +114,33 @@ class SectionedRoot(Root):
         self.defaults = {**self.defaults, group: subcommand}
         group.help = f"{inspect.cleandoc(group.help or '')}\n\nWithout a subcommand, runs `{group.name} {subcommand}`."
 
+    def set_main_commands(self, *names: str) -> None:
+        """Limit `--help` to these commands and the first two paragraphs, and add `--help-all` for the rest."""
+        self._main_commands = names
+        self.params.append(help_all_option("Show all commands and aliases, and exit."))
+
+    def expand_alias(self, words: Sequence[str]) -> list[str]:
+        """A command line with any alias replaced. `help COMMAND` stands for `COMMAND --help`."""
+        if words and words[0] == "help":
+            return [*self.expand_alias(words[1:]), "--help"]
+        if (key := self._matching_key(self.aliases, *words[:2])) is None:
+            return list(words)
+        return [*self.aliases[key].split(), *words[len(key.removesuffix(" *").split()) :]]
+
+    def _matching_key(self, table: Mapping[str, str], first: str = "", second: str = "") -> str | None:
+        """The most specific key of `aliases` or `hints` for a line's first words."""
+        if second and not second.startswith("-"):
+            if f"{first} {second}" in table:
+                return f"{first} {second}"
+            is_known = f"{first} {second}" in self.hints
+            if f"{first} *" in table and not (is_known or _resembles_subcommand(self.commands.get(first), second)):
+                return f"{first} *"
+        return first if first in table and " " not in first and first not in self.commands else None
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Replace an alias first, since it may stand for an option of the root."""
+        return super().parse_args(ctx, self.expand_alias(args))
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
@@ -123,20 +155,43 @@ class SectionedRoot(Root):
 
     def _refuse_guess(self, context: click.Context, first: str, second: str = "") -> None:
         """Raise a usage error with the hint for a guess, instead of click's suggestion of a similar spelling."""
-        guess, hint = first, None if first in self.commands else self.hints.get(first)
-        if hint is None and second and not second.startswith("-"):
-            guess, hint = f"{first} {second}", self.hints.get(f"{first} {second}")
-            if hint is None and f"{first} *" in self.hints and not _resembles_subcommand(self.commands[first], second):
-                hint = self.hints[f"{first} *"].replace("{}", shlex.quote(second))
-        if hint is not None:
+        if (key := self._matching_key(self.hints, first, second)) is not None:
+            guess, hint = key.replace("*", second), self.hints[key].replace("{}", shlex.quote(second))
             raise click.UsageError(f"No such command {guess!r}. {hint}", context)
+
+    def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write one screen with the main commands, or everything for `--help-all`."""
+        if not self._main_commands or shows_all(ctx):
+            super().format_help(ctx, formatter)
+            return
+        self.format_usage(ctx, formatter)
+        formatter.write_paragraph()
+        with formatter.indentation():
+            formatter.write_text("\n\n".join(inspect.cleandoc(self.help or "").split("\n\n")[:2]))
+        with formatter.section("Main commands"):
+            formatter.write_dl(
+                [(one, self.commands[one].get_short_help_str(sys.maxsize)) for one in self._main_commands]
+            )
+        formatter.write_paragraph()
+        formatter.write_text(
+            f"`{ctx.command_path} COMMAND --help` shows a command's options and examples. "
+            f"`{ctx.command_path} --help-all` lists all commands, aliases and exit codes."
+        )
+
+    @property
+    def alias_rows(self) -> list[tuple[str, str]]:
+        """The aliases of each command, and that command, as the help and the reference list them."""
+        typed: dict[str, list[str]] = {"COMMAND --help": ["help COMMAND"]} if self.aliases else {}
+        for key, words in self.aliases.items():
+            typed.setdefault(words + " ARG" * key.endswith("*"), []).append(key.replace("*", "ARG"))
+        return [(", ".join(keys), words) for words, keys in typed.items()]
 
     def format_commands(
         self,
         ctx: click.Context,  # noqa: ARG002 - the signature is click's
         formatter: click.HelpFormatter,
     ) -> None:
-        """Write the sections, followed by any commands that were registered with `add_command` alone."""
+        """Write the sections, any commands that were registered with `add_command` alone, and the aliases."""
         headings = {command: heading for heading, commands in self.sections for command in commands}
         width = max(map(len, self.commands), default=0)
         rows: dict[str, list[tuple[str, str]]] = {}
@@ -144,12 +199,14 @@ class SectionedRoot(Root):
             if not command.hidden:
                 row = (name.ljust(width), command.get_short_help_str(sys.maxsize))
                 rows.setdefault(headings.get(command, "Other commands"), []).append(row)
+        if self.aliases:
+            rows["Aliases"] = self.alias_rows
         for heading, section in rows.items():
             with formatter.section(heading):
                 formatter.write_dl(section)
 
 
-def _resembles_subcommand(group: click.Command, word: str) -> bool:
+def _resembles_subcommand(group: click.Command | None, word: str) -> bool:
     """Whether a word is a subcommand's name, or a typing error that click corrects."""
     return isinstance(group, click.Group) and bool(get_close_matches(word, group.commands, cutoff=_MIN_SIMILARITY))
 

@@ -19,6 +19,16 @@ def _help_all(context: click.Context, _option: click.Parameter, is_given: bool) 
         context.exit()
 
 
+def help_all_option(text: str) -> click.Option:
+    """`--help-all`, which prints the help while `shows_all` holds."""
+    return click.Option(["--help-all"], is_flag=True, is_eager=True, expose_value=False, callback=_help_all, help=text)
+
+
+def shows_all(context: click.Context) -> bool:
+    """Whether the help was asked for with `--help-all`."""
+    return bool(context.meta.get(_SHOWS_ALL))
+
+
 class GroupedCommand(click.Command):
     """Takes further options from `groups`, which is called on first use so that it may import slow modules.
 
@@ -33,12 +43,7 @@ class GroupedCommand(click.Command):
         super().__init__(*arguments, **options)
         self._ungrouped: list[click.Parameter] = vars(self).pop("params")
         if common:
-            text = "Show all options, by topic, and exit."
-            self._ungrouped.append(
-                click.Option(
-                    ["--help-all"], is_flag=True, is_eager=True, expose_value=False, callback=_help_all, help=text
-                )
-            )
+            self._ungrouped.append(help_all_option("Show all options, by topic, and exit."))
 
     @cached_property
     def groups(self) -> OptionGroups:
@@ -54,7 +59,7 @@ class GroupedCommand(click.Command):
         """Write the command's own options, then the common ones or each group."""
         own = [*self._ungrouped, *filter(None, [self.get_help_option(ctx)])]
         groups = self.groups
-        if self._common and not ctx.meta.get(_SHOWS_ALL):
+        if self._common and not shows_all(ctx):
             by_name = {option.name: option for option in self.params}
             groups = {"Common options (--help-all shows the rest)": [by_name[name] for name in self._common]}
         for heading, options in {"Options": own, **groups}.items():

@@ -290,7 +290,7 @@ def data_check(
 
     Suggests a fix for each mismatch: your column names, units and category labels may differ from the schema's. In a
     terminal you confirm each suggestion. Accepted suggestions are saved in the column mapping file beside the table,
-    which `init` and `data add` read and which is never shared. Exit code 4 if a mismatch must be resolved first.
+    which `init` and `data add` read and the node never sends. Exit code 4 if a mismatch must be resolved first.
 
     If the network file has a text encoder instead of a schema, checks the labels and counts truncated and unreadable
     texts.

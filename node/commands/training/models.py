@@ -1,7 +1,9 @@
 """The verbs about models: list them, export one, measure one, classify with one."""
 
+import shlex
 import sys
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -10,6 +12,7 @@ import click
 
 from bflnode.node.api import site_model_text
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED
+from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import Labels, labels_of, task_labels
 from bflnode.node.commands.console.options import (
     CommandError,
@@ -17,6 +20,7 @@ from bflnode.node.commands.console.options import (
     command_errors,
     examples,
     full_option,
+    local_options,
     reading,
     reading_options,
     require_free,
@@ -43,17 +47,29 @@ if TYPE_CHECKING:
 SHOWN_MODELS = 100
 """Files of an analysis or of one round that are listed without `--full`."""
 
+_FORMAT_SUFFIXES = {"safetensors": ".safetensors", "state-dict": ".safetensors", "torch": ".pt2", "onnx": ".onnx"}
+"""The export formats, with the suffixes of their files."""
+
+_FORMAT_HELP = (
+    "Export format: safetensors holds the exchanged weights; state-dict adds an own model's frozen ones, for "
+    "`load_state_dict`; torch and onnx are standalone models that take images, "
+    "table values or tokenized text, contain the encoder, and run without bflnode."
+)
+
+_SHARED_EXPORT = "bflnode model get --described -o FILE"
+
 
 @click.group(
     epilog=examples(
         "bflnode model list",
         "bflnode model use heart",
+        "bflnode model export -o model.safetensors",
         "bflnode model get --cluster 0 --round 3 -o model.safetensors",
         "bflnode model eval --on own",
     )
 )
 def model() -> None:
-    """List, export (`get`) and evaluate models, and make predictions.
+    """List, export and evaluate models, and make predictions.
 
     These commands also work while the node is stopped.
     """
@@ -167,12 +183,10 @@ def _show_models(rows: "list[learning_types.ModelLine]", label: Labels, is_full:
 @click.option(
     "--format",
     "form",
-    type=click.Choice(["safetensors", "state-dict", "torch", "onnx"]),
+    type=click.Choice(list(_FORMAT_SUFFIXES)),
     default="safetensors",
     show_default=True,
-    help="Export format: safetensors holds the exchanged weights; state-dict adds an own model's frozen ones, for "
-    "`load_state_dict`; torch and onnx are standalone models that take images, "
-    "table values or tokenized text, contain the encoder, and run without bflnode.",
+    help=_FORMAT_HELP,
 )
 @click.option(
     "--prior",
@@ -203,9 +217,10 @@ def model_get(
     class_rates: str = "",
     **choice: Any,
 ) -> None:
-    """Export a model, checked against its content id.
+    """Write any of a task's models, checked against its content id.
 
-    The weights of a recipe task have the recipe's own tensor names, for `load_state_dict` or peft.
+    By default this is the shared model that the site last received, without metadata; `bflnode model export` writes the
+    model in service. The weights of a recipe task have the recipe's own tensor names, for `load_state_dict` or peft.
     """
     from bflnode.node.data.model_files import own_module
 
@@ -241,19 +256,14 @@ def model_get(
         runs_code = form != "safetensors" and not found["defines_inputs"]
         predictor = None
         if which and not found["defines_inputs"] and own_module(found) is None:
-            found, content = _recipe_baseline(home, found)
+            found, content = _recipe_file(home, found, LOCAL_ONLY)
         elif class_rates:
             predictor = rated_predictor(home, found, which, class_rates)
             found["applied"] = predictor.applied
         elif which or prior or runs_code:
             predictor = site_predictor(home, found, None if which else prior, memory, which)
             found["applied"] = predictor.applied
-        exported = _weights(content, predictor) if form == "safetensors" else _program(content, form, predictor)
-        if form == "safetensors" and "applied" in found:
-            _record(home, found, exported, content if predictor else b"")
-        elif form == "state-dict" and predictor is not None and (predictor.is_personal or predictor.rates):
-            _record(home, found, predictor.personalised_file(content), content)
-        _write(output, exported)
+        _write(output, _exported(home, found, content, form, predictor))
     except ValueError as error:
         raise model_error(error) from error
     announce_model(found, as_json)
@@ -261,14 +271,157 @@ def model_get(
     answer |= announce_rates(found, predictor, export_command(found) if url or compressed else "")
     if "base_path" in found and not compressed:
         answer["path"] = str(output)  # the decoded file is temporary
+    emit(answer, as_json, lambda _: _print_written(output, found, predictor, is_personal=bool(prior or which)))
+    if not (is_described or compressed or url or as_json):
+        mention_export(found)
+
+
+@model.command(
+    "export",
+    epilog=examples(
+        "bflnode model export",
+        "bflnode model export --home testnet -o heart.safetensors",
+        "bflnode model export --task heart --which global -o heart.onnx",
+    ),
+)
+@click.option("-o", "--output", type=OwnPath(), help="Model file to write; default: model.safetensors, .pt2 or .onnx.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
+@click.option(
+    "--format",
+    "form",
+    type=click.Choice(list(_FORMAT_SUFFIXES)),
+    help=f"{_FORMAT_HELP} Default: torch for a .pt2 file, onnx for an .onnx file, otherwise safetensors.",
+)
+@which_option("the model in service; the local-only model is written only if it is named here")
+@class_rates_option
+@local_options
+@model_task_option
+def model_export(
+    output: Path | None,
+    force: bool,
+    form: str | None,
+    which: str,
+    class_rates: str,
+    home: "Home",
+    as_json: bool,
+    task: str,
+) -> None:
+    """Write the model in service, with its classes and preprocessing.
+
+    `bflnode.load_model(FILE)` then predicts as `bflnode model predict` does, without a node or its home. The file has
+    this site's personalisation and class rates, and for tables its column mapping. `bflnode model get` writes the
+    shared models, which have none of these.
+    """
+    from bflnode.node.data.model_files import own_module
+
+    if form is None:
+        suffix = output.suffix.lower() if output else ""
+        form = next((name for name, usual in _FORMAT_SUFFIXES.items() if usual == suffix), "safetensors")
+    output = output or Path(f"model{_FORMAT_SUFFIXES[form]}")
+    which = which_for_rates(class_rates, which, False, {})
+    found = find_model(home, identifier="", client="", cluster=None, number="", task=task)
+    _check_format(found, form, prior=False)
+    options = ["-o", str(output), *["--format", form] * (form != "safetensors"), *["--force"] * force]
+    kind = _kind_to_export(found, which, options)
+    require_free(output, force)
+    is_adapted = found["has_prior"] or kind == LOCAL_ONLY or bool(class_rates) or form != "safetensors"
+    try:
+        predictor, has_mapping = None, False
+        if found["defines_inputs"] or (is_adapted and own_module(found) is not None):
+            if class_rates:
+                predictor = rated_predictor(home, found, which, class_rates)
+            else:
+                predictor = site_predictor(home, found, None, None, which)
+            found["applied"] = predictor.applied
+            description = _complete_description(home, found)
+            if found["defines_inputs"] and form == "safetensors":
+                description = _with_column_mapping(description, predictor)
+            content, has_mapping = _stored(found, description), bool(description.column_mapping)
+        elif class_rates:
+            raise CommandError("this task's model does not assume equal class rates: leave out --class-rates")
+        else:
+            found, content = _recipe_file(home, found, which)
+        _write(output, _exported(home, found, content, form, predictor))
+    except ValueError as error:
+        raise model_error(error) from error
+    announce_model(found, as_json)
+    answer = {**found, **(predictor.to_json() if predictor else {}), **announce_rates(found, predictor)}
+    answer |= {"output": str(output), "has_column_mapping": has_mapping}
+    is_personal = kind == LOCAL_ONLY or (predictor is not None and predictor.is_personal)
+    emit(answer, as_json, lambda _: _print_written(output, found, predictor, is_personal=is_personal))
+    if has_mapping:
+        warn("The file contains this site's column mapping, and reads tables with this site's names, units and codes.")
+    if form == "safetensors" and found["defines_inputs"] and not as_json:
+        click.echo(f"In Python: model = bflnode.load_model({str(output)!r})")
+
+
+@command_errors()
+def _kind_to_export(found: "learning_types.Model", which: str, options: list[str]) -> str:
+    """`chosen_kind`. The local-only model must be asked for by name; the refusal repeats the command's `options`."""
+    from bflnode.node.operations.local_models import chosen_kind
+    from bflnode.node.operations.waiting import ignore
+
+    kind = chosen_kind(found, which, ignore)
+    if kind == LOCAL_ONLY and which != LOCAL_ONLY:
+        federated = PERSONALISED if found["site"]["default"] == PERSONALISED else GLOBAL
+        command = shlex.join(["bflnode", "model", "export", "--task", found["task"][:12], *options, "--which"])
+        raise CommandError(
+            "this site's best model is the local-only one, which was trained on its data alone and has no privacy "
+            f"noise: export it with `{command} {LOCAL_ONLY}`, or the federated model with `{command} {federated}`"
+        )
+    return kind
+
+
+def _with_column_mapping(description: "ModelDescription", predictor: "Predictor") -> "ModelDescription":
+    """Add what `model predict` takes from the local dataset: its mapping, and its schema if the task has none."""
+    from bflnode.fl.tables.loading import prediction_mapping
+    from bflnode.fl.tables.schemas.schema import Schema
+
+    dataset = predictor.dataset
+    if dataset is None or not dataset.schema:
+        return description
+    if not description.schema and dataset.input_shape != predictor.input_shape:  # the table of another task
+        return description
+    schema = description.schema or dataset.schema.decode()
+    mapping = prediction_mapping(dataset.answers, Schema.from_bytes(schema.encode()))
+    return replace(description, schema=schema, column_mapping=mapping)
+
+
+def mention_export(found: "learning_types.Model") -> None:
+    """After a file without metadata, name the command whose file `bflnode.load_model` reads."""
+    paragraph(
+        with_home(
+            f"The file has only weights. `bflnode model export --task {found['task'][:12]}` writes the model in "
+            "service, with its classes and preprocessing."
+        )
+    )
+
+
+def _exported(
+    home: "Home", found: "learning_types.Model", content: bytes, form: str, predictor: "Predictor | None"
+) -> bytes:
+    """The file to write. The home keeps the fingerprint of any weights that are the site's own."""
+    exported = _weights(content, predictor) if form == "safetensors" else _program(content, form, predictor)
+    if form == "safetensors" and "applied" in found:
+        _record(home, found, exported, content if predictor else b"")
+    elif form == "state-dict" and predictor is not None and (predictor.is_personal or predictor.rates):
+        _record(home, found, predictor.personalised_file(content), content)
+    return exported
+
+
+def _print_written(
+    output: Path, found: "learning_types.Model", predictor: "Predictor | None", *, is_personal: bool
+) -> None:
     origin, label = found["origin"], found.get("model_label", found["architecture"])
-    if prior or which:
+    if predictor is not None and found["applied"]["kind"] == GLOBAL and found["applied"]["id"] != found["id"]:
+        origin = f"global model of round {found['applied']['round']}"
+    if is_personal:
         kind = found["applied"]["kind"]
         origin, label = site_model_text.model_name(kind), label if predictor is None else predictor.model.label
         label += f"; {'no privacy noise' if kind == LOCAL_ONLY else 'personalised'}: do not share it"
     elif predictor is not None and predictor.rates is not None:
         label += f"; it contains {predictor.rates.text(found['class_names'])}"
-    emit(answer, as_json, lambda _: click.echo(f"wrote {output}: {printable(origin)} ({printable(label)})"))
+    click.echo(f"wrote {output}: {printable(origin)} ({printable(label)})")
 
 
 @command_errors()
@@ -286,8 +439,8 @@ def _mention_served(found: "learning_types.Model") -> None:
         return
     if site["served"] != GLOBAL or site["result"] != found["id"]:
         warn(
-            f"This is the shared model that the site last received, not the model in service: --which {site['served']} "
-            "exports that, and `bflnode model list` shows the scores."
+            "This is the shared model that the site last received, not the model in service: `bflnode model export` "
+            "writes that, and `bflnode model list` shows the scores."
         )
 
 
@@ -305,11 +458,11 @@ def _resolve_export(home: "Home", found: "learning_types.Model", which: str) -> 
 
 
 @command_errors()
-def _recipe_baseline(home: "Home", found: "learning_types.Model") -> "tuple[learning_types.Model, bytes]":
-    """The described file of the local-only model of a recipe with its own loop."""
+def _recipe_file(home: "Home", found: "learning_types.Model", which: str) -> "tuple[learning_types.Model, bytes]":
+    """The described file of a recipe's model that needs no personalisation, and so none of the recipe's code."""
     from bflnode.node.operations.own_predictor import recipe_file
 
-    return recipe_file(home, found, LOCAL_ONLY, warn)
+    return recipe_file(home, found, which, warn)
 
 
 def _check_format(found: "learning_types.Model", form: str, prior: bool) -> None:
@@ -380,7 +533,7 @@ def _weights(content: bytes, predictor: "Predictor | None") -> bytes:
     """A model's file; with a predictor, the personalised weights with the file's description and their own id."""
     if predictor is None:
         return content
-    warn_of_absent_classes(predictor)
+    warn_of_absent_classes(predictor, _SHARED_EXPORT)
     return predictor.personalised_file(content)
 
 
@@ -392,7 +545,7 @@ def _program(content: bytes, form: str, predictor: "Predictor | None") -> bytes:
         click.echo("exporting the model; with an encoder this takes about half a minute", err=True)
     if predictor is None:
         return export_program(content, form)
-    warn_of_absent_classes(predictor)
+    warn_of_absent_classes(predictor, _SHARED_EXPORT)
     return predictor.export(content, form)
 
 

@@ -57,11 +57,13 @@ def model_error(error: Exception) -> CommandError:
     return CommandError(str(error))
 
 
-def warn_of_absent_classes(predictor: "Predictor") -> None:
-    """Say so if the model makes classes rare or impossible because the site's training data lacks them."""
+def warn_of_absent_classes(predictor: "Predictor", options: str = "--no-prior") -> None:
+    """Say so if the model makes classes rare or impossible because the site's training data lacks them.
+
+    `options` are the command's way to the shared model while the task has no result.
+    """
     from bflnode.node.data.model_files import assumes_equal_rates
 
-    options = "--no-prior"
     if (source := predictor.source) and "site" in source.found and source.found["site"]["result"]:
         options = global_model_options(assumes_equal_rates=assumes_equal_rates(source.found))
     elif predictor.rates is not None:

@@ -124,7 +124,7 @@ def task_result(
 
     from .analysis_output import FileRequest
     from .class_rates import announce_rates, export_command
-    from .models import copy_model, export_model
+    from .models import copy_model, export_model, mention_export
 
     if terms and figures is None:
         raise click.UsageError("--term chooses the rows of forest plots: add --figures DIR")
@@ -191,6 +191,8 @@ def task_result(
     _show_absent(task, label)
     answer |= {key: proven[key] for key in PROOF_KEYS}
     emit(answer, as_json, lambda shown: _render_result(shown, label))
+    if not (described or as_json):
+        mention_export(found)
     show_contents(answer)
 
 

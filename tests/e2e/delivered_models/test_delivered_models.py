@@ -87,7 +87,10 @@ def test_a_homes_model_reads_tables_with_its_column_mapping(network: Network) ->
     (expected,) = ask(network.site, "model predict new.csv --task first --which global")["predictions"]
     results = connect(network.site).training("first").wait()
 
-    for model in (bflnode.load_model(network.site, task="first", which="global"), results.model()):
+    assert ask(network.site, "model export --task first --which global -o first")["has_column_mapping"]
+
+    from_home = bflnode.load_model(network.site, task="first", which="global")
+    for model in (from_home, results.model(), bflnode.load_model("first")):
         assert model.read("new.csv").flatten().tolist() == [0, 0, 0], "199 is the site's code for a missing age"
         assert model(model.read("new.csv")).softmax(1)[0].tolist() == pytest.approx(expected["probabilities"], rel=1e-4)
 
@@ -116,3 +119,27 @@ def test_every_way_out_gives_the_reported_score(network: Network, event: str, ta
                 name,
                 score,
             )
+
+
+@pytest.mark.parametrize("task", [name for name in chosen_kinds() if not KINDS[name].recipe])
+def test_the_default_export_of_a_stopped_node_predicts_as_the_command_does(network: Network, task: str) -> None:
+    network.train(task)
+    network.undergo(EVENTS[-1])
+    samples, is_numeric = held_out_samples(network.site, task), KINDS[task].is_numeric
+    answer = ask(network.site, f"model predict {samples.file} --task {task}" + " --text text" * bool(samples.text))
+    flag = " --which local-only" * (answer["applied"]["kind"] == "local-only")
+
+    assert ask(network.site, f"model export --task {task} --force{flag}")["applied"] == answer["applied"]
+
+    model = bflnode.load_model("model.safetensors")
+    inputs = model.read(samples.file, text=samples.text)
+    if is_numeric:
+        assert model.predict(inputs).tolist() == pytest.approx(
+            [one["value"] for one in answer["predictions"]], rel=1e-5
+        )
+    else:
+        expected = np.array([one["probabilities"] for one in answer["predictions"]])
+        assert model(inputs).softmax(1).detach().numpy() == pytest.approx(expected, abs=1e-5)
+        assert [model.class_names[one] for one in model.predict(inputs)] == [
+            one["name"] for one in answer["predictions"]
+        ]

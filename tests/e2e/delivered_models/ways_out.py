@@ -77,6 +77,8 @@ class Ways:
 
     def available(self) -> dict[str, Callable[[], Any]]:
         ways = {"command": self.reported_command, "get": self.described_file, "save": self.saved}
+        if self.model in ("global", "personalised", "local-only"):
+            ways["export"] = self.exported
         if self.task == "own-loop":
             return ways
         ways |= {"predict": self.predicted, "notebook": self.notebook}
@@ -101,6 +103,12 @@ class Ways:
 
     def described_file(self) -> Any:
         self._write(f"model get --described -o FILE {self._choice()}")
+        return self._load("FILE")
+
+    def exported(self) -> Any:
+        """Like `model predict`, it has the site's class rates unless it is given others."""
+        rates = ["--class-rates", "equal"] * (self.rates == "equal")
+        ask(self.site, f"model export -o FILE --force --task {self.task} --which {self.model} {' '.join(rates)}")
         return self._load("FILE")
 
     def from_home(self) -> Any:

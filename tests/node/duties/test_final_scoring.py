@@ -1,8 +1,10 @@
 """Sites score their three models after a task, serve the best one, and say when a model is old, damaged or gone."""
 
 import json
+import re
 import shlex
 import shutil
+import subprocess
 from pathlib import Path
 
 import numpy as np
@@ -26,6 +28,7 @@ from tests.node.command_line import read, run
 from tests.node.networks import eventually
 from tests.node.nodes import DEADLINE_S, running, until_done
 from tests.node.pages.test_site import visitor
+from tests.ready_python import ready_python
 from tests.screens import one_screen
 
 pytestmark = pytest.mark.slow
@@ -136,6 +139,31 @@ def test_the_best_model_is_served_and_named_but_exported_only_by_name(home):
     assert "not the model in service" in run("model", "get", "-o", "shared").stderr
     assert "not the model in service" not in run("model", "get", "--which", "global", "-o", "global").stderr
     assert "chooses the model by itself" in refusal("predict", "new.csv", "--which", "global", "--cluster", 0)
+
+
+def test_the_advised_exports_predict_in_a_new_process_without_the_home(home):
+    assert "`bflnode model export --task " in run("model", "get", "-o", "bare").stdout
+    assert "`bflnode model export --task " in run("task", "result", 0, "-o", "result").stdout
+    with pytest.raises(ValueError, match="`bflnode model export`"):
+        bflnode.load_model("bare")
+    advised = re.findall("`bflnode (model export .*?)`", refusal("export", "-o", "my model", "--home", home.root))
+    assert not Path("my model").exists()
+    expected = {"local-only": predict(), "personalised": predict("--which", "personalised")}
+    for line, (kind, answer) in zip(advised, expected.items(), strict=True):
+        done = run(*shlex.split(line), BFLNODE_HOME="elsewhere")
+        assert (done.exit_code, "do not share it" in done.stdout, answer["applied"]["kind"]) == (0, True, kind)
+        Path("my model").rename(kind)
+    shutil.rmtree("net")
+    Path("use.py").write_text(
+        "import sys, bflnode\n"
+        "models = map(bflnode.load_model, sys.argv[1:])\n"
+        "print([model(model.read('new.csv')).softmax(1).tolist() for model in models])\n"
+    )
+
+    found = subprocess.run([ready_python(), "use.py", *expected], capture_output=True, text=True, check=True).stdout
+
+    probabilities = [[one["probabilities"] for one in answer["predictions"]] for answer in expected.values()]
+    assert np.array(json.loads(found)) == pytest.approx(np.array(probabilities), abs=1e-5)
 
 
 def test_a_round_s_label_finding_is_shown_with_every_model_until_the_labels_are_confirmed(home):

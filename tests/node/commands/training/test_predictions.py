@@ -92,6 +92,11 @@ def test_evaluation_prediction_and_export_use_one_predictor(tmp_path):
     assert not read("model", "predict", "new.npz", "--no-prior")["has_memory"], "as released"
     read("model", "get", "--format", "torch", "--prior", "-o", "m.pt2")
     assert run_torch((tmp_path / "m.pt2").read_bytes(), images)[0] == pytest.approx(predicted("new.npz"), abs=1e-6)
+    read("model", "export", "-o", "served.pt2")
+    assert run_torch((tmp_path / "served.pt2").read_bytes(), images)[0] == close_to(predicted("new.npz"))
+    read("model", "export")
+    assert softmax(bflnode.load_model("model.safetensors")(torch.from_numpy(images))) == close_to(predicted("new.npz"))
+    assert "already exists" in refusal("export")
     read("model", "get", "--described", "-o", "m.safetensors")
     released = model_files.as_program((tmp_path / "m.safetensors").read_bytes(), "torch", data)
     assert run_torch(released, images)[0] == pytest.approx(predicted("new.npz", "--no-memory"), abs=1e-6)
@@ -100,6 +105,7 @@ def test_evaluation_prediction_and_export_use_one_predictor(tmp_path):
     assert "never predicts 1 of 2 classes" in run("model", "predict", "new.npz").stderr
     home.shard.unlink()
     assert not read("model", "predict", "new.npz")["has_prior"]
+    assert not read("model", "export", "--force")["has_prior"]
     assert "no local dataset" in complaint(run("model", "predict", "new.npz", "--prior"), 1)
 
 
@@ -179,7 +185,7 @@ def test_images_are_scaled_by_the_tasks_intensity_everywhere(has_encoder, tmp_pa
     encoder = install_tiny("dinov2", tmp_path, monkeypatch) if has_encoder else None
     preprocessing = Preprocessing(encoder=encoder, intensity=(900, 1300))
     classifier_home(tmp_path, HEAD if has_encoder else "linear/3x4x4/2", preprocessing)
-    read("model", "get", "--described", "-o", "model.safetensors")
+    read("model", "export")
     read("model", "get", "--format", "onnx" if has_encoder else "torch", "-o", "export")
     model, run_export = bflnode.load_model("model.safetensors"), run_onnx if has_encoder else run_torch
     for size in ((9, 301), (50, 16)) if has_encoder else ((4, 4),):
@@ -218,6 +224,8 @@ def test_a_recipes_model_is_evaluated_by_the_approved_recipe_and_keeps_its_tenso
     assert serialize(safetensors.numpy.load_file("model.safetensors")) == weights
     with pytest.raises(ValueError, match="load_state_dict"):
         bflnode.load_model("model.safetensors")
-    for arguments in (("predict", "new.csv"), ("get", "--format", "onnx", "-o", "model.onnx")):
+    read("model", "export", "--force")
+    assert serialize(safetensors.numpy.load_file("model.safetensors")) == weights
+    for arguments in (("predict", "new.csv"), ("get", "--format", "onnx", "-o", "m"), ("export", "-o", "m.onnx")):
         assert "load_state_dict" in refusal(*arguments)
     assert "leave out --on" in refusal("eval", "--on", "global")

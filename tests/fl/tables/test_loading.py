@@ -1,0 +1,38 @@
+"""The part of a column mapping that goes into an exported model."""
+
+from bflnode.fl.tables.loading import load_rows, prediction_mapping
+from bflnode.fl.tables.schemas.schema import Schema
+
+SCHEMA = Schema.from_document(
+    {
+        "target": "ill",
+        "classes": {"no": [0], "yes": [1]},
+        "columns": {"chol": {"centre": 200, "scale": 50}, "age": {"centre": 50, "scale": 10}},
+    }
+)
+MAPPING = b"""# Mrs Miller has withdrawn
+unit = "patient"
+separator = ";"
+decimal = ","
+leave_out.patient = ["P17"]
+missing.patient = ["P0"]
+missing.age = ["199"]
+column.chol = "Cholesterin"
+factor.chol = 38.67
+value.ward.Miller = "east"
+"""
+
+
+def test_an_exported_mapping_reads_rows_alike_and_names_nobody(tmp_path):
+    (new := tmp_path / "new.csv").write_text("patient;Cholesterin;age\nP1;5,2;199\nP17;6,1;40\n")
+    exported = prediction_mapping(MAPPING, SCHEMA)
+
+    assert [word for word in ("Miller", "patient", "P17", "P0") if word in exported] == []
+    expected = load_rows(new, SCHEMA, MAPPING).inputs.tolist()
+    assert load_rows(new, SCHEMA, exported.encode()).inputs.tolist() == expected
+    (tmp_path / "new.toml").write_bytes(MAPPING)
+    assert load_rows(new, SCHEMA, exported.encode()).inputs.tolist() == expected
+
+
+def test_a_mapping_that_changes_no_prediction_is_not_exported():
+    assert prediction_mapping(b"", SCHEMA) == prediction_mapping(b'unit = "id"\nsheet = "A"\n', SCHEMA) == ""

@@ -1,7 +1,7 @@
 """The command line `bflnode`: the list of its commands, which the modules of `commands` define.
 
-A command's module is imported when the command is used. `--help` imports them all, so each stays light: it imports
-anything beyond click when the command runs.
+A command's module is imported when the command is used. `--help-all` imports them all, so each stays light: it
+imports anything beyond click when the command runs.
 """
 
 import click
@@ -26,9 +26,10 @@ def bflnode() -> None:
     """A peer-to-peer node for blockchain-based federated learning.
 
     \b
-    To try it, start a local test network and join it with a node of your own:
+    To try it, start a local test network and join it, or train on your data:
       bflnode testnet up
       bflnode start --join testnet
+      bflnode testnet run --data PATH
 
     For a short demo that ends with a report, run `bflnode testnet run`. For a consortium, see `bflnode found --help`.
 
@@ -43,10 +44,8 @@ bflnode.add_lazy_section(
     "Getting started",
     {
         "testnet": CommandSource("operations.testnet:testnet", default="status"),
-        "init": CommandSource("operations.init:init"),
         "found": CommandSource("operations.founding:found"),
         "invite": CommandSource("operations.invitation:invite"),
-        "join": CommandSource("operations.founding:join"),
         "completion": CommandSource("console.completion:completion"),
     },
 )
@@ -54,6 +53,8 @@ bflnode.add_lazy_section(
     "Node",
     {
         "start": CommandSource("operations.node:start"),
+        "init": CommandSource("operations.init:init"),
+        "join": CommandSource("operations.founding:join"),
         "stop": CommandSource("operations.node:stop"),
         "status": CommandSource("operations.node:status"),
         "logs": CommandSource("operations.debug:logs"),
@@ -152,20 +153,48 @@ bflnode.add_lazy_section(
         "signer": CommandSource("operations.signer:signer"),
     },
 )
+bflnode.set_main_commands(
+    *("testnet", "start", "stop", "status", "logs", "page", "chain", "block", "round", "account", "task", "model"),
+    *("found", "invite"),
+)
+bflnode.aliases = {
+    "version": "--version",
+    "testnet start": "testnet up",
+    "testnet stop": "testnet down",
+    "members add": "invite",
+    "info": "status",
+    "log": "logs",
+    "dashboard": "page",
+    "datasets": "data",
+    "tasks": "task",
+    **dict.fromkeys(("task status", "task *"), "task show"),
+    "models": "model",
+    "model show": "model list",
+    **dict.fromkeys(("export", "export model", "model save"), "model export"),
+    "predict": "model predict",
+    **dict.fromkeys(("eval", "evaluate", "model evaluate"), "model eval"),
+    "blocks": "chain list",
+    **dict.fromkeys(("verify", "verify chain"), "chain verify"),
+    "verify *": "proof check",
+    "export chain": "chain export",
+    "validators": "validator",
+    "validator *": "validator show",
+    "balance": "account",
+    "accounts": "account list",
+    "send": "transfer",
+    "rewards": "reward",
+    "reward *": "reward show",
+    "reputation *": "reputation show",
+    "id": "keys",
+}
 bflnode.hints = {
-    "help": "Add --help to any command for its options and examples.",
-    "version": "Use `bflnode --version`.",
-    "log": "Use `bflnode logs`.",
-    "balance": "`bflnode account` shows the balance.",
-    "dashboard": "`bflnode page` opens the web dashboard.",
-    "verify": "Use `bflnode chain verify` for the chain, or `bflnode proof check FILE` for a proof.",
-    "members add": "Use `bflnode invite NAME`.",
+    **dict.fromkeys(
+        ("train", "task create", "task start"),
+        "Try your data with `bflnode testnet run --data PATH`, or pay a network to train with `bflnode task publish`.",
+    ),
+    "task stop": "`bflnode task cancel` ends a task that you published, and `bflnode task leave` ends your part in it.",
     "members remove": "Removal takes a decision of the members: `bflnode decision draft --remove NAME --send`.",
-    "task *": "To show a task, use `bflnode task show {}`.",
-    "model *": "To export a model, use `bflnode model get --id ID -o FILE`; `bflnode model list` shows the ids.",
-    "validator *": "To show a validator, use `bflnode validator show {}`.",
-    "reputation *": "To show an account's reputation, use `bflnode reputation show {}`.",
-    "reward *": "To show a round's rewards, use `bflnode reward show N`.",
+    "model *": "`bflnode model export` writes the model in service, and `bflnode model get --id ID -o FILE` any other.",
 }
 
 

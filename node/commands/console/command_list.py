@@ -173,10 +173,8 @@ class SectionedRoot(Root):
                 [(one, self.commands[one].get_short_help_str(sys.maxsize)) for one in self._main_commands]
             )
         formatter.write_paragraph()
-        formatter.write_text(
-            f"`{ctx.command_path} COMMAND --help` shows a command's options and examples. "
-            f"`{ctx.command_path} --help-all` lists all commands, aliases and exit codes."
-        )
+        formatter.write_text(f"`{ctx.command_path} COMMAND --help` shows a command's options and examples.")
+        formatter.write_text(f"`{ctx.command_path} --help-all` lists all commands, aliases and exit codes.")
 
     @property
     def alias_rows(self) -> list[tuple[str, str]]:

@@ -25,8 +25,9 @@ GROUPS = {path: command for path, command in COMMANDS.items() if isinstance(comm
 
 
 def rendered(path: str = "", columns: int = 80, root: click.Group = bflnode) -> str:
-    """The help on a terminal of that width, of which click leaves two columns free."""
-    result = CliRunner().invoke(root, [*path.split(), "--help"], terminal_width=columns - 2)
+    """The whole help on a terminal of that width, of which click leaves two columns free."""
+    flag = "--help-all" if root is bflnode and not path else "--help"
+    result = CliRunner().invoke(root, [*path.split(), flag], terminal_width=columns - 2)
     assert result.exit_code == 0, result.output
     return result.output
 
@@ -42,7 +43,7 @@ def unspaced(text: str) -> str:
 
 
 def test_every_command_is_listed_in_exactly_one_section() -> None:
-    listed = sections(rendered())
+    listed = sections(rendered().partition("Aliases:")[0])
     assert list(listed) == ["Getting started", "Node", "Training", "Chain", "Accounts"]
     assert [names[0] for names in listed.values()] == ["testnet", "start", "data", "chain", "account"]
     assert sorted(name for names in listed.values() for name in names) == sorted(bflnode.commands)
@@ -60,23 +61,52 @@ def test_every_command_is_registered_under_its_own_name() -> None:
     assert [command.name for command in bflnode.commands.values()] == list(bflnode.commands)
 
 
+def test_help_fits_one_screen_and_names_the_rest() -> None:
+    text = run("--help").stdout
+    assert len(text.splitlines()) < 30, "the prompt takes a line too"
+    assert max(map(len, text.splitlines())) <= 80
+    expected = "testnet start stop status logs page chain block round account task model found invite"
+    assert sections(text) == {"Main commands": expected.split()}
+    assert unspaced("`bflnode --help-all`") in unspaced(text)
+    assert unspaced("balance account") in unspaced(rendered())
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("balance north --json", "account north --json"),
+        ("testnet stop net", "testnet down net"),
+        ("task risk --json", "task show risk --json"),
+        ("task status", "task show"),
+        ("verify --home a", "chain verify --home a"),
+        ("verify a.proof", "proof check a.proof"),
+        ("help predict", "model predict --help"),
+        ("help", "--help"),
+        *((line, line) for line in ("task list", "task --json", "task pubilsh", "task create", "status version", "")),
+    ],
+)
+def test_an_alias_keeps_the_rest_of_the_line(typed, meant):
+    assert bflnode.expand_alias(typed.split()) == meant.split()
+
+
+@pytest.mark.parametrize(("alias", "words"), bflnode.aliases.items())
+def test_every_alias_reaches_its_command_and_hides_none(alias, words):
+    assert alias not in COMMANDS
+    found, expected = run(*alias.replace("*", "7").split(), "--help"), run(*words.split(), "--help")
+    assert (found.exit_code, found.stdout) == (0, expected.stdout)
+
+
 @pytest.mark.parametrize(
     ("guess", "hint"),
     [
-        ("help task", "Add --help to any command"),
-        ("version", "`bflnode --version`"),
-        ("log -f", "`bflnode logs`"),
-        ("balance", "`bflnode account`"),
-        ("dashboard", "`bflnode page`"),
-        ("verify", "`bflnode chain verify`"),
-        ("task digits --json", "`bflnode task show digits`"),
-        ("task risk", "`bflnode task show risk`"),
+        ("train", "`bflnode testnet run --data PATH`"),
+        ("task create --name a", "`bflnode task publish`"),
         ("model 5f0c", "`bflnode model get --id ID -o FILE`"),
         ("members remove south", "`bflnode decision draft --remove NAME --send`"),
         ("task pubilsh", "See `bflnode task --help`"),
     ],
 )
-def test_a_guessed_command_gets_a_hint(guess, hint):
+def test_a_guess_without_one_meaning_gets_a_hint(guess, hint):
     assert hint in complaint(run(*guess.split()), 2)
 
 
@@ -103,10 +133,11 @@ def test_join_sends_a_testnet_or_an_invitation_to_start(tmp_path, monkeypatch):
 
 
 def test_help_starts_with_an_example_that_needs_no_node() -> None:
-    introduction = rendered().split("Options:")[0]
+    introduction = run("--help").stdout.split("Main commands:")[0]
     assert re.findall(r"^ +(bflnode .*)", introduction, re.MULTILINE) == [
         "bflnode testnet up",
         "bflnode start --join testnet",
+        "bflnode testnet run --data PATH",
     ]
     assert [one.name for one in COMMANDS["testnet run"].params if one.required or one.name == "home"] == []
 

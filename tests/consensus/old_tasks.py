@@ -79,12 +79,12 @@ def with_history(edition=5, architecture="linear/1x1x2/2"):
     return harness
 
 
-def push_out(harness, count=MAX_REMEMBERED_TASKS):
+def push_out(harness, count=MAX_REMEMBERED_TASKS, requester=REQUESTER):
     """Publish and cancel so many tasks in one block."""
-    nonce, sent = harness.nonce(REQUESTER), []
+    nonce, sent = harness.nonce(requester), []
     for number in range(count):
-        order = harness.sign(REQUESTER, TaskPublish(replace(ORDER, name="filler"), TERMS), nonce=nonce + 2 * number)
-        sent += [order, harness.sign(REQUESTER, TaskCancel(order.id), nonce=nonce + 2 * number + 1)]
+        order = harness.sign(requester, TaskPublish(replace(ORDER, name="filler"), TERMS), nonce=nonce + 2 * number)
+        sent += [order, harness.sign(requester, TaskCancel(order.id), nonce=nonce + 2 * number + 1)]
     harness.block(*sent)
 
 

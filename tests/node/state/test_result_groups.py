@@ -10,11 +10,13 @@ from bflnode.consensus.chain.transaction import AggregateBody
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.rounds.clustering import triangle_from_matrix
 from bflnode.consensus.rounds.groups.bases import FIRST_SPLIT_ROUND, majority_cluster
+from bflnode.consensus.store.archive import archived_tasks
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.commands.proofs.proof_report import proven_facts
 from bflnode.node.queries.reader import open_reader
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.harness import Harness, blob, similarity
+from tests.consensus.old_tasks import archive_all, push_out
 from tests.consensus.rounds.test_selection import ACCURACY, commit, report, reveal
 from tests.node.command_line import read
 from tests.node.stored_homes import home_of
@@ -134,6 +136,23 @@ def test_a_group_that_missed_the_last_round_keeps_its_model_and_an_absent_site_i
         (["e", "f"], 2, 3),
     ]
     assert found["id"] == proven(home, found)["output"] == kept
+
+
+def test_an_archived_task_keeps_its_groups_and_their_proofs(tmp_path):
+    harness = trained((0, 0, 1, 1, 2, 2), rounds=4)
+    harness.labels = (0, 1, 2)
+    harness.play_round(actors=(0, 1, 2))
+    with open_reader(named_home(tmp_path / "before", harness)) as reader:
+        groups = reader.result("order")["groups"]
+    push_out(harness, requester=REQUESTER)
+    archive_all(harness)
+    assert harness.task_id in archived_tasks(harness.tree)
+    home = named_home(tmp_path, harness)
+    with open_reader(home) as reader:
+        assert reader.result("order")["groups"] == groups
+        models = [reader.result("order", cluster=one["cluster"]) for one in groups]
+    assert [proven(home, one)["output"] for one in models] == [one["model"] for one in groups]
+    assert [one["names"] for one in groups] == [["a"], ["b"], ["c", "d"], ["e", "f"]]
 
 
 def test_the_best_round_has_its_own_groups(tmp_path):

@@ -34,13 +34,18 @@ from bflnode.storage.errors import StorageError, disk_errors
 from bflnode.storage.home_lock import LOCK_FILE, is_same_file
 
 from .exception_groups import first_leaf
-from .logs import set_up_logging
+from .logs import FILE_LOGGER, RecordFilter, set_up_logging
 from .stop_signals import stop_signals
 
 _log = logging.getLogger(__name__)
 
 DELETION_CHECK_S = 1.0
 """Less than it takes to create a new testnet in a deleted one's place."""
+
+_EXPECTED = (HomeError, StorageError, TransportError, SignerError)
+"""The errors that end a node without being a bug."""
+
+_UP = "node %s is up: %s, RPC %s"
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +77,7 @@ async def run_node(home: Home, configuration: Configuration, announce: Callable[
             started = _started(node, address)
             _write_address_file(home, started)
             try:
+                FILE_LOGGER.info(_UP, started.name, ", ".join(started.addresses), started.rpc)
                 announce(started)
                 _warn_of_changed_model(node, home)
                 nursery.start_soon(node.run)
@@ -147,15 +153,19 @@ def _write_address_file(home: Home, started: Started) -> None:
         write_for_now(home.address_file, f"{json.dumps(content)}\n".encode())
 
 
-def run_until_stopped(home: Home, flags: dict[str, Any], announce: Callable[[Started], None]) -> None:
+def run_until_stopped(
+    home: Home, flags: dict[str, Any], announce: Callable[[Started], None], is_shown: RecordFilter | None = None
+) -> None:
     """Set up logging and run a node; what stops it from running is raised bare, not in a group.
+
+    The home's log file gets all lines, and standard error those that `is_shown` selects.
 
     Raises:
         HomeError, StorageError, TransportError, SignerError: it can't start, or the disk failed.
     """
     share_heap_between_threads()
     configuration = load_configuration(home.require(), flags)
-    set_up_logging(configuration.log_level, home.log_file)
+    set_up_logging(configuration.log_level, home.log_file, is_copied=True, is_shown=is_shown)
     for text, advice in unknown_variables():
         _log.warning("%s: %s", text, advice)
     armed = failpoints.arm()
@@ -163,10 +173,14 @@ def run_until_stopped(home: Home, flags: dict[str, Any], announce: Callable[[Sta
         _log.warning("the failpoint %s is armed: this process will fail on purpose, which is for tests only", armed)
     try:
         trio.run(run_node, home, configuration, announce)
+    except _EXPECTED as error:
+        FILE_LOGGER.error("%s", error)
+        raise
     except BaseExceptionGroup as group:
-        causes, others = group.split((HomeError, StorageError, TransportError, SignerError))
+        causes, others = group.split(_EXPECTED)
         if causes is None or others is not None:
             raise
+        FILE_LOGGER.error("%s", first_leaf(causes))
         raise first_leaf(causes) from group
 
 
@@ -175,11 +189,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     (root, *_) = sys.argv[1:] if arguments is None else arguments
 
     def announce(started: Started) -> None:
-        _log.info("node %s is up: %s, RPC %s", started.name, ", ".join(started.addresses), started.rpc)
+        _log.info(_UP, started.name, ", ".join(started.addresses), started.rpc)
 
     try:
         run_until_stopped(Home(Path(root)), {}, announce)
-    except (HomeError, StorageError, TransportError, SignerError) as error:
+    except _EXPECTED as error:
         click.echo(f"bflnode: {error}", err=True)
         return 1
     return 0

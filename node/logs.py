@@ -10,6 +10,7 @@ import os
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from io import TextIOWrapper
 from logging.handlers import RotatingFileHandler
@@ -32,19 +33,78 @@ at this rate one place takes two days to fill the logs that are kept."""
 
 STANDARD_STREAMS = (1, 2)
 
+FILE_LOGGER = logging.getLogger("bflnode.node.process")
+"""For what a foreground node prints itself, such as the reason for its exit: only its log file receives these lines."""
+FILE_LOGGER.propagate = False
+FILE_LOGGER.addHandler(logging.NullHandler())
 
-def set_up_logging(level: str, file: Path) -> None:
+RecordFilter = Callable[[logging.LogRecord], bool]
+
+
+def set_up_logging(level: str, file: Path, *, is_copied: bool = False, is_shown: RecordFilter | None = None) -> None:
     """Send the process' log to standard error; where that is the node's own log file, rotate it.
 
     Args:
         level: debug, info, warning or error.
         file: the node's log file, whether or not it is used.
+        is_copied: also write the file if standard error leads elsewhere.
+        is_shown: selects the lines for standard error, where that is not the file; by default all.
     """
-    descriptors = tuple(descriptor for descriptor in STANDARD_STREAMS if _is_open_as(descriptor, file))
-    handler = RotatedLog(file, descriptors) if descriptors else logging.StreamHandler(sys.stderr)
+    outputs: list[logging.Handler]
+    FILE_LOGGER.handlers = [logging.NullHandler()]
+    if descriptors := tuple(descriptor for descriptor in STANDARD_STREAMS if _is_open_as(descriptor, file)):
+        outputs = [RotatedLog(file, descriptors)]
+    else:
+        outputs = [logging.StreamHandler(sys.stderr)]
+        if is_shown is not None:
+            outputs[0].addFilter(is_shown)
+        if is_copied:
+            outputs.append(copy := _LogCopy(file))
+            FILE_LOGGER.handlers = [copy]
+    for output in outputs:
+        output.setFormatter(_SingleLine(LOG_FORMAT))
+    handler = _Tee(outputs)
     handler.addFilter(LineLimit(time.monotonic))
-    handler.setFormatter(_SingleLine(LOG_FORMAT))
     logging.basicConfig(level=level.upper(), handlers=[handler], force=True)
+
+
+class _Tee(logging.Handler):
+    """Passes each line to several outputs, so that they share one `LineLimit`."""
+
+    def __init__(self, outputs: list[logging.Handler]) -> None:
+        super().__init__()
+        self._outputs = outputs
+
+    def emit(self, record: logging.LogRecord) -> None:
+        for output in self._outputs:
+            output.handle(record)
+
+    def close(self) -> None:
+        for output in self._outputs:
+            output.close()
+        super().close()
+
+
+class _LogCopy(RotatingFileHandler):
+    """The log file of a foreground node, which keeps running if the file cannot be written, and says so once."""
+
+    def __init__(self, file: Path) -> None:
+        super().__init__(file, maxBytes=MAX_LOG_BYTES, backupCount=OLD_LOGS, encoding="utf-8", delay=True)
+        self._has_warned = False
+
+    def _open(self) -> TextIOWrapper:
+        Path(self.baseFilename).parent.mkdir(mode=0o700, exist_ok=True)
+        return super()._open()
+
+    def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802 - the name in `logging`
+        if not isinstance(error := sys.exception(), OSError):
+            super().handleError(record)
+        elif not self._has_warned:
+            self._has_warned = True
+            with suppress(OSError):
+                sys.stderr.write(
+                    f"warning: cannot write {self.baseFilename}, so it will lack lines: {error.strerror}\n"
+                )
 
 
 class _SingleLine(logging.Formatter):

@@ -254,7 +254,7 @@ class HomeLayout:
 
     @property
     def log_file(self) -> Path:
-        """Log of a node that was started in the background."""
+        """The node's log. It is rotated, and `log_reading` reads it."""
         return self.run / "node.log"
 
     @property

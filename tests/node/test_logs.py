@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 from bflnode.node import logs
+from bflnode.node.config.home import Home
+from bflnode.node.log_reading import log_tail
 from bflnode.node.logs import LINES, OLD_LOGS, LineLimit
 from tests.waiting import DEADLINE_S
 
@@ -74,3 +76,31 @@ def test_the_log_of_a_node_is_rotated_and_last_words_are_in_the_newest(tmp_path:
     text = file.read_text()
     assert "line 999 " in text
     assert text.endswith("last words")
+
+
+def test_a_foreground_nodes_file_has_the_hidden_lines_too_and_is_bounded(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr(logging.root, "handlers", [])
+    monkeypatch.setattr(logging.root, "level", logging.root.level)
+    monkeypatch.setattr(logs.FILE_LOGGER, "handlers", [])
+    monkeypatch.setattr(logs, "MAX_LOG_BYTES", 1000)
+    file = tmp_path / "run" / "node.log"
+    logs.set_up_logging("info", file, is_copied=True, is_shown=lambda line: line.levelno >= logging.WARNING)
+    for number in range(200):
+        logging.getLogger("bflnode").info("line %d", number)
+    logging.getLogger("bflnode").warning("shown")
+    logs.FILE_LOGGER.error("the reason for the exit")
+    logging.root.handlers[0].close()
+    assert [line.partition(": ")[2] for line in capsys.readouterr().err.splitlines()] == ["shown"]
+    last = [line.partition(": ")[2] for line in log_tail(Home(tmp_path), 3)]
+    assert last == ["line 199", "shown", "the reason for the exit"]
+    assert [path.stat().st_size <= 1000 for path in file.parent.iterdir()] == [True] * (OLD_LOGS + 1)
+
+
+def test_a_log_file_that_cannot_be_written_is_reported_once(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr(logging.root, "handlers", [])
+    monkeypatch.setattr(logs.FILE_LOGGER, "handlers", [])
+    logs.set_up_logging("warning", tmp_path, is_copied=True)
+    for _ in range(3):
+        logging.getLogger("bflnode").warning("a line")
+    said = capsys.readouterr().err
+    assert (said.count("a line"), said.count("cannot write"), "Traceback" in said) == (3, 1, False)

@@ -7,7 +7,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -117,7 +117,7 @@ To join a consortium, or to found one:
     "--background/--foreground",
     "--detach/--attach",
     "background",
-    help="Run in the background: log to a file and return once the node is up. Default: foreground.",
+    help="Run in the background, and return once the node is up. Default: foreground.",
 )
 @data_options
 def start(
@@ -137,7 +137,8 @@ def start(
     """Start the node, or join a network with a new one.
 
     The node connects to the network, trains, votes and serves JSON-RPC. Ctrl-C or SIGTERM shuts it down cleanly. In a
-    terminal, or with --join, it prints only warnings and a line per learning round; --log-level info shows more.
+    terminal, or with --join, it prints only warnings and a line per learning round; --log-level info shows more, and
+    `bflnode logs` has every line.
 
     Flags override BFLNODE_* environment variables (such as BFLNODE_P2P__PORT), which override config/config.toml in the
     home.
@@ -186,10 +187,10 @@ def start(
         from bflnode.node.p2p.network import TransportError
 
     flags = _flags(home, chosen)
-    if join is not None or sys.stdout.isatty():
-        flags = _show_rounds(home) | flags
+    is_shown = _show_rounds(home, log_level) if join is not None or sys.stdout.isatty() else None
+    announce = _announce if join is None else partial(announce_guest, next_steps=next_steps)
     try:
-        run_until_stopped(home, flags, _announce if join is None else partial(announce_guest, next_steps=next_steps))
+        run_until_stopped(home, flags, announce, is_shown)
     except TransportError as error:
         raise CommandError(str(error)) from error
     if join is not None:
@@ -262,8 +263,8 @@ def _flags(home: "Home", chosen: StartOptions) -> dict[str, Any]:
     return flags
 
 
-def _show_rounds(home: "Home") -> dict[str, Any]:
-    """Print a line per learning round; returns the setting that hides routine log lines, unless a level is set."""
+def _show_rounds(home: "Home", log_level: str | None) -> Callable[[logging.LogRecord], bool]:
+    """Print a line per learning round. Returns the filter for other lines: only warnings, unless a level is set."""
     from bflnode.node.config.settings import load_configuration
     from bflnode.node.runtime.round_log import ROUND_LOGGER
 
@@ -271,8 +272,8 @@ def _show_rounds(home: "Home") -> dict[str, Any]:
     handler.setFormatter(RoundFormatter())
     ROUND_LOGGER.addHandler(handler)
     ROUND_LOGGER.setLevel(logging.INFO)
-    ROUND_LOGGER.propagate = False
-    return {} if "log_level" in load_configuration(home).model_fields_set else {"log_level": "warning"}
+    is_set = log_level is not None or "log_level" in load_configuration(home).model_fields_set
+    return lambda record: record.name != ROUND_LOGGER.name and (is_set or record.levelno >= logging.WARNING)
 
 
 def _announce(started: "Started") -> None:

@@ -493,9 +493,11 @@ class ChainStore:
             raise self._corrupt(f"the stored validator set {set_hash.hex()[:16]} has a different hash")
         return found
 
-    def account_history(self, account: AccountId, *, limit: int = HISTORY_LIMIT) -> tuple[BalanceChange, ...]:
-        """The last changes of an account's free balance, oldest first, at most one a block; none if unknown."""
-        return tuple(self._changes_down_from(account, self._tip.height, limit))[::-1]
+    def account_history(
+        self, account: AccountId, *, limit: int = HISTORY_LIMIT, up_to: int | None = None
+    ) -> tuple[BalanceChange, ...]:
+        """The last changes of an account's balance or nonce, up to a height: oldest first, at most one a block."""
+        return tuple(self._changes_down_from(account, self._tip.height if up_to is None else up_to, limit))[::-1]
 
     def balance_at(self, account: AccountId, height: int) -> Amount:
         """An account's free balance after a height, or after the tip where that is lower; 0 if it didn't exist then.

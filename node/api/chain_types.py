@@ -387,11 +387,19 @@ class TransactionLine(TypedDict):
     size_bytes: int
 
 
-class AccountTransaction(TransactionLine):
-    """A transaction that an account sent, or a transfer to it."""
+class AccountEntry(TypedDict):
+    """An event in an account's history. `change` is what it added to the free balance, or took from it."""
 
     height: int
     time_ms: int
+    change: int
+    counterpart: str | None
+    reason: str
+
+
+class AccountTransaction(TransactionLine, AccountEntry):
+    """A transaction that an account sent, or a transfer to it."""
+
     amount: NotRequired[int]
     task: NotRequired[str]
     round: NotRequired[int]
@@ -401,6 +409,8 @@ class AccountTransactions(TypedDict):
     """A page of transactions, newest first. `before` asks for the next page, and is None on the last."""
 
     transactions: list[AccountTransaction]
+    other_changes: list[AccountEntry]
+    """The changes of the balance that these transactions do not explain, such as a round's pay."""
     before: int | None
 
 
@@ -459,6 +469,9 @@ class Sent(TypedDict):
     id: str
     status: str
     height: NotRequired[int | None]
+    to: NotRequired[str]
+    amount: NotRequired[int]
+    """`bflnode transfer` adds the recipient and the amount."""
 
 
 class Waiting(TypedDict):

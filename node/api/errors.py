@@ -12,6 +12,9 @@ takes the home's token."""
 METHOD_NOT_FOUND = -32601
 """JSON-RPC's code, with which a node of an earlier version answers a method that it lacks."""
 
+INVALID_PARAMS = -32602
+"""JSON-RPC's code for parameters that a method does not take."""
+
 
 class QuestionError(Exception):
     """A node was asked, and there is no answer: any of the errors below."""

@@ -172,9 +172,12 @@ class Questions(Protocol):
         """An account, by default the node's own."""
         return self.call("account", reference=reference)
 
-    def account_transactions(self, reference: str = "", before: int | None = None) -> AccountTransactions:
-        """What an account sent, and the transfers to it, below a height: about 25, from at most 300 blocks."""
-        return self.call("account_transactions", reference=reference, before=before)
+    def account_transactions(
+        self, reference: str = "", before: int | None = None, *, payments: bool = False
+    ) -> AccountTransactions:
+        """A page of what an account sent and received, below a height. `payments` leaves out a node's own duties."""
+        chosen = {"payments": True} if payments else {}  # which nodes before version 0.8 refuse
+        return self.call("account_transactions", reference=reference, before=before, **chosen)
 
     def accounts(self) -> list[AccountLine]:
         """All accounts."""

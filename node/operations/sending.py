@@ -16,7 +16,7 @@ from bflnode.node.state.unconfirmed import IsAttempt, attempts_at, unconfirmed_p
 from bflnode.node.wait_notices import long_step, print_to_stderr
 
 from .errors import NodeStoppedError, NotReadyError, OperationError
-from .waiting import WAIT_S, HaltWatch, Notify, ignore, on_interrupt
+from .waiting import WAIT_S, HaltWatch, Notify, halt_text, ignore, on_interrupt
 
 VALID_FOR_MS = 3_600_000
 """What no block has taken for an hour is void: its sender can be sure that it won't come later."""
@@ -55,7 +55,7 @@ def send(
         body: what to send.
         account: the home's account, for its nonce, if the caller has read it already.
         wait_s: the time-out for the block; None returns without waiting.
-        notify: is told that an earlier payment is resumed, and the reason for a long wait.
+        notify: is told of a halted chain, that an earlier payment is resumed, and the reason for a long wait.
         prepare: is called with each newly signed transaction before it is sent, and may raise to prevent that.
         is_attempt: recognises the earlier attempts of a request whose body depends on defaults.
         follow: the caller's last step before it reports the payment, which stays unconfirmed if that step raises.
@@ -66,6 +66,8 @@ def send(
         RpcError: the node refused it. A node in this process raises `Rejection` instead.
     """
     own, chain = account or reader.account(), reader.status()
+    if chain.get("is_halted"):
+        notify(f"{halt_text(chain['advice'], reader.names())}. No block can include the transaction until it continues")
     now_ms = max(chain["head_time_ms"], time.time_ns() // 1_000_000)
     with attempts_at(home, chain["chain_id"], body, is_attempt) as attempts, on_interrupt(MAY_GO_THROUGH):
 

@@ -88,14 +88,15 @@ def _delay_text(reader: "Questions", progress: TaskProgress | None) -> str:
     with suppress(QuestionError):  # the caller's next query reports a lost connection
         status, names = reader.status(), reader.names()
         if status.get("is_halted"):
-            return _halt_text(status["advice"], names)
+            return halt_text(status["advice"], names)
         for wait in status.get("waits", ()):
             if progress is not None and wait["task"] == progress["task"] and not progress["jobs"]:
                 return printable("".join(wait_texts(wait, partial(account_label, accounts=names))[:1]))
     return ""
 
 
-def _halt_text(advice: str, names: Mapping[str, str]) -> str:
+def halt_text(advice: str, names: Mapping[str, str]) -> str:
+    """The sentence about a halted chain, from the advice in a node's status."""
     return printable(f"The chain has halted: {with_names(advice, names)}")
 
 
@@ -116,7 +117,7 @@ class HaltWatch:
             self._due_s = time.monotonic() + HALT_POLL_S
             with suppress(QuestionError):  # the caller's next query reports a lost connection
                 status = self._reader.status()
-                self.text = f". {_halt_text(status['advice'], self._reader.names())}" if status.get("is_halted") else ""
+                self.text = f". {halt_text(status['advice'], self._reader.names())}" if status.get("is_halted") else ""
 
 
 @contextmanager
@@ -131,10 +132,10 @@ def on_interrupt(advice: str) -> Iterator[None]:
 
 
 class Reconnection:
-    """Lets a wait outlast restarts of a home's node."""
+    """Lets a wait outlast restarts of a node: a home's, or without a home one that is known by its address."""
 
-    def __init__(self, home: "Home", notify: Notify) -> None:
-        self._home, self._notify = home, notify
+    def __init__(self, home: "Home | None", notify: Notify, pause: Callable[[float], object] | None = None) -> None:
+        self._home, self._notify, self._pause = home, notify, pause or time.sleep
         self._answered_s = -math.inf
 
     def note_answer(self) -> None:
@@ -143,20 +144,25 @@ class Reconnection:
 
     def run(self, attempt: Callable[[], Outcome], deadline: float = math.inf, limit_s: float = RECONNECT_S) -> Outcome:
         """Repeat an attempt that loses its connection. A node that was stopped from the start is not awaited."""
-        from bflnode.storage.home_lock import running_pid
-
-        was_running, lost = running_pid(self._home.root) is not None, -math.inf
+        was_running, lost = self._home is not None and not self._is_stopped(), -math.inf
         while True:
             try:
                 return attempt()
             except UnreachableError as error:
+                was_running = was_running or self._answered_s > -math.inf
                 if is_new := self._answered_s >= lost:
                     lost = time.monotonic()
                 end = min(deadline, lost + limit_s)
                 if not was_running or isinstance(error, ElsewhereError) or time.monotonic() >= end:
                     raise
             if is_new:
-                self._notify(f"lost the connection to a node; retrying for {end - lost:.0f} s")
-            time.sleep(POLL_S)
-            while running_pid(self._home.root) is None and time.monotonic() < end:  # a reader would lock the home
-                time.sleep(POLL_S)
+                how_long = f"for {end - lost:.0f} s" if math.isfinite(end) else "until it is back"
+                self._notify(f"lost the connection to a node; retrying {how_long}")
+            self._pause(POLL_S)
+            while self._is_stopped() and time.monotonic() < end:  # a reader would lock the home
+                self._pause(POLL_S)
+
+    def _is_stopped(self) -> bool:
+        from bflnode.storage.home_lock import running_pid
+
+        return self._home is not None and running_pid(self._home.root) is None

@@ -349,9 +349,12 @@ class Inspector:
             ],
         }
 
-    def account_transactions(self, reference: str = "", before: int | None = None) -> chain_types.AccountTransactions:
-        """A page of an account's transactions, below a height."""
-        return account_transactions(self._store, self.resolve_account(reference), before)
+    def account_transactions(
+        self, reference: str = "", before: int | None = None, *, payments: bool = False
+    ) -> chain_types.AccountTransactions:
+        """A page of an account's transactions, below a height; `payments` leaves out a node's own duties."""
+        account = self.resolve_account(reference)
+        return account_transactions(self._store, account, before, self._state, payments=payments)
 
     def accounts(self) -> list[chain_types.AccountLine]:
         """All accounts, in order of key."""

@@ -14,6 +14,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api import chain_types
 from bflnode.node.api.round_view import BlockRound, RoundView
 from bflnode.node.formatting import short
+from bflnode.node.state.account_history import AccountHistory
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.task_archives import MissingArchiveError
 
@@ -22,7 +23,7 @@ from .rounds import round_view
 PAGE_SIZE = 25
 
 SEARCHED_BLOCKS = 300
-"""Blocks that one page may read: there is no index by sender."""
+"""Blocks that one page may read: only payments have an index by account."""
 
 
 def transaction_line(transaction: Transaction) -> chain_types.TransactionLine:
@@ -47,8 +48,8 @@ def transaction_details(transaction: Transaction) -> chain_types.TransactionDeta
     }
 
 
-def _account_line(transaction: Transaction, height: int, time_ms: int) -> chain_types.AccountTransaction:
-    line = cast(chain_types.AccountTransaction, {**transaction_line(transaction), "height": height, "time_ms": time_ms})
+def _account_line(transaction: Transaction, entry: chain_types.AccountEntry) -> chain_types.AccountTransaction:
+    line = cast(chain_types.AccountTransaction, {**transaction_line(transaction), **entry})
     if isinstance(transaction.body, Transfer | Bond | Unbond):
         line["amount"] = transaction.body.amount
     if isinstance(slot := getattr(transaction.body, "slot", None), Slot):
@@ -56,19 +57,44 @@ def _account_line(transaction: Transaction, height: int, time_ms: int) -> chain_
     return line
 
 
-def account_transactions(store: ChainStore, account: AccountId, before: int | None) -> chain_types.AccountTransactions:
-    """What an account sent, and the transfers to it. A page ends with a whole block."""
+def account_transactions(
+    store: ChainStore,
+    account: AccountId,
+    before: int | None,
+    state: StateReader | None = None,
+    *,
+    payments: bool = False,
+) -> chain_types.AccountTransactions:
+    """What an account sent, the transfers to it, and its balance's other changes. A page ends with a whole block.
+
+    Args:
+        store: the chain.
+        account: whose history is listed.
+        before: only blocks below this height.
+        state: has the tasks and rounds; by default it is loaded from the store.
+        payments: leave out the free transactions of a node's duties. All others change the account's record, so the
+            store's index leads to their blocks, however old they are.
+    """
     last = store.tip().height if before is None else min(before - 1, store.tip().height)
+    heights: Sequence[int] = range(last, store.base, -1)
+    if payments and heights:
+        indexed = store.account_history(account, limit=SEARCHED_BLOCKS + 1, up_to=last)
+        heights = [change.height for change in reversed(indexed) if change.height > store.base]
+    history = AccountHistory(store, store.history(store.load_state()) if state is None else state, account)
     found: list[chain_types.AccountTransaction] = []
-    for searched, height in enumerate(range(last, store.base, -1)):
-        if len(found) >= PAGE_SIZE or searched >= SEARCHED_BLOCKS:
-            return {"transactions": found, "before": height + 1}
+    others: list[chain_types.AccountEntry] = []
+    for searched, height in enumerate(heights):
+        if len(found) + payments * len(others) >= PAGE_SIZE or searched >= SEARCHED_BLOCKS:
+            return {"transactions": found, "other_changes": others, "before": height + 1}
         block = store.block(height)
-        for transaction in reversed(block.transactions):
-            is_recipient = isinstance(transaction.body, Transfer) and transaction.body.to == account
-            if is_recipient or transaction.sender == account:
-                found.append(_account_line(transaction, height, block.header.time_ms))
-    return {"transactions": found, "before": None}
+        lines = [
+            _account_line(transaction, history.entry(block, transaction))
+            for transaction in reversed(block.transactions)
+            if history.concerns(transaction, payments=payments)
+        ]
+        found += lines
+        others += history.other_changes(block, sum(line["change"] for line in lines))
+    return {"transactions": found, "other_changes": others + history.opening() * (last >= store.base), "before": None}
 
 
 def block_rounds(store: ChainStore, state: StateReader, block: Block, own: AccountId) -> list[BlockRound]:

@@ -4,8 +4,10 @@ from typing import TYPE_CHECKING
 
 import click
 
+from bflnode.node.formatting import short
 from bflnode.node.operations.waiting import WAIT_S
 
+from .advice import with_home
 from .options import Function, command_errors, home_option, json_option
 from .output import emit, notify, paragraph
 
@@ -61,13 +63,13 @@ def wait_seconds(wait: bool) -> float | None:
     return WAIT_S if wait else None
 
 
-def emit_sent(answer: "chain_types.Sent", as_json: bool) -> None:
-    """Say what became of a transaction."""
-    emit(answer, as_json, _render_sent)
+def emit_sent(answer: "chain_types.Sent", as_json: bool, subject: str = "") -> None:
+    """Say what became of a transaction. `subject` says what it does, such as its amount and recipient."""
+    emit(answer, as_json, lambda sent: paragraph(f"{subject}: " * bool(subject) + _outcome_text(sent)))
 
 
-def _render_sent(answer: "chain_types.Sent") -> None:
+def _outcome_text(answer: "chain_types.Sent") -> str:
     if answer["status"] == "included":
-        paragraph(f"transaction {answer['id']} is in block {answer['height']}")
-    else:
-        paragraph(f"transaction {answer['id']} is waiting for a block: check the outcome with `bflnode tx ID`")
+        return f"transaction {answer['id']} is in block {answer['height']}"
+    check = with_home(f"`bflnode tx {short(answer['id'])}`")
+    return f"transaction {answer['id']} is waiting for a block: check the outcome with {check}"

@@ -17,7 +17,7 @@ from bflnode.node.commands.console.options import (
     reading_options,
     task_option,
 )
-from bflnode.node.commands.console.output import emit, facts, table
+from bflnode.node.commands.console.output import emit, facts, notify, table
 from bflnode.node.commands.console.sending import emit_sent, require_running, send, sending_options
 from bflnode.node.formatting import task_label
 
@@ -305,38 +305,75 @@ def _render_queue(answer: "chain_types.Queue", label: Labels, task: str | None, 
 
 
 @click.command(
-    epilog=examples(
-        "bflnode transfer --to south --amount 0.25", "bflnode transfer --to 3fa9… --amount 2 --no-wait --json"
-    )
+    epilog=examples("bflnode transfer south 0.25", "bflnode transfer --to 3fa9… --amount 2 --no-wait --json")
 )
-@click.option("--to", "recipient", required=True, metavar="ACCOUNT", help="Recipient's name, account id or id prefix.")
-@click.option("--amount", required=True, metavar="TOKENS", help="Number of tokens to send, such as 2 or 0.25.")
+@click.argument("words", metavar="[ACCOUNT TOKENS]", nargs=-1)
+@click.option("--to", "recipient", metavar="ACCOUNT", help="Recipient's name, account id or id prefix.")
+@click.option("--amount", metavar="TOKENS", help="Number of tokens to send, such as 2 or 0.25.")
 @sending_options
-def transfer(recipient: str, amount: str, wait: bool, home: "Home", as_json: bool) -> None:
+def transfer(
+    recipient: str | None, amount: str | None, wait: bool, home: "Home", as_json: bool, words: tuple[str, ...] = ()
+) -> None:
     """Send tokens from this node's account.
 
-    The node must be running. A transfer expires if no block includes it within an hour.
+    Give the recipient and the amount as arguments, or with --to and --amount. The node must be running. A transfer
+    expires if no block includes it within an hour.
     """
-    from bflnode.node.formatting import parse_tokens
+    from bflnode.node.formatting import parse_tokens, plain_tokens
 
+    recipient, amount = _recipient_and_amount(recipient, amount, list(words))
     try:
         micro_tokens = parse_tokens(amount)
     except ValueError as error:
-        raise click.BadParameter(str(error), param_hint="--amount") from error
+        raise click.BadParameter(str(error), param_hint="TOKENS" if amount in words else "--amount") from error
     with reading(home) as reader:
         require_running(reader, home)
-        answer = _send(reader, home, recipient, micro_tokens, wait=wait)
-    emit_sent(answer, as_json)
+        to = reader.account(reference=recipient)
+        subject = f"transfer of {plain_tokens(micro_tokens)} tokens to {labels_of(reader, home).with_id(to['account'])}"
+        if note := _treasury_note(reader, home, to["account"]):
+            notify(note)
+        answer = _send(reader, home, to, micro_tokens, wait=wait)
+    emit_sent({**answer, "to": to["account"], "amount": micro_tokens}, as_json, subject)
 
 
-def _send(reader: "Reader", home: "Home", recipient: str, micro_tokens: int, *, wait: bool) -> "chain_types.Sent":
+def _recipient_and_amount(recipient: str | None, amount: str | None, words: list[str]) -> tuple[str, str]:
+    """The arguments stand for the options that are not given, in this order."""
+    usage = "give the recipient and the amount once each, as in `bflnode transfer south 0.25`"
+    if recipient is None and words:
+        recipient = words.pop(0)
+    if amount is None and words:
+        amount = words.pop(0)
+    if words:
+        raise click.UsageError(f"Unexpected argument {words[0]!r}: {usage}.")
+    if recipient is None or amount is None:
+        raise click.UsageError(f"Missing option '{'--to' if recipient is None else '--amount'}': {usage}.")
+    return recipient, amount
+
+
+def _treasury_note(reader: "Reader", home: "Home", account_id: str) -> str:
+    """Where the tokens go if the recipient is the treasury; otherwise empty."""
+    from bflnode.consensus.chain.edition import rules_of
+    from bflnode.consensus.codec.keys import account_text
+    from bflnode.consensus.economy.treasury import treasury_account
+
+    if account_id != account_text(treasury_account(home.load_genesis().beacon)):
+        return ""
+    note = "note: nobody holds the treasury's key, so nobody can send these tokens back. They go to the admission pool"
+    if rules_of(reader.edition()["edition"]).refunds_to_pool:
+        return f"{note}, which pays new members and a testnet's repeating task; the treasury's balance stays 0."
+    return f"{note} after `bflnode chain upgrade`, and stay in the treasury until then."
+
+
+def _send(
+    reader: "Reader", home: "Home", to: "chain_types.Account", micro_tokens: int, *, wait: bool
+) -> "chain_types.Sent":
     from bflnode.consensus.chain.transaction import Transfer
     from bflnode.consensus.codec.keys import parse_account
     from bflnode.node.formatting import tokens_text
     from bflnode.node.operations.sending import included_payments
     from bflnode.node.state.decision_file import MORE_TOKENS
 
-    own, to = reader.account(), reader.account(reference=recipient)
+    own = reader.account()
     for body in included_payments(reader, home):
         if isinstance(body, Transfer) and body.amount == micro_tokens and _is_key_of(reader, body.to, to["account"]):
             return send(reader, home, body, own, wait=wait)

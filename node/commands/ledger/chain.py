@@ -20,15 +20,20 @@ from bflnode.node.commands.console.spellings import round_selector
 from bflnode.node.formatting import duration, moment, plain_tokens, short, task_label
 from bflnode.node.operations.waiting import long_step
 
+from .block_lines import follow_blocks, render_blocks
 from .round_text import print_next_steps, render_round, render_view, task_command
+from .transaction_list import list_transactions
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types
     from bflnode.node.api.round_view import BlockRound, RoundView
     from bflnode.node.config.home import Home
 
+LISTED_ENTRIES = 20
+"""The default length of `tx list`."""
 
-@click.group(epilog=examples("bflnode chain head", "bflnode chain list --count 5", "bflnode chain verify --reexecute"))
+
+@click.group(epilog=examples("bflnode chain head", "bflnode chain --follow", "bflnode chain verify --reexecute"))
 def chain() -> None:
     """Inspect, verify, back up and upgrade the chain."""
 
@@ -54,38 +59,30 @@ def chain_head(home: "Home", as_json: bool) -> None:
     )
 
 
-@chain.command("list", epilog=examples("bflnode chain list", "bflnode chain list --count 50 --before 1000"))
+@chain.command(
+    "list",
+    epilog=examples("bflnode chain list", "bflnode chain list --count 50 --before 1000", "bflnode chain --follow"),
+)
 @reading_options
 @click.option("--count", default=20, show_default=True, type=click.IntRange(1, 100), help="Number of blocks to list.")
 @click.option("--before", type=click.IntRange(1), help="List only blocks below this height.")
-def chain_list(home: "Home", as_json: bool, count: int, before: int | None) -> None:
-    """List the latest blocks, newest first."""
+@click.option("-f", "--follow", is_flag=True, help="Keep printing a line per new block until Ctrl-C.")
+def chain_list(home: "Home", as_json: bool, count: int, before: int | None, follow: bool = False) -> None:
+    """List the latest blocks, newest first, or follow the chain.
+
+    --follow needs a running node. It prints the latest blocks, oldest first, and then each new one: its height, id,
+    time (UTC), proposer and transactions, or with --json one object per line. If the node stops, it waits, and
+    continues with the next block.
+    """
+    if follow:
+        if before is not None:
+            raise click.UsageError("--follow begins at the latest blocks: leave out --before.")
+        follow_blocks(home, count, as_json=as_json)
+        return
     with reading(home) as reader:
         answer = reader.blockchain(count=count, before=before)
         label = labels_of(reader, home)
-    emit(answer, as_json, lambda blocks: _render_blocks(blocks, before, label))
-
-
-def _render_blocks(blocks: "list[chain_types.BlockLine]", before: int | None, label: Labels) -> None:
-    table(
-        ["height", "block id", "time (UTC)", "proposer", "transactions"],
-        [
-            (
-                block["height"],
-                short(block["id"]),
-                moment(block["time_ms"]).removesuffix(" UTC"),
-                label(block["proposer"]) + (f", round {block['agreement_round']}" if block["agreement_round"] else ""),
-                _kinds_text(block["kinds"]),
-            )
-            for block in blocks
-        ],
-        empty="this node has no blocks yet" if before is None else f"this node has no blocks below height {before}",
-    )
-
-
-def _kinds_text(kinds: list[str]) -> str:
-    counts = {kind: kinds.count(kind) for kind in dict.fromkeys(kinds)}
-    return ", ".join(kind if count == 1 else f"{count} {kind}" for kind, count in counts.items()) or "none"
+    emit(answer, as_json, lambda blocks: render_blocks(blocks, before, label))
 
 
 @chain.command("verify", epilog=examples("bflnode chain verify", "bflnode chain verify --reexecute --json"))
@@ -220,14 +217,36 @@ def _round_title(entry: "BlockRound | RoundView") -> str:
     return f"{entry['number']} of task {task_label(entry['task_name'], entry['task'])}"
 
 
-@click.command(epilog=examples("bflnode tx 5f0c", "bflnode tx 5f0c --json"))
-@click.argument("identifier", metavar="ID")
+@click.command(
+    epilog=examples("bflnode tx 5f0c", "bflnode tx list", "bflnode tx list south --count 100 --before 5000 --json")
+)
+@click.argument("identifier", metavar="[ID|list]", default="list")
+@click.argument("account", required=False)
 @reading_options
-def tx(identifier: str, home: "Home", as_json: bool) -> None:
-    """Show a transaction and the block that includes it.
+@click.option("--count", type=click.IntRange(1), help=f"Number of entries to list; default: {LISTED_ENTRIES}.")
+@click.option("--before", type=click.IntRange(1), help="List only entries below this height.")
+@click.option("--all", "show_all", is_flag=True, help="Also list the node's free transactions, such as COMMIT.")
+def tx(
+    identifier: str,
+    home: "Home",
+    as_json: bool,
+    account: str | None = None,
+    count: int | None = None,
+    before: int | None = None,
+    show_all: bool = False,
+) -> None:
+    """Show a transaction, or list an account's transactions.
 
     ID is a transaction id or a prefix of one, as `bflnode block` lists them.
+
+    `tx list` shows the history of ACCOUNT, by default this node's, newest first: its transactions, the transfers to it
+    and its pay, each with counterpart, amount and reason. The list always ends with a whole block.
     """
+    if identifier == "list":
+        list_transactions(home, account or "", count or LISTED_ENTRIES, before, show_all=show_all, as_json=as_json)
+        return
+    if account is not None or count or before or show_all:
+        raise click.UsageError("ACCOUNT, --count, --before and --all are for `bflnode tx list`.")
     with reading(home) as reader:
         answer = reader.tx(reference=identifier)
         label = labels_of(reader, home)

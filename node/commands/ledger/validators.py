@@ -103,7 +103,7 @@ def bond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
     `bflnode decision draft --add-validator`.
     """
     from bflnode.consensus.chain.transaction import Bond
-    from bflnode.node.formatting import tokens_text
+    from bflnode.node.formatting import plain_tokens, tokens_text
     from bflnode.node.operations.sending import included_payments
     from bflnode.node.state.decision_file import MORE_TOKENS
 
@@ -117,7 +117,7 @@ def bond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
                 f"insufficient-funds: {free} are available, the bond needs {wanted}: bond less. {MORE_TOKENS}"
             )
         answer = send(reader, home, Bond(micro_tokens), own, wait=wait)
-    emit_sent(answer, as_json)
+    emit_sent(answer, as_json, f"bond of {plain_tokens(micro_tokens)} tokens")
 
 
 @validator.command(epilog=examples("bflnode validator unbond 2.5", "bflnode validator unbond all --json"))
@@ -130,6 +130,7 @@ def unbond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
     offline, the amount is limited so that the online validators keep a quorum.
     """
     from bflnode.consensus.chain.transaction import Unbond
+    from bflnode.node.formatting import plain_tokens
     from bflnode.node.operations.sending import included_payments
 
     wanted_tokens = None if amount == ALL else _amount(amount)
@@ -140,7 +141,7 @@ def unbond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
         resumed = (one for one in earlier if one.amount == wanted_tokens or (wanted_tokens is None and not stake))
         body = next(resumed, None) or Unbond(_unbonded_amount(reader, stake, wanted_tokens))
         answer = send(reader, home, body, reader.account(), wait=wait)
-    emit_sent(answer, as_json)
+    emit_sent(answer, as_json, f"unbonding of {plain_tokens(body.amount)} tokens")
 
 
 def _unbonded_amount(reader: "Reader", stake: int, wanted_tokens: int | None) -> int:

@@ -57,7 +57,7 @@ def test_an_accounts_pages_have_each_of_its_transactions_once(home, harness, mon
         pages = [reader.account_transactions(account)]
         while pages[-1]["before"]:
             pages.append(reader.account_transactions(account, pages[-1]["before"]))
-        assert reader.account_transactions(account, -5) == {"transactions": [], "before": None}
+        assert reader.account_transactions(account, -5) == {"transactions": [], "other_changes": [], "before": None}
     expected = [one["id"] for one in every if one["sender"] == account or one is every[-1]]
     assert len(pages) > 2
     assert [one["id"] for page in pages for one in page["transactions"]] == expected[::-1]

@@ -1,0 +1,114 @@
+"""`bflnode tx list`: an account's history, with the counterpart, amount and reason of each entry."""
+
+from functools import partial
+from typing import TYPE_CHECKING, TypedDict
+
+from bflnode.node.api.chain_types import AccountEntry, AccountTransactions
+from bflnode.node.api.errors import INVALID_PARAMS, METHOD_NOT_FOUND, RpcError
+from bflnode.node.commands.console.members import Labels, labels_of
+from bflnode.node.commands.console.options import CommandError, reading
+from bflnode.node.commands.console.output import emit, notify, paragraph, table
+from bflnode.node.formatting import moment, plain_tokens, short
+from bflnode.node.wait_notices import long_step
+
+if TYPE_CHECKING:
+    from bflnode.node.config.home import Home
+    from bflnode.node.queries.reader import Reader
+
+MAX_EMPTY_PAGES = 50
+"""Ends a search through all blocks after 15,000 without an entry, so that an idle year does not take minutes."""
+
+
+class _Entry(AccountEntry):
+    """`id` and `kind` are None for a change of the balance that is not a transaction."""
+
+    id: str | None
+    kind: str | None
+
+
+class _Listing(TypedDict):
+    """`before` is the value of `--before` that continues the list, or None at its end."""
+
+    account: str
+    balance: int
+    entries: list[_Entry]
+    before: int | None
+
+
+def list_transactions(
+    home: "Home", reference: str, count: int, before: int | None, *, show_all: bool, as_json: bool
+) -> None:
+    """Print an account's latest entries below a height."""
+    with reading(home) as reader, long_step(notify, "searching the chain"):
+        account = reader.account(reference=reference)
+        entries, before = _entries(reader, account["account"], count, before, show_all=show_all)
+        label = labels_of(reader, home)
+    answer = _Listing(account=account["account"], balance=account["balance"], entries=entries, before=before)
+    emit(answer, as_json, partial(_render, label=label))
+
+
+def _entries(
+    reader: "Reader", account: str, count: int, before: int | None, *, show_all: bool
+) -> tuple[list[_Entry], int | None]:
+    """`count` entries and the rest of the last one's block, and the height below which the list continues."""
+    entries: list[_Entry] = []
+    empty_pages = 0
+    while len(entries) < count and empty_pages < MAX_EMPTY_PAGES:
+        page = _page(reader, account, before, show_all=show_all)
+        found = [
+            *(_entry(one, None, None) for one in page["other_changes"]),
+            *(_entry(one, one["id"], one["kind"]) for one in page["transactions"]),
+        ]
+        entries += sorted(found, key=lambda entry: -entry["height"])
+        empty_pages = 0 if found else empty_pages + 1
+        if (before := page["before"]) is None:
+            break
+    if len(entries) > count and entries[-1]["height"] < (lowest := entries[count - 1]["height"]):
+        return [entry for entry in entries if entry["height"] >= lowest], lowest
+    return entries, before
+
+
+def _page(reader: "Reader", account: str, before: int | None, *, show_all: bool) -> AccountTransactions:
+    outdated = CommandError("the node runs a version before 0.8.0, which cannot list this: update and restart it")
+    try:
+        page = reader.account_transactions(account, before, payments=not show_all)
+    except RpcError as error:
+        if error.code in (INVALID_PARAMS, METHOD_NOT_FOUND):
+            raise outdated from error
+        raise
+    if page.get("other_changes") is None:
+        raise outdated
+    return page
+
+
+def _entry(entry: AccountEntry, identifier: str | None, kind: str | None) -> _Entry:
+    return {
+        "height": entry["height"],
+        "time_ms": entry["time_ms"],
+        "id": identifier,
+        "kind": kind,
+        "counterpart": entry["counterpart"],
+        "change": entry["change"],
+        "reason": entry["reason"],
+    }
+
+
+def _render(answer: _Listing, label: Labels) -> None:
+    paragraph(f"account {label.with_id(answer['account'])}, balance {plain_tokens(answer['balance'])} tokens")
+    table(
+        ["block", "time (UTC)", "transaction", "counterpart", "tokens", "reason"],
+        [
+            (
+                entry["height"],
+                moment(entry["time_ms"]).removesuffix(" UTC"),
+                short(entry["id"]),
+                label(entry["counterpart"]),
+                ("+" if entry["change"] > 0 else "-") + plain_tokens(abs(entry["change"])) if entry["change"] else "-",
+                entry["reason"],
+            )
+            for entry in answer["entries"]
+        ],
+        empty="no transactions found",
+    )
+    if answer["before"] is not None:
+        paragraph(f"For earlier entries, repeat the command with --before {answer['before']}.")

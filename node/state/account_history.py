@@ -1,7 +1,6 @@
 """Explains a block's effect on an account's balance: the amount, the counterpart and the reason of each change."""
 
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import dataclass
 
 from bflnode.consensus.chain.block import Block
@@ -88,9 +87,11 @@ class AccountHistory:
         """The pay of the rounds that the block's transactions have settled."""
         slots = (getattr(transaction.body, "slot", None) for transaction in block.transactions)
         for identifier, number in sorted({(slot.task, slot.number) for slot in slots if isinstance(slot, Slot)}):
-            settled, task = None, TASKS.get(self.state, identifier)
-            with suppress(MissingArchiveError):
+            try:
                 settled = SETTLED.get(self.state, settled_key(identifier, number))
+            except MissingArchiveError:
+                continue
+            task = TASKS.get(self.state, identifier)
             if task is None or settled is None or settled.height != block.height or settled.aggregation is None:
                 continue
             pay = {

@@ -187,7 +187,7 @@ def notify(line: str) -> None:
 def pause_output(seconds: float) -> None:
     """Sleep between two polls. Raises `BrokenPipeError` once the output has no reader, without waiting for a write."""
     output = select.poll()
-    with suppress(AttributeError, ValueError):  # standard output is closed, or is not a file
+    with suppress(TypeError, ValueError):  # standard output is closed, or is not a file
         output.register(sys.stdout, select.POLLERR | select.POLLHUP)
     if output.poll(1000 * seconds):
         raise BrokenPipeError(errno.EPIPE, os.strerror(errno.EPIPE))

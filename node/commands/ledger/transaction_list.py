@@ -76,7 +76,7 @@ def _page(reader: "Reader", account: str, before: int | None, *, show_all: bool)
         if error.code in (INVALID_PARAMS, METHOD_NOT_FOUND):
             raise outdated from error
         raise
-    if page.get("other_changes") is None:
+    if "other_changes" not in dict(page):
         raise outdated
     return page
 

@@ -4,10 +4,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-import numpy as np
-
 from bflnode.fl.scoring.metrics import Metrics
-from bflnode.fl.scoring.model_choice import MIN_UNITS, Errors
 from bflnode.fl.scoring.site_scores import Assessment
 from bflnode.fl.tensors.weights import Tensors
 
@@ -60,17 +57,12 @@ def assess_loop(
 ) -> Assessment:
     """The metrics of the recipe's `evaluate`; raises `RecipeError`.
 
-    A model that `is_compared` with others is also evaluated on disjoint parts of the test split. Their losses take the
-    place of the samples' losses in the paired test, which only the recipe could compute.
+    The test split is never divided, since only the recipe knows what a part of it would mean. So there are no losses
+    per sample. If a model `is_compared` with others, a recipe without `evaluate` gives no metrics instead of an error.
     """
 
-    def parse(response: dict[str, Any], arrays: Arrays) -> Assessment:
-        metrics, samples, losses = defined_metrics(response), response.get("samples"), arrays.get("losses")
-        found = Assessment(metrics, samples if isinstance(samples, int) and 0 < samples <= MAX_SAMPLES else 0)
-        if losses is None or losses.shape != (MIN_UNITS,) or not np.isfinite(losses).all():
-            return found
-        return Assessment(metrics, found.samples, Errors(losses.astype(np.float64), metrics.get("accuracy", 0.0)))
+    def parse(response: dict[str, Any], _: Arrays) -> Assessment:
+        metrics, samples = defined_metrics(response), response.get("samples")
+        return Assessment(metrics, samples if isinstance(samples, int) and 0 < samples <= MAX_SAMPLES else 0)
 
-    arguments = {"parts": MIN_UNITS if is_compared else 0}
-    request = Request("evaluate", data, config, tensors, is_optional=is_compared, arguments=arguments)
-    return call(learner.installation, request, parse)
+    return call(learner.installation, Request("evaluate", data, config, tensors, is_optional=is_compared), parse)

@@ -1,4 +1,4 @@
-"""Chooses among a site's models by paired tests on its test data, and detects a model that has learnt nothing."""
+"""Chooses among a site's federated models on its test data, and detects a model that has learnt nothing."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -10,13 +10,9 @@ from numpy.typing import NDArray
 
 from .comparison import NEGLIGIBLE, Outputs
 from .evaluation import evaluation_of, log_probabilities
-
-MIN_UNITS = 20
-"""With fewer test samples or persons, the standard error of a difference is itself too uncertain."""
-
-MIN_STANDARD_ERRORS = 0.84
-"""The lead that counts as clear: a one-sided test at the 20 % level. Keeping a worse model costs more than a needless
-change between similar ones. Chosen with `benchmarks.served_model` on seeds 11 to 18."""
+from .verdict import MIN_STANDARD_ERRORS as MIN_STANDARD_ERRORS
+from .verdict import MIN_UNITS as MIN_UNITS
+from .verdict import Measured, compare_with_alone
 
 INFORMATIVE_STANDARD_ERRORS = 1.28
 """The lead over the majority class that shows that a model has learnt something: the 10 % level."""
@@ -42,6 +38,12 @@ class Errors:
         residuals = np.exp(log_probabilities(outputs))
         residuals[np.arange(len(truth)), truth] -= 1
         return cls((residuals**2).sum(axis=1), float((outputs.argmax(axis=1) == truth).mean()))
+
+
+def choose_federated(default: tuple[str, Measured], rival: tuple[str, Measured], *, is_table: bool) -> str:
+    """The name of the default model, unless the rival beats it as a local-only model would have to."""
+    found = compare_with_alone(default[1], rival[1], model=default[0], round_number=None, is_table=is_table)
+    return rival[0] if found is not None and found.favours_local else default[0]
 
 
 def choose_model(errors: Mapping[str, Errors], default: str, units: NDArray[Any] | None = None) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from importlib.util import find_spec
+from math import sqrt
 from typing import Any
 
 import numpy as np
@@ -18,7 +19,7 @@ from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.scoring.comparison import BaselineName, Comparison, Outputs, compare, with_best_alone
 from bflnode.fl.scoring.decision_rule import ModelFunction
 from bflnode.fl.scoring.evaluation import sample_losses
-from bflnode.fl.scoring.model_choice import Errors, choose_model
+from bflnode.fl.scoring.verdict import Measured
 from bflnode.fl.sums.heads import blend
 from bflnode.fl.sums.local import local_only
 from bflnode.fl.sums.scoring import BLOCK_ROWS, linear_outputs
@@ -58,7 +59,8 @@ class Baseline:
         boosting: None unless it had the lower validation loss.
         note: why boosting was not tried, or saw only a sample of the rows; otherwise empty.
         weights: the better model's canonical weights; see `baseline_network`.
-        is_nonlinear: boosting was clearly better than the linear model in cross-validation.
+        is_nonlinear: a released argument that nothing sets or reads.
+        losses: the better model's loss on each validation row; None if there was no choice to validate.
     """
 
     linear: ModelFunction
@@ -66,6 +68,7 @@ class Baseline:
     note: str = ""
     weights: bytes = field(default=b"", repr=False)
     is_nonlinear: bool = False
+    losses: NDArray[np.float64] | None = field(default=None, repr=False, compare=False)
 
     @property
     def name(self) -> BaselineName:
@@ -96,13 +99,35 @@ def fit_baseline(train: LabelledData, *, is_blended: bool = False, boosts_small_
     folds = validation_folds(sample)
     iterations, losses = tuned_boosting(folds)
     linear_losses = validation_losses(fit_linear, folds)
-    if losses.mean() >= linear_losses.mean():
-        return replace(linear, note=note)
-    if (trees := _Boosting(sample).stored(iterations)) is None:
-        return replace(linear, note=note)
-    errors = {"linear": Errors(linear_losses), "boosting": Errors(losses)}
-    is_nonlinear = choose_model(errors, "linear", _validation_units(folds)) == "boosting"
-    return Baseline(linear.linear, partial(forest.forest_outputs, trees), note, serialize(trees), is_nonlinear)
+    if losses.mean() >= linear_losses.mean() or (trees := _Boosting(sample).stored(iterations)) is None:
+        return replace(linear, note=note, losses=linear_losses)
+    return Baseline(linear.linear, partial(forest.forest_outputs, trees), note, serialize(trees), losses=losses)
+
+
+def on_all_rows(
+    baseline: Baseline, train: LabelledData, fit_federated: Fitter, tested: tuple[Measured, Measured]
+) -> tuple[Measured, Measured]:
+    """The federated model and the baseline on the test rows and the validation rows, which are several times as many.
+
+    Args:
+        baseline: fitted to `train`, without blending.
+        train: the site's training rows.
+        fit_federated: personalises the global model on a fold's training rows.
+        tested: the federated model and the baseline on the test rows.
+    """
+    folds = validation_folds(sampled(train, MAX_CELLS))
+    alone = validation_losses(fit_linear, folds) if baseline.losses is None else baseline.losses
+    units = _validation_units(folds)
+
+    def extended(test: Measured, validated: NDArray[np.float64]) -> Measured:
+        assert test.losses is not None, "built-in models have losses"
+        losses = np.concatenate([test.losses, validated])
+        loss = float(losses.mean())
+        metrics = {"loss": loss} if train.targets is None else {"rmse": sqrt(loss), "loss": loss}
+        persons = None if units is None or test.units is None else np.concatenate([test.units, units])
+        return Measured(metrics, len(losses), losses, units=persons)
+
+    return extended(tested[0], validation_losses(fit_federated, folds)), extended(tested[1], alone)
 
 
 def baseline_network(task: Architecture, weights: bytes) -> Architecture:

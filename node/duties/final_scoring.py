@@ -20,6 +20,7 @@ from bflnode.fl.data.class_rates import EQUAL, SITE
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.site_scores import SiteScores
+from bflnode.fl.scoring.verdict import Measured, compare_with_alone
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, PERSONALISED
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
@@ -282,7 +283,7 @@ class FinalScorer:
         scores = await self._run(replace(job, candidates=tuple(federated)), in_background=False)
         run = replace(run, installation=baseline_installation(run.installation))
         alone = await self._run(replace(job, candidates=(local,), recipe=run), in_background=True)
-        return replace(scores, models=scores.models + alone.models)
+        return _with_baseline(scores, alone)
 
     async def _run(self, job: SiteScoreJob, *, in_background: bool) -> SiteScores:
         trainer = self._background if in_background and self._background else self._tools.trainer
@@ -320,6 +321,7 @@ class FinalScorer:
             baseline_path=str(fitted) if refits else "",
             boosts_small_sites=profile.boosts_small_sites,
             checks_labels=_checks_result(task),
+            is_table=is_of_table(task.terms),
         )
 
     def _federated(self, files: SiteFiles, best: BlobId) -> list[Candidate]:
@@ -346,6 +348,15 @@ class FinalScorer:
             personal.check()
             own = replace(own, round=personal.round, memory=Memory(str(personal.path), share=1.0))
         return [*candidates, own]
+
+
+def _with_baseline(scores: SiteScores, alone: SiteScores) -> SiteScores:
+    """Join the scores of an app's two processes. Only the app can apply its models, so `best` stays as it is."""
+    federated, verdict = next((one for one in scores.models if one.kind == scores.best), None), None
+    if federated is not None and alone.models:
+        ours, theirs = (Measured(dict(one.metrics)) for one in (federated, alone.models[0]))
+        verdict = compare_with_alone(ours, theirs, model=federated.kind, round_number=federated.round, is_table=False)
+    return replace(scores, models=scores.models + alone.models, verdict=verdict)
 
 
 def _checks_result(task: Task) -> bool:

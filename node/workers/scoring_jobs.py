@@ -19,9 +19,10 @@ from bflnode.fl.scoring.comparison import compare
 from bflnode.fl.scoring.evaluation import evaluation_of
 from bflnode.fl.scoring.label_check import LabelCheck, checked_classes, reversal_text
 from bflnode.fl.scoring.label_significance import check_final_model
-from bflnode.fl.scoring.model_choice import choose_model
+from bflnode.fl.scoring.model_choice import choose_federated
 from bflnode.fl.scoring.site_scores import Assessment, ModelMetrics, SiteScores, absent_labels
-from bflnode.fl.serving.baseline import Baseline, baseline_network, fit_baseline
+from bflnode.fl.scoring.verdict import Measured, Verdict, compare_with_alone
+from bflnode.fl.serving.baseline import Baseline, baseline_network, fit_baseline, on_all_rows
 from bflnode.fl.serving.own_model import OwnModel, RecipeRun
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.tensors.weights import Tensors, parse
@@ -38,7 +39,7 @@ class."""
 
 
 def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
-    """Do a `SiteScoreJob`."""
+    """Do a `SiteScoreJob`: choose the site's federated model, which the local-only one then has to beat."""
     model = task_model(job.architecture_id, job.manifest)
     rows: list[ModelMetrics] = []
     servable: dict[str, Assessment] = {}
@@ -53,14 +54,53 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
             rows.append(ModelMetrics(one.kind, identifier, one.round, one.class_rates, metrics, found.samples))
         if one.kind != BEST_ROUND:
             servable.setdefault(one.kind, found)  # of the global model, the form with the site's class rates
-    errors = {kind: found.errors for kind, found in servable.items() if found.errors is not None}
-    prefers_boosting = LOCAL_ONLY in errors and _prefers_boosting(job, model)
-    default = LOCAL_ONLY if prefers_boosting else job.default
-    best = choose_model(errors, default, servable[default].units) if default in errors else default
-    is_uninformative = GLOBAL in servable and servable[GLOBAL].is_uninformative
+    measured = {kind: found.measured for kind, found in servable.items()}
+    best, verdict = job.default, None
+    if best in measured and _can_apply(model):
+        if GLOBAL in measured:
+            best = choose_federated((best, measured[best]), (GLOBAL, measured[GLOBAL]), is_table=job.is_table)
+        if LOCAL_ONLY in measured:
+            verdict = _verdict(job, model, best, (measured[best], measured[LOCAL_ONLY]))
     return SiteScores(
-        tuple(rows), best, is_uninformative, prefers_boosting, absent, untested, _label_finding(job, model)
+        tuple(rows),
+        LOCAL_ONLY if verdict is not None and verdict.favours_local else best,
+        is_uninformative=GLOBAL in servable and servable[GLOBAL].is_uninformative,
+        absent_classes=absent,
+        untested_classes=untested,
+        label_finding=_label_finding(job, model),
+        verdict=verdict,
+        is_boosted=LOCAL_ONLY in measured and bool(job.baseline_path) and _fitted_baseline(job).name == "boosting",
     )
+
+
+def _can_apply(model: TaskModel) -> bool:
+    """False if only an app or a recipe's own code can run the model, so that the site serves none."""
+    recipe = model.manifest.recipe
+    return recipe is None or recipe.loop is not None or recipe.module is not None
+
+
+def _verdict(job: SiteScoreJob, model: TaskModel, kind: str, tested: tuple[Measured, Measured]) -> Verdict | None:
+    """A table's linear or spline model is also cross-validated.
+
+    Trees and networks are not: they fit the training rows so closely that those would hide a loss on the test rows.
+    """
+    one, all_rows = _candidate(job, kind), None
+    is_linear = one.personalisation == Personalisation.NEWTON_STEPS and not model.network.trees
+    if job.is_table and job.baseline_path and is_linear:
+        dataset, weights = load_shard(Path(job.data_path), exact=False), _weights(one, model)
+        site = _site_model(one, model, dataset)
+        all_rows = on_all_rows(
+            _fitted_baseline(job),
+            dataset.train,
+            lambda rows: site.function(weights, rows if one.is_personalised else None),
+            tested,
+        )
+    return compare_with_alone(*tested, model=kind, round_number=one.round, is_table=job.is_table, all_rows=all_rows)
+
+
+def _candidate(job: SiteScoreJob, kind: str) -> Candidate:
+    """The form of a model that would be served."""
+    return next(one for one in job.candidates if one.kind == kind)
 
 
 def _label_finding(job: SiteScoreJob, model: TaskModel) -> str:
@@ -72,19 +112,8 @@ def _label_finding(job: SiteScoreJob, model: TaskModel) -> str:
     return reversal_text(check_final_model(predict, dataset), dataset.train.class_names)
 
 
-def _prefers_boosting(job: SiteScoreJob, model: TaskModel) -> bool:
-    """Whether the task's model is linear, and cross-validation at the site has shown that linear models do not fit.
-
-    That evidence covers far more rows than the test split, so local boosting then becomes the model to beat.
-    """
-    if not (job.boosts_small_sites and job.baseline_path and model.network.name == "linear"):
-        return False
-    (local,) = (one for one in job.candidates if one.kind == LOCAL_ONLY)
-    return _fitted_baseline(job, local).is_nonlinear
-
-
-def _fitted_baseline(job: SiteScoreJob, local: Candidate) -> Baseline:
-    path = Path(job.data_path)
+def _fitted_baseline(job: SiteScoreJob) -> Baseline:
+    path, local = Path(job.data_path), _candidate(job, LOCAL_ONLY)
     stored, is_blended = path.stat(), local.personalisation == Personalisation.BLEND
     return _baseline(path, (stored.st_ino, stored.st_mtime_ns), is_blended, job.boosts_small_sites)
 
@@ -105,7 +134,7 @@ def _test_built_in(job: SiteScoreJob, model: TaskModel) -> Iterator[_Tested]:
     for one in job.candidates if len(dataset.train) and len(dataset.test) else ():
         site = _site_model(one, model, dataset)
         if one.kind == LOCAL_ONLY and job.baseline_path:
-            weights = _fitted_baseline(job, one).weights
+            weights = _fitted_baseline(job).weights
             write_result(Path(job.baseline_path), weights)
             site = SiteModel(baseline_network(model.network, weights), is_newton=True, is_fitted=False)
         else:

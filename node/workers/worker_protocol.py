@@ -25,6 +25,7 @@ from bflnode.fl.scoring.comparison import BestAlone, CalibrationBin, Comparison,
 from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.fl.scoring.label_check import LabelCheck
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
+from bflnode.fl.scoring.verdict import Verdict
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.support.devices import DeviceUse
@@ -620,6 +621,7 @@ class SiteScoreJob:
         baseline_path: if given, the local-only model is first fitted into this file.
         boosts_small_sites: as in `TaskProfile`.
         checks_labels: whether the site's labels are tested against the global model of a built-in classifier.
+        is_table: the data is a table, whose models are compared by their loss instead of their accuracy.
     """
 
     architecture_id: str
@@ -632,6 +634,7 @@ class SiteScoreJob:
     recipe: RecipeRun | None = None
     boosts_small_sites: bool = False
     checks_labels: bool = False
+    is_table: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -850,7 +853,7 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(LookAhead, Memory, TrainJob, RuleSettings, AggregateJob, PublicProbe, ProbeSamples, MatrixJob, UpdateMatrixJob),
     *(Noise, UnsettledJob, UnsettledResult, OwnProbeJob, EvaluateJob, PredictJob),
     *(InitialModelJob, TrainResult, AggregateResult, MatrixResult, OwnProbeResult, EvaluateResult, PredictResult),
-    *(Candidate, SiteScoreJob, SiteScores, ModelMetrics),
+    *(Candidate, SiteScoreJob, SiteScores, ModelMetrics, Verdict),
     *(CompareJob, CompareResult, Comparison, Score, CalibrationBin, BestAlone),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation, Sandbox),

@@ -131,6 +131,10 @@ RETIRED = {
         "RoundOptions": "_compat.names.node.site_training",
         "train_round": "_compat.names.node.site_training",
     },
+    "fl.recipes.runner.native": {
+        "PARTS_FACTOR": "_compat.names.fl.runner_native",
+        "PARTS_S": "_compat.names.fl.runner_native",
+    },
     "fl.scoring.label_check": {
         "BACKWARDS_AUC": "fl.scoring.label_grades",
         "BACKWARDS_Z": "fl.scoring.label_grades",
@@ -550,6 +554,13 @@ RETIRED = {
 }
 """Present path of a module to its retired names, each with the module that has it: `module` or `module:new_name`."""
 
+RETIRED_METHODS = {
+    "fl.recipes.runner.native": {
+        "NativeRecipe.part_losses": "_compat.names.fl.runner_native",
+    },
+}
+"""For modules of `RETIRED`: their classes' retired methods, each with the module that defines it as a function."""
+
 
 class RetiredNames:
     """Import finder for the modules that have retired names."""
@@ -568,6 +579,9 @@ class _Loader(SourceFileLoader):
     def exec_module(self, module: ModuleType) -> None:
         super().exec_module(module)
         vars(module)["__getattr__"] = partial(_retired, module)
+        for name, path in RETIRED_METHODS.get(module.__name__.removeprefix(PREFIX), {}).items():
+            owner, method = name.split(".")
+            setattr(getattr(module, owner), method, getattr(import_module(PREFIX + path), method))
 
 
 def _retired(module: ModuleType, name: str) -> object:

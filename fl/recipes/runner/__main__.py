@@ -123,8 +123,6 @@ def _native_answer(
         response["model_bytes"] = recipe.model_bytes()
     elif request["action"] == "evaluate" and response.get("metrics"):
         response["samples"] = recipe.test_samples
-        if parts := request["arguments"].get("parts"):
-            arrays = recipe.part_losses(data, _config(request), parts)
     return response, arrays
 
 

@@ -2,7 +2,6 @@
 
 import inspect
 import sys
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
@@ -20,10 +19,6 @@ from .splits import Split, Splits
 from .subsets import sample_count, subset
 
 _FUNCTIONS = ("build_model", "train")
-
-PARTS_S, PARTS_FACTOR = 60.0, 3
-"""The evaluation in parts may take these seconds, or this multiple of the whole one. An `evaluate` with a large fixed
-cost, such as generating images, needs more."""
 
 _NEEDS_ONE_MODULE = (
     "build_model must return one torch.nn.Module, such as an nn.ModuleDict of several networks; for another kind of "
@@ -46,7 +41,6 @@ class NativeRecipe:
     def __init__(self, code: Any) -> None:
         self._code = code
         self._loads_data = callable(getattr(code, "load_data", None))
-        self._evaluation_s = 0.0
         self._model: Any = None
         self._names: list[str] = []
         self._site: object = None
@@ -113,30 +107,10 @@ class NativeRecipe:
         self._enter_site(data, config)
         self._load(tensors, config, is_training=False)
         with self._test_split(data, config) as samples:
-            self.test_samples, started = 0, time.monotonic()
+            self.test_samples = 0
             with suppress(TypeError):  # a stream has no length
                 self.test_samples = sample_count(samples)
-            metrics = metric_numbers(self._code.evaluate(self._model, _limited(samples, limit), shown or config))
-        self._evaluation_s = time.monotonic() - started
-        return metrics
-
-    def part_losses(self, data: Path, config: Config, parts: int) -> Arrays:
-        """After `evaluate`: the same model's `losses`, or else error rates, on disjoint parts of the test split."""
-        if self.test_samples < parts:
-            return {}
-        losses, deadline = [], time.monotonic() + max(PARTS_S, PARTS_FACTOR * self._evaluation_s)
-        try:
-            with self._test_split(data, config) as samples:
-                for first in range(parts):
-                    if time.monotonic() > deadline:
-                        raise TimeoutError
-                    part = subset(samples, range(first, self.test_samples, parts))
-                    metrics = metric_numbers(self._code.evaluate(self._model.eval(), part, config))
-                    losses.append(metrics["loss"] if "loss" in metrics else 1 - metrics["accuracy"])
-        except Exception as error:  # noqa: BLE001 - the recipe may raise anything
-            warn(f"evaluate gives no loss or accuracy on parts of the test split ({error!r}): no models are compared")
-            return {}
-        return {"losses": np.array(losses, "<f4")}
+            return metric_numbers(self._code.evaluate(self._model, _limited(samples, limit), shown or config))
 
     def model_bytes(self) -> int:
         """The size of the model that was used last, with the tensors that are not exchanged."""

@@ -9,8 +9,9 @@ from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.forest import forest_outputs
 from bflnode.fl.scoring.comparison import compare, mean_comparison
 from bflnode.fl.scoring.evaluation import log_probabilities
+from bflnode.fl.scoring.verdict import Measured
 from bflnode.fl.serving import baseline
-from bflnode.fl.serving.baseline import fit_baseline, validation_folds
+from bflnode.fl.serving.baseline import fit_baseline, fit_linear, on_all_rows, validation_folds
 from bflnode.node.api import comparison_text as text
 
 
@@ -56,12 +57,22 @@ def test_a_tiny_site_gets_the_linear_model_and_the_reason(rows):
     assert fitted.note == "boosting was not tried, because the site has fewer than 200 training rows"
 
 
-@pytest.mark.parametrize(("losses", "expected"), [(np.full(200, 0.9), True), (np.r_[np.zeros(198), 90.0, 90.0], False)])
-def test_only_a_clear_lead_in_cross_validation_shows_nonlinearity(monkeypatch, losses, expected):
-    monkeypatch.setattr(baseline, "tuned_boosting", lambda _: (20, losses))
-    monkeypatch.setattr(baseline, "validation_losses", lambda *_: np.ones(200))
-    fitted = fit_baseline(rows_of(200, 0))
-    assert (fitted.name, fitted.is_nonlinear) == ("boosting", expected)
+@pytest.mark.parametrize(("rows", "classes"), [(40, 2), (200, 2), (200, 1)])
+def test_all_rows_are_predicted_by_fits_without_them(rows, classes):
+    train, test = rows_of(rows, 0, classes, interacts=False), rows_of(30, 1, classes, interacts=False)
+    persons = np.arange(rows + 60, dtype=np.uint64) // 2
+    train, test = replace(train, units=persons[:rows]), replace(test, units=persons[rows::2])
+    fitted, seen = fit_baseline(train), []
+    tested = Measured.of(fitted.linear(test.inputs), test)
+
+    federated, alone = on_all_rows(
+        fitted, train, lambda fold: seen.append(len(fold)) or fit_linear(fold), (tested,) * 2
+    )
+
+    assert seen == [rows * 3 // 4] * 4
+    assert (alone.samples, len(set(alone.units))) == (rows + 30, rows // 2 + 30)
+    assert federated.losses.tolist() == alone.losses.tolist()  # the same model, so the rows are paired
+    assert alone.metrics.get("rmse") == (pytest.approx(alone.losses.mean() ** 0.5) if classes == 1 else None)
 
 
 def test_later_tasks_try_boosting_from_60_rows_on():

@@ -69,4 +69,4 @@ async def test_small_sites_are_served_boosting_where_a_linear_model_fails(tmp_pa
     compared = read("model", "eval", "--home", tmp_path / "net" / "east")["comparison"]
     assert compared["best_alone"]["model"] == "boosting"
     shown = [" ".join(run("model", "list", "--home", tmp_path / "net" / name).output.split()) for name in SITES]
-    assert any("clearly beats a linear model in this site's cross-validation" in text for text in shown)
+    assert any("In service: the local-only model" in text for text in shown)

@@ -4,7 +4,6 @@ import ast
 import re
 import sys
 from dataclasses import replace
-from pathlib import Path
 from types import SimpleNamespace
 
 import numpy as np
@@ -251,7 +250,7 @@ def test_before_edition_8_a_loop_has_the_released_manifest_and_needs_load_data()
         for_edition(replace(released, loop=ModuleSpec()), rules_of(7))
 
 
-def test_the_parts_of_a_test_split_are_disjoint_and_cover_it(config, tmp_path):
+def test_the_released_part_losses_divides_a_test_split(config, tmp_path):
     recipe, initial = started(config, train=descend, evaluate=mean_error)
     data = stored(tmp_path, (X, Y))
     whole = recipe.evaluate(initial, data, config)["loss"]
@@ -260,16 +259,6 @@ def test_the_parts_of_a_test_split_are_disjoint_and_cover_it(config, tmp_path):
 
     assert (len(set(losses)), losses.mean()) == (20, pytest.approx(whole))
     assert recipe.part_losses(data, config, 41) == {}
-
-
-def test_an_evaluate_that_fails_on_parts_keeps_its_metrics(config, capsys):
-    samples = DataLoader(TensorDataset(torch.tensor(X)), 10)
-    functions = {"load_data": lambda *_: samples, "evaluate": lambda _, data, __: {"loss": 1 / (len(data) - 1)}}
-    recipe, initial = started(config, train=descend, **functions)
-
-    assert recipe.evaluate(initial, Path(), replace(config, round=2)) == {"loss": 1 / 19}
-    assert recipe.part_losses(Path(), config, 20) == {}
-    assert "ZeroDivisionError" in capsys.readouterr().err
 
 
 CORPUS = """

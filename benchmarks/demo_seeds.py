@@ -12,8 +12,12 @@ import json
 import shlex
 import subprocess
 import sys
+from pathlib import Path
 from statistics import fmean, stdev
+from tempfile import TemporaryDirectory
 
+from bflnode.node.config.home import Home
+from bflnode.node.state.journal import Journal
 from bflnode.node.testnets.demo_summary import found_groups
 
 DEMO_OPTIONS = "--rule paa --faulty 1"
@@ -22,10 +26,15 @@ DEMO_OPTIONS = "--rule paa --faulty 1"
 def run_seed(options: str, seed: int) -> tuple[bool, float]:
     """Print one seed's line; returns whether the groups were found, and the gain in points."""
     command = [sys.executable, "-P", "-m", "bflnode.node.cli", "testnet", "run", *shlex.split(options)]
-    done = subprocess.run([*command, "--seed", str(seed), "--json"], capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise SystemExit(f"seed {seed} ended with exit code {done.returncode}:\n{done.stderr}")
-    report = json.loads(done.stdout)
+    with TemporaryDirectory() as folder:
+        command += ["--seed", str(seed), "--json", "--keep", f"{folder}/net"]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        if done.returncode:
+            raise SystemExit(f"seed {seed} ended with exit code {done.returncode}:\n{done.stderr}")
+        report = json.loads(done.stdout)
+        for name, site in report["accuracies"].items():
+            entries = Journal(Home(Path(folder, "net", name)).rounds).entries()
+            site["alone"] = max(site["alone"], *(entry.control_accuracy or 0 for entry in entries))
     if not (report["groups"] and report["accuracies"]):
         raise SystemExit("these options replace the demo's data or its baseline: see `bflnode testnet run --help`")
     found = [found_groups(report, line) for line in report["rounds"]]

@@ -1,8 +1,7 @@
-"""Compares the global model, the fine-tuned model and the local-only baseline on the same test rows. No torch."""
+"""Compares the global model, the personalised model and the local-only baseline on the same test rows. No torch."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from math import sqrt
 from statistics import fmean
 from typing import Literal
 
@@ -11,8 +10,10 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import LabelledData
 
-from .evaluation import CONFIDENT, evaluate_outputs, log_probabilities, sample_losses
+from .evaluation import evaluate_outputs, log_probabilities
 from .metrics import metrics_of
+from .verdict import NEGLIGIBLE as NEGLIGIBLE
+from .verdict import Measured, Verdict, compare_with_alone
 
 Outputs = NDArray[np.float64]
 """Finite logits (rows, classes), or the predicted values (rows, 1) of a numeric target."""
@@ -25,9 +26,6 @@ MAX_BINS = 10
 
 ROWS_PER_BIN = 20
 """With fewer rows in a bin, its observed rate is mostly noise."""
-
-NEGLIGIBLE = 0.01
-"""The baseline counts as better if its AUC is higher by more than this, or its loss lower by more than this share."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,9 +73,10 @@ class Comparison:
         global_model: the model as the site received it.
         fine_tuned: the personalised model; None if the task's clients predict with the global model.
         local_only: a linear model fitted to the site's training rows alone; None if it was not fitted.
-        better_alone: the metrics by which `local_only` beats both other models.
-        is_significant: whether a paired z-test at the 5 % level tells its loss from that of the better other model.
+        better_alone: the verdict's metric if the better other model is `worse` than `local_only`; otherwise empty.
+        is_significant: whether that verdict is `better` or `worse`.
         best_alone: the baseline that reports show; None if it was not fitted.
+        verdict: against that baseline. Its round is that of the journal entry.
     """
 
     rows: int
@@ -88,6 +87,7 @@ class Comparison:
     better_alone: tuple[str, ...] = ()
     is_significant: bool = False
     best_alone: BestAlone | None = None
+    verdict: Verdict | None = None
 
 
 def compare(test: LabelledData, shared: Outputs, tuned: Outputs | None, alone: Outputs | None) -> Comparison:
@@ -98,21 +98,31 @@ def compare(test: LabelledData, shared: Outputs, tuned: Outputs | None, alone: O
     scores = _score(shared, test), None if tuned is None else _score(tuned, test)
     if alone is None:
         return Comparison(len(test), calibrated, *scores)
-    baseline, federated = _score(alone, test), [score for score in scores if score is not None]
-    better = []
-    if baseline.auc is not None and baseline.auc > max(score.auc or 0 for score in federated) + NEGLIGIBLE:
-        better.append("auc")
-    if baseline.loss < min(score.loss for score in federated) * (1 - NEGLIGIBLE):
-        better.append("loss" if test.targets is None else "rmse")
-    best = tuned if tuned is not None and federated[1].loss < federated[0].loss else shared
-    is_significant = _differs_from_zero(sample_losses(alone, test) - sample_losses(best, test), test)
-    return Comparison(len(test), calibrated, *scores, baseline, tuple(better), is_significant)
+    kind, best = "global", shared
+    if tuned is not None and scores[1] is not None and scores[1].loss < scores[0].loss:
+        kind, best = "personalised", tuned
+    measured = Measured.of(best, test), Measured.of(alone, test)
+    verdict = compare_with_alone(*measured, model=kind, round_number=None, is_table=True)
+    assert verdict is not None, "both models have a loss"
+    return with_verdict(Comparison(len(test), calibrated, *scores, _score(alone, test)), verdict)
 
 
 def with_best_alone(linear: Comparison, best: Comparison, model: BaselineName, note: str = "") -> Comparison:
     """The comparison with the linear baseline, extended by the comparison with the better baseline."""
     assert best.local_only is not None, "the caller has fitted a baseline"
-    return replace(linear, best_alone=BestAlone(model, best.local_only, best.better_alone, best.is_significant, note))
+    chosen = BestAlone(model, best.local_only, best.better_alone, best.is_significant, note)
+    return replace(linear, best_alone=chosen, verdict=best.verdict)
+
+
+def with_verdict(comparison: Comparison, verdict: Verdict) -> Comparison:
+    """A comparison whose findings about the reported baseline are those of this verdict."""
+    better_alone = (verdict.metric,) if verdict.outcome == "worse" else ()
+    is_significant, best = verdict.outcome != "cannot tell", comparison.best_alone
+    if best is not None:
+        best = replace(best, better_alone=better_alone, is_significant=is_significant)
+    if best is None or best.model == "linear":
+        comparison = replace(comparison, better_alone=better_alone, is_significant=is_significant)
+    return replace(comparison, best_alone=best, verdict=verdict)
 
 
 def mean_comparison(sites: Sequence[Comparison]) -> Comparison | None:
@@ -127,13 +137,6 @@ def mean_comparison(sites: Sequence[Comparison]) -> Comparison | None:
         return mean
     models = {one.model for one in chosen if one is not None}
     return replace(mean, best_alone=BestAlone(models.pop() if len(models) == 1 else "mixed", best))
-
-
-def _differs_from_zero(differences: NDArray[np.float64], test: LabelledData) -> bool:
-    if test.units is not None:  # the rows of one person are not independent
-        differences = np.bincount(np.unique(test.units, return_inverse=True)[1], differences).astype(np.float64)
-    count = len(differences)
-    return count >= ROWS_PER_BIN and bool(abs(differences.mean()) * sqrt(count) > CONFIDENT * differences.std(ddof=1))
 
 
 def _score(outputs: Outputs, test: LabelledData) -> Score:

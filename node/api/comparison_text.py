@@ -1,16 +1,14 @@
-"""Compares a site's federated models with its local-only baseline, for the terminal, the log and the dashboard."""
+"""Lays out a site's verdict and its models' metrics, for the terminal, the log and the dashboard. Decides nothing."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
-from math import sqrt
 from statistics import fmean
 from typing import Literal
 
-from bflnode.fl.scoring.intervals import CONFIDENT, accuracy_variance
 from bflnode.node.formatting import percent
 
 from .learning_types import BestAlone, Comparison, JournalEntry, Score
-from .named_metrics import Entry, format_metric, has_custom_metrics, metric_names, stage_metrics, stage_values
+from .named_metrics import format_metric, has_custom_metrics, metric_names, stage_metrics, stage_values
+from .site_model_types import Verdict
 
 Metric = Literal["auc", "loss", "rmse", "r2"]
 
@@ -20,6 +18,11 @@ BASELINES = {
     "linear": "a linear model",
     "boosting": "gradient boosting",
     "mixed": "a linear model at some sites and gradient boosting at others",
+}
+
+_OBSTACLES = {
+    "few samples": "No test is possible with fewer than 20 samples or persons.",
+    "no losses": "No test was possible, because only the totals of the whole test split were recorded.",
 }
 
 
@@ -57,7 +60,7 @@ def named_scores(comparison: Comparison) -> dict[str, Score]:
     """The scores of the models that were evaluated."""
     scores = {
         "global model": comparison["global_model"],
-        "fine-tuned model": comparison["fine_tuned"],
+        "personalised model": comparison["fine_tuned"],
         "local-only baseline": _baseline_score(comparison),
     }
     return {name: score for name, score in scores.items() if score is not None}
@@ -97,7 +100,7 @@ def side_by_side(comparison: Comparison) -> dict[str, str]:
     """The main metrics of all three models as the cells of one row, by heading."""
     scores = {
         "global": comparison["global_model"],
-        "fine-tuned": comparison["fine_tuned"],
+        "personalised": comparison["fine_tuned"],
         "local-only": _baseline_score(comparison),
     }
     return {
@@ -107,87 +110,74 @@ def side_by_side(comparison: Comparison) -> dict[str, str]:
     }
 
 
+def verdict_text(found: Verdict, site: str = "This site") -> str:
+    """A verdict with its evidence. One that is not final names its round."""
+    headline = {
+        "better": "Federated learning is better",
+        "worse": f"{site} does better alone",
+        "cannot tell": "Cannot tell which is better" if found["obstacle"] else "No clear difference",
+    }[found["outcome"]]
+    federated, alone = _values(found)
+    text = f"{headline}{_when(found)}: the {found['model']} model has {federated}, the local-only model {alone}"
+    if samples := found["samples"]:
+        text += f", on {samples} {'rows with cross-validation' if found['is_cross_validated'] else 'test samples'}"
+    if (margin := found["margin"]) is None:
+        return f"{text}. {_OBSTACLES[found['obstacle']]}"
+    if found["outcome"] == "cannot tell":
+        return f"{text}. These could only show a difference above {_amount(found, margin)}{_unit(found)}."
+    return f"{text}. The federated model's lead is {lead_text(found)} (95 % confidence interval)."
+
+
+def brief_verdict(found: Verdict) -> str:
+    """For a table's cell or a line of the log, such as `better, +13.8 ± 7.0 points`."""
+    return f"{verdict_label(found)}, {'no test' if found['margin'] is None else lead_text(found)}"
+
+
+def verdict_label(found: Verdict) -> str:
+    """Such as `better`, or `cannot tell after round 3`."""
+    return f"{found['outcome']}{_when(found)}"
+
+
+def lead_text(found: Verdict) -> str:
+    """The federated model's lead with its interval, such as `+13.8 ± 7.0 points` or `-0.021 ± 0.013 in loss`."""
+    interval = "" if found["margin"] is None else f" ± {_amount(found, found['margin'])}"
+    return (
+        f"{'-' if found['difference'] < 0 else '+'}{_amount(found, abs(found['difference']))}{interval}{_unit(found)}"
+    )
+
+
+def _when(found: Verdict) -> str:
+    return "" if found.get("is_final") or found["round"] is None else f" after round {found['round']}"
+
+
+def _values(found: Verdict) -> tuple[str, str]:
+    name = found["metric"]
+    return f"{name} {format_metric(name, found['federated'])}", format_metric(name, found["alone"])
+
+
+def _amount(found: Verdict, value: float) -> str:
+    if found["metric"] == "accuracy":
+        return f"{100 * value:.1f}"
+    return f"{value:.0f}" if value >= 10 else f"{value:#.2g}"
+
+
+def _unit(found: Verdict) -> str:
+    return " points" if found["metric"] == "accuracy" else f" in {found['metric']}"
+
+
 def verdict(comparison: Comparison, site: str = "This site") -> str:
-    """Whether a site gains from the task, and the evidence; empty without a local-only baseline."""
-    scores = named_scores(comparison)
-    alone, chosen = scores.pop("local-only baseline", None), baseline(comparison)
-    if alone is None or chosen is None:
-        return ""
-    name, best = min(scores.items(), key=lambda item: item[1]["loss"])
-    shown = [metric for metric in main_metrics(comparison) if alone[metric] is not None]
-    own, shared = (", ".join(f"{METRICS[one]} {metric_text(score, one)}" for one in shown) for score in (alone, best))
-    figures = f"the {name} has {shared}; the local-only baseline has {own}"
-    is_clear, is_behind = chosen["is_significant"], alone["loss"] < best["loss"]
-    test = f"paired test of each row's {'squared error' if is_numeric(comparison) else 'log loss'}"
-    evidence = f"The difference is significant on {comparison['rows']} test rows ({test}, p < 0.05)."
-    if chosen["better_alone"]:
-        metrics = " and ".join(METRICS[metric] for metric in chosen["better_alone"])
-        if not (is_clear and is_behind):
-            outcome = "favours federated learning" if is_clear else "does not confirm it"
-            evidence = f"With {comparison['rows']} test rows this may be chance: a {test} {outcome}."
-        return f"{site} does better alone by {metrics}: {figures}. {evidence}"
-    if is_clear and not is_behind:
-        return f"Federated learning is better: {figures}. {evidence}"
-    return f"No clear difference: {figures}."
+    """`verdict_text` for the rows of one comparison; empty without a local-only baseline."""
+    return verdict_text(found, site) if (found := comparison.get("verdict")) else ""
 
 
-@dataclass(frozen=True, slots=True)
-class Accuracies:
-    """A round's test accuracies; `margin` is half the width of the 95 % confidence interval.
-
-    The baseline counts with its best round, since a site on its own would stop before it overfits. `is_peak` says that
-    this was not the last round.
-    """
-
-    federated: float
-    alone: float
-    samples: int | None = None
-    margin: float = 0.0
-    is_peak: bool = False
-
-    @property
-    def alone_text(self) -> str:
-        """Such as `at best 80.1 %`."""
-        return f"{'at best ' * self.is_peak}{percent(self.alone)}"
-
-
-def last_accuracies(journal: Sequence[Entry]) -> Accuracies | None:
-    """The figures by which every report compares a classifier of images or texts with training alone.
-
-    Args:
-        journal: the entries of one whole task, in order. Tables and recipes have other metrics, and give None.
-    """
-    if any(entry.get("comparison") or has_custom_metrics(entry) for entry in journal):
-        return None
-    for entry in reversed(journal):
-        federated, alone, post = entry["post_accuracy"], entry["control_accuracy"], entry["post"]
-        if federated is None or alone is None:
-            continue
-        peak = max(one["control_accuracy"] or 0.0 for one in journal)
-        if post is None:
-            return Accuracies(federated, peak, is_peak=peak > alone)
-        half_width = CONFIDENT * sqrt(accuracy_variance(post["accuracy"], post["samples"]))
-        return Accuracies(federated, peak, post["samples"], half_width, is_peak=peak > alone)
-    return None
-
-
-def worth(journal: Sequence[JournalEntry]) -> str:
-    """The last measured round's comparison with training alone; empty if nothing was measured."""
-    if comparisons := [found for entry in journal if (found := entry.get("comparison"))]:
-        return verdict(comparisons[-1])
-    if recipe_entries := [entry for entry in journal if has_custom_metrics(entry)]:
+def worth(journal: Sequence[JournalEntry], found: Verdict | None = None) -> str:
+    """A task's verdict. Without one, the last measured round's figures; empty if nothing was measured."""
+    if found is not None:
+        return verdict_text(found)
+    if recipe_entries := [entry for entry in journal if has_custom_metrics(entry) and not entry.get("comparison")]:
         return _recipe_summary(recipe_entries)
-    if (last := last_accuracies(journal)) is None:
-        return ""
-    joined, alone = last.federated, last.alone
-    compared = f"{percent(joined)} accuracy federated, {percent(alone)} local-only{' at best' * last.is_peak}"
-    samples = "" if last.samples is None else f", on {last.samples} test samples"
-    if abs(joined - alone) < last.margin:
-        return f"No clear difference yet: {compared}{samples} (within the 95 % confidence interval)."
-    if joined == alone:
-        return f"No clear difference yet: {compared}{samples}."
-    winner = "Federated learning is better" if joined > alone else "Local-only training is better so far"
-    return f"{winner}: {compared}{samples}."
+    number, value, alone = _last_measured(journal)
+    return f"After round {number}: {value}, local-only {alone}." if alone else ""
 
 
 def _recipe_summary(journal: Sequence[JournalEntry]) -> str:
@@ -201,26 +191,28 @@ def _recipe_summary(journal: Sequence[JournalEntry]) -> str:
     return f"{text} Local-only baseline: {format_metric(name, alone[-1])}." if alone else text
 
 
-def score(journal: Sequence[JournalEntry]) -> str:
+def score(journal: Sequence[JournalEntry], found: Verdict | None = None) -> str:
     """A task's main metric at this node, beside the local-only baseline; empty if nothing was measured."""
-    value, alone = score_and_baseline(journal)
+    value, alone = score_and_baseline(journal, found)
     return f"{value} (alone {alone})" if alone else value
 
 
-def score_and_baseline(journal: Sequence[JournalEntry]) -> tuple[str, str]:
-    """The main metric with its name, and the baseline's value. Each is empty if it was not measured."""
-    if last := last_accuracies(journal):
-        return f"accuracy {percent(last.federated)}", last.alone_text
-    if comparisons := [found for entry in journal if (found := entry.get("comparison"))]:
-        metric, scores = main_metrics(comparisons[-1])[0], named_scores(comparisons[-1])
-        alone = scores.get("local-only baseline")
-        text = f"{METRICS[metric]} {metric_text(scores.get('fine-tuned model', scores['global model']), metric)}"
-        return text, "" if alone is None else metric_text(alone, metric)
+def score_and_baseline(journal: Sequence[JournalEntry], found: Verdict | None = None) -> tuple[str, str]:
+    """The named metric and the baseline's value, of the verdict or else of the journal; empty where not measured."""
+    return _last_measured(journal)[1:] if found is None else _values(found)
+
+
+def _last_measured(journal: Sequence[JournalEntry]) -> tuple[int, str, str]:
+    for entry in reversed(journal):
+        if comparison := entry.get("comparison"):
+            metric, alone = main_metrics(comparison)[0], _baseline_score(comparison)
+            text = f"{METRICS[metric]} {metric_text(comparison['fine_tuned'] or comparison['global_model'], metric)}"
+            return entry["number"], text, "" if alone is None else metric_text(alone, metric)
     # The baseline of the last round may still be training.
     entries = [entry for entry in journal if stage_metrics(entry, "control")] or journal
     name = next(iter(metric_names(entries)), "")
     for entry in reversed(entries):
         if (value := stage_metrics(entry, "post").get(name)) is not None:
             text, baseline = f"{name} {format_metric(name, value)}", stage_metrics(entry, "control").get(name)
-            return text, "" if baseline is None else format_metric(name, baseline)
-    return "", ""
+            return entry["number"], text, "" if baseline is None else format_metric(name, baseline)
+    return 0, "", ""

@@ -9,7 +9,7 @@ from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 from .attendance_types import Attendance, SiteCounts
 from .round_view import RoundView
 from .selection_types import Selection
-from .site_model_types import AppliedModel, SiteModels
+from .site_model_types import AppliedModel, SiteModels, Verdict
 from .wait_types import FileDownload, TaskProgress
 
 Json: TypeAlias = dict[str, Any]
@@ -72,11 +72,13 @@ class Comparison(TypedDict):
     local_only: Score | None
     """The linear local-only model, to which the next two keys refer."""
     better_alone: Sequence[Literal["auc", "loss", "rmse"]]
-    """The metrics by which the local-only baseline beats both other models."""
+    """The verdict's metric if the better other model is significantly worse than the baseline; otherwise empty."""
     is_significant: bool
     """Whether the losses of the baseline and of the better other model differ at the 5 % level."""
     best_alone: NotRequired[BestAlone | None]
     """The baseline that reports show. Rounds that an earlier version evaluated have none."""
+    verdict: NotRequired[Verdict | None]
+    """Of this round and these rows, against `best_alone`. A task's verdict is in `SiteModels`."""
 
 
 class Measured(TypedDict):

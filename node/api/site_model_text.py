@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from bflnode.node.formatting import short
 
+from .comparison_text import verdict_text
 from .named_metrics import format_metric
 from .site_model_types import GLOBAL, LOCAL_ONLY, AppliedModel, NextStep, SiteModels
 
@@ -78,23 +79,25 @@ def absent_classes_text(site: SiteModels) -> str:
 
 
 def choice_text(site: SiteModels) -> str:
-    """Why the best model is not the default one, with its scores against those of its rival."""
-    prefers_boosting = site.get("prefers_boosting", False)
-    is_boosting = prefers_boosting and site["best"] == LOCAL_ONLY
-    rival_kind = LOCAL_ONLY if prefers_boosting and not is_boosting else site["default"]
+    """Why the best model is not the default one."""
+    found = site.get("verdict") if site["best"] == LOCAL_ONLY else None
+    rival_kind = site["default"] if found is None else found["model"]
+    leads = f"The {model_name(site['best'])} leads the {model_name(rival_kind)}"
+    if found is not None and found["margin"] is not None:
+        return f"{leads} in a paired test at the 20 % level, which is enough to serve it."
+    if site.get("prefers_boosting") and site["best"] == LOCAL_ONLY:  # the choice of release 0.7
+        return "It uses gradient boosting, which led a linear model in this site's cross-validation."
     best, rival = (next(one for one in site["scores"] if one["kind"] == kind) for kind in (site["best"], rival_kind))
     pairs = [
         f"{name} {format_metric(name, value)} against {format_metric(name, rival['metrics'].get(name))}"
         for name, value in best["metrics"].items()
         if name in ("accuracy", "loss")
     ]
-    test = f"on this site's {best['samples']} test samples: {', '.join(pairs)}"
-    if is_boosting:
-        return (
-            "The local-only model uses gradient boosting, which clearly beats a linear model in this site's "
-            f"cross-validation. Its scores against the {model_name(rival_kind)} {test}."
-        )
-    return f"The {model_name(site['best'])} scores better than the {model_name(rival_kind)} {test}."
+    return f"{leads} on this site's {_test_split(best['samples'])}: {', '.join(pairs)}."
+
+
+def _test_split(samples: int) -> str:
+    return f"{samples} test samples" if samples else "test data"
 
 
 def status_text(site: SiteModels) -> str:
@@ -116,23 +119,17 @@ def baseline_text(site: SiteModels) -> str:
 
 
 def against_alone_text(site: SiteModels) -> str:
-    """The sentence that compares the federated model with training alone, or says why it has no baseline."""
+    """The site's verdict with the limits of its baseline, or the reason why it has no baseline."""
     if reason := site.get("no_baseline_reason"):
         return f"No comparison with training alone: {reason}."
-    if not (result := site.get("against_alone")):
+    if not (result := site.get("verdict")):
         return ""
-    metric = result["metric"]
-    federated, alone = (format_metric(metric, value) for value in (result["federated"], result["alone"]))
-    lead = (result["federated"] - result["alone"]) * (1 if metric == "accuracy" else -1)
-    outcome = "Ahead of" if result["has_gain"] else "No clear gain over" if lead > 0 else "No gain over"
-    baseline = f"the baseline {alone}{' in its best round' * result['is_peak']}"
-    doubt = ", but not significantly" if result["has_gain"] and result.get("is_significant") is False else ""
-    text = f"{outcome} training alone{doubt}: the {model_name(result['model'])} has {metric} {federated}, {baseline}."
+    text = verdict_text(result)
     rounds = {one["kind"]: one.get("round") for one in site["scores"]}
     reached, last = rounds.get(LOCAL_ONLY), rounds.get(result["model"])
     if reached and last and reached < last:
         text += f" The baseline stopped after round {reached} of {last}."
-    if not result["has_gain"] and (untested := site.get("untested_classes")):
+    if result["outcome"] != "better" and (untested := site.get("untested_classes")):
         text += f" But the test data lacks {classes_text(untested)}, which training alone cannot learn."
     return text
 
@@ -155,7 +152,7 @@ def next_step_text(step: NextStep, *, in_python: bool = False, sites: str = "") 
 def score_title(site: SiteModels) -> str:
     """The heading of the table of scores."""
     samples = max((one["samples"] for one in site["scores"]), default=0)
-    return f"Final scores on this site's {f'{samples} test samples' if samples else 'test data'}"
+    return f"Final scores on this site's {_test_split(samples)}"
 
 
 def score_headings(site: SiteModels) -> list[str]:

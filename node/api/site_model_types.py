@@ -44,25 +44,49 @@ class ModelScore(AppliedModel):
     """The command that gives exactly this model."""
 
 
-class AgainstAlone(TypedDict):
-    """A site's federated model beside its local-only baseline, on the site's test data."""
+class Verdict(TypedDict):
+    """A site's federated model against its local-only model, by a paired test on the site's samples."""
 
     model: str
-    """The kind of the federated model: the best one, or the default if the local-only model is best."""
+    """The kind of the federated model: the one that is served unless the local-only model is."""
+    round: int | None
+    """The learning round of that model; None if it is unknown."""
+    is_final: NotRequired[bool]
+    """Whether it is stored with the final scores; until then it is of the latest measured round."""
     metric: str
     """`accuracy`, `rmse` or `loss`. Tables are never judged by accuracy."""
     federated: float
     alone: float
+    samples: int
+    """0 if a recipe does not tell."""
+    is_cross_validated: bool
+    """The samples include a table's training rows."""
+    difference: float
+    """The federated model's lead: positive is good for every metric."""
+    margin: float | None
+    """Half the width of the difference's 95 % confidence interval; None if no test was possible."""
+    outcome: Literal["better", "worse", "cannot tell"]
+    obstacle: Literal["", "few samples", "no losses"]
+    """Why no test was possible: fewer than 20 samples or persons, or no losses per sample."""
+
+
+class AgainstAlone(TypedDict):
+    """The final `Verdict` in the keys of release 0.7."""
+
+    model: str
+    metric: str
+    federated: float
+    alone: float
     is_peak: bool
-    """`alone` is the baseline's best round, which was better than the local-only model of the last round."""
+    """Always False: `alone` is of the local-only model in the final scores."""
     has_gain: bool
-    """False if training alone did as well or better."""
+    """Whether the outcome is `better`."""
     is_significant: NotRequired[bool | None]
-    """The result of the last round's paired test against the baseline; None without that test."""
+    """Whether the outcome is `better` or `worse`; None if no test was possible."""
 
 
 class NextStep(TypedDict):
-    """The one change to try after training alone did as well or better."""
+    """The one change to try after the verdict `worse`, or a finding of the label check."""
 
     kind: Literal["rounds", "architecture", "trees", "labels", "none"]
     """`none` if the site's measurements support no change; `labels` if the data has to be checked before any."""
@@ -100,8 +124,7 @@ class SiteModels(TypedDict):
     has_new_split: NotRequired[bool]
     """The task may have trained on samples that are in that dataset's test split today."""
     prefers_boosting: NotRequired[bool]
-    """Local boosting cross-validates clearly better than a linear model, so it is `best` unless another model is
-    clearly better on the test data."""
+    """The local-only model is gradient boosting, and is `best`."""
     absent_classes: NotRequired[list[str]]
     """The names of the task's classes that the site's training data lacks, if the scores show any."""
     untested_classes: NotRequired[list[str]]
@@ -113,7 +136,9 @@ class SiteModels(TypedDict):
     `scores` already has the federated models."""
     no_baseline_reason: NotRequired[str]
     """With the status `scored`: why the task has no local-only model, as a clause with any remedy."""
+    verdict: NotRequired[Verdict | None]
+    """None without a baseline, a metric whose direction is known, or a trustworthy test split."""
     against_alone: NotRequired[AgainstAlone | None]
-    """With the status `scored`; None if there is no baseline to compare with."""
+    """With the status `scored`; None without a `verdict`."""
     next_step: NotRequired[NextStep | None]
-    """With the status `scored`; None if the task has paid or `cautions` come first, unless labels are in doubt."""
+    """With the status `scored`; None without a significant finding, or if `cautions` come first."""

@@ -6,7 +6,7 @@ from statistics import fmean
 from bflnode.fl.data.class_rates import EQUAL
 
 from .site_model_text import next_step_text
-from .site_model_types import GLOBAL, LOCAL_ONLY, ModelScore, SiteModels
+from .site_model_types import GLOBAL, ModelScore, SiteModels
 
 
 def is_scoring(site: SiteModels | None) -> bool:
@@ -44,19 +44,6 @@ def mean_metric(scores: Iterable[ModelScore], name: str) -> float | None:
     """The unweighted mean over the scores that have this metric."""
     values = [score["metrics"][name] for score in scores if name in score["metrics"]]
     return fmean(values) if values else None
-
-
-def default_and_baseline(sites: Mapping[str, SiteModels], metric: str) -> tuple[float, float] | None:
-    """The means of the default federated model and of the baseline, over the sites that have scored both.
-
-    The served models would flatter federation, because the same test samples have chosen them.
-    """
-    pairs = []
-    for site in sites.values():
-        values = {one["kind"]: one["metrics"][metric] for one in reversed(site["scores"]) if metric in one["metrics"]}
-        if site["default"] in values and LOCAL_ONLY in values:
-            pairs.append((values[site["default"]], values[LOCAL_ONLY]))
-    return (fmean(pair[0] for pair in pairs), fmean(pair[1] for pair in pairs)) if pairs else None
 
 
 def site_warnings(sites: Mapping[str, SiteModels]) -> list[str]:

@@ -9,7 +9,7 @@ from .chart import Line, Point, value_axis
 
 LEFT, TOP, SIDE = 76, 10, 300
 
-_STYLES = {"global model": "global", "fine-tuned model": "network", "local-only baseline": "alone"}
+_STYLES = {"global model": "global", "personalised model": "network", "local-only baseline": "alone"}
 
 
 @dataclass(frozen=True, slots=True)

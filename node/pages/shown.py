@@ -9,10 +9,11 @@ from typing import Any
 from markupsafe import Markup, escape
 
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.node.api.comparison_text import last_accuracies, score_and_baseline
+from bflnode.node.api.comparison_text import lead_text, score_and_baseline, verdict_label
 from bflnode.node.api.comparison_text import score as score
 from bflnode.node.api.comparison_text import worth as worth
 from bflnode.node.api.learning_types import OPEN, Clusters, JournalEntry, TaskLine
+from bflnode.node.api.site_model_types import Verdict
 from bflnode.node.formatting import duration, percent, plain_tokens, short
 from bflnode.node.privacy.disclosure.on_chain import items_text
 from bflnode.node.privacy.guarantee import budget_text, cost_text, told_text
@@ -62,16 +63,12 @@ class Gain:
     tone: str = ""
 
 
-def gain(journal: Sequence[JournalEntry]) -> Gain:
-    """The gain in accuracy over the local-only baseline; for other metrics, the value beside the baseline's."""
-    if last := last_accuracies(journal):
-        difference = last.federated - last.alone
-        figure = f"{100 * difference:+.1f} points"
-        detail = f"{percent(last.federated)}, alone {last.alone_text}"
-        if abs(difference) < last.margin or not difference:
-            return Gain(figure, f"{detail}; may be chance")
-        return Gain(figure, detail, "good" if difference > 0 else "warn")
-    value, alone = score_and_baseline(journal)
+def gain(journal: Sequence[JournalEntry], found: Verdict | None = None) -> Gain:
+    """The verdict's lead over the local-only baseline; without a verdict, the journal's last figures."""
+    value, alone = score_and_baseline(journal, found)
+    if found is not None:
+        tone = {"better": "good", "worse": "warn", "cannot tell": ""}[found["outcome"]]
+        return Gain(lead_text(found), f"{verdict_label(found)}: {value}, alone {alone}", tone)
     if not value:
         return Gain("-", "no metrics to show")
     return Gain(value, f"alone {alone}" if alone else "no local-only baseline")

@@ -36,6 +36,7 @@ from bflnode.node.api.named_metrics import (
     stage_values,
 )
 from bflnode.node.api.selection_types import selection_facts
+from bflnode.node.api.site_model_types import Verdict
 from bflnode.node.api.wait_types import download_text, phase_text, wait_texts
 from bflnode.node.config.account_names import account_label, with_names
 from bflnode.node.reports import analysis_files
@@ -291,13 +292,20 @@ class Pages:
         """Each task's metric at this node, or else its pooled one. Only the latest tasks' journals are read."""
         scores = {task["id"]: task.get("best_label", "") for task in tasks}
         for task in sorted(tasks, key=lambda task: -task["number"])[:LISTED]:
-            if task["has_model"] and (own := shown.score((await self._history(task))[1])):
-                scores[task["id"]] = own
+            if task["has_model"]:
+                own = shown.score(await self._journal(task, MEASURED_ROUNDS), await self._verdict(task))
+                scores[task["id"]] = own or scores[task["id"]]
         return scores
+
+    async def _verdict(self, task: TaskLine) -> Verdict | None:
+        """Only the owner gets one."""
+        found = await self._maybe(lambda node: node.model(task=task["id"]))
+        return found["site"].get("verdict") if found is not None and "site" in found else None
 
     async def _measured(self, task: TaskLine | None) -> Context:
         """What this node measured in one task."""
         journal, curve = ([], []) if task is None else await self._history(task)
+        verdict = None if task is None else await self._verdict(task)
         custom = metric_names(journal) if any(map(has_custom_metrics, journal)) else []
         compared = _last_compared(journal)
         plotted = custom[:SHOWN_CHARTS] or ["accuracy"]
@@ -309,8 +317,8 @@ class Pages:
             "charts": [one for one in charts if one is not None],
             "custom_metrics": custom,
             "compared": compared,
-            "gain": shown.gain(curve),
-            "worth": shown.worth(curve),
+            "gain": shown.gain(curve, verdict),
+            "worth": shown.worth(curve, verdict),
             "journal": journal[::-1],
         }
 

@@ -66,6 +66,7 @@ from bflnode.node.state.result_groups import last_group_cautions, result_groups
 from bflnode.node.state.results import attendance_cautions
 from bflnode.node.state.served_task import last_successful_round, read_choice, served_task, was_cancelled
 from bflnode.node.state.task_history import TaskHistory
+from bflnode.node.state.verdicts import running_verdict
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
@@ -804,6 +805,9 @@ class Inspector:
         if found["site"]["status"] == "scored":
             finished = finished_task(self._state, self._sources.blobs, task, self.learning_curve(task.id.hex()))
             found["site"] = with_next_step(found["site"], finished)
+        elif found["site"]["verdict"] is None:
+            entries = self._sources.journal.entries(task=task.id)
+            found["site"]["verdict"] = running_verdict(entries, is_table=bool(found["schema"]))
         return found
 
     def _model_by_id(self, prefix: str, task: str) -> tuple[Task, learning_types.ModelLine]:

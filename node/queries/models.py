@@ -24,14 +24,14 @@ from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.fl.train.interpolation import MEMORY
 from bflnode.node.api.learning_types import Memory, Model, ModelLine
 from bflnode.node.api.site_model_text import NEW_SPLIT_WARNING, choice_text, class_labels
-from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, SHARED, ModelScore, SiteModels
+from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, SHARED, ModelScore, SiteModels
 from bflnode.node.api.task_kinds import consequences
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.used_data import UsedData
-from bflnode.node.privacy.guarantee import epsilon_asked
+from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
 from bflnode.node.privacy.outputs.final_scores import SiteFiles, SiteTask, load_scores, site_files
 from bflnode.node.privacy.outputs.label_warnings import label_warning
 from bflnode.node.privacy.outputs.lost_records import unscored_reason
@@ -39,6 +39,7 @@ from bflnode.node.privacy.outputs.personal_models import personal_memory
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.results import result_cautions
 from bflnode.node.state.served_task import has_stopped_training
+from bflnode.node.state.verdicts import final_verdict
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.blob_store import BlobStore
 
@@ -295,7 +296,8 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         "warnings": [],
         "dataset": files.dataset,
         "has_new_split": has_new_split,
-        "prefers_boosting": scores.prefers_boosting,
+        "prefers_boosting": scores.prefers_boosting or (scores.is_boosted and best == LOCAL_ONLY),
+        "verdict": None if has_new_split else final_verdict(scores, files.default, is_table=is_of_table(task.terms)),
     }
     if scores.absent_classes:
         site["absent_classes"] = class_labels(scores.absent_classes, found["class_names"])
@@ -311,7 +313,7 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         site["unscored_reason"] = unscored_reason(task)
     if site["status"] == "scored" and files.local is None and profile_of(task).has_baseline:
         site["no_baseline_reason"] = _no_baseline_reason(store.home, used, task)
-    site["warnings"] = _warnings(site, task)
+    site["warnings"] = _warnings(site)
     if finding := _label_finding(store, files, scores):
         ways_out = "correct the data, or confirm the labels: `bflnode data labels` explains both"
         site["label_warning"] = f"Check the labels: {finding}. Then {ways_out}."
@@ -387,14 +389,10 @@ def _label_finding(store: DatasetStore, files: SiteFiles, scores: SiteScores) ->
     return warning.text if warning is not None and warning.is_confirmed and warning.is_current(store) else ""
 
 
-def _warnings(site: SiteModels, task: Task) -> list[str]:
+def _warnings(site: SiteModels) -> list[str]:
     warnings, best = [], site["best"]
     if site["is_uninformative"]:
-        command = ": each operator can look with `bflnode data labels`" if profile_of(task).has_classes else ""
-        warnings.append(
-            "The task's result is no better than a constant prediction on this site's test data. The labels or the "
-            f"coding may be wrong, here or at another site{command}."
-        )
+        warnings.append("On this site's test data, the task's result is no better than a constant prediction.")
     if best != site["served"]:
         warnings.append(f"{choice_text(site)} Predict with `--which {best}`.")
     return warnings

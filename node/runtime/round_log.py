@@ -5,7 +5,6 @@ A testnet's repeating task also gets lines with the local-only baseline, the clu
 
 import logging
 from collections.abc import Callable, Mapping
-from dataclasses import asdict
 
 from bflnode.consensus.chain.task import Exclusion, SettledRound, Task
 from bflnode.consensus.codec.keys import account_text
@@ -15,13 +14,15 @@ from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.store.tables import SETTLED, TASKS, settled_key
 from bflnode.consensus.store.tree import StateReader
-from bflnode.node.api.comparison_text import last_accuracies
+from bflnode.node.api.comparison_text import brief_verdict
 from bflnode.node.api.named_metrics import format_metric, metric_names
 from bflnode.node.config.account_names import account_label
-from bflnode.node.formatting import percent, plain_tokens, printable
+from bflnode.node.formatting import plain_tokens, printable
+from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.state.journal import Journal, RoundEntry
 from bflnode.node.state.participation import task_label
 from bflnode.node.state.served_task import was_cancelled
+from bflnode.node.state.verdicts import running_verdict
 from bflnode.node.task_profile import profile_of
 
 from .duty_health import cancellation_cause
@@ -98,8 +99,8 @@ class RoundLog:
             ROUND_LOGGER.info(text, task.number, points + advance, points, advance)
 
     def _baseline_text(self, task: Task) -> str:
-        last = last_accuracies([asdict(entry) for entry in self._journal.entries(task=task.id)])
-        return "" if last is None else f"best local-only {percent(last.alone)}; "
+        found = running_verdict(self._journal.entries(task=task.id), is_table=is_of_table(task.terms))
+        return "" if found is None else f"against local-only: {brief_verdict(found)}; "
 
     def _clusters_text(self, settled: SettledRound) -> str:
         clusters: dict[int, list[str]] = {}

@@ -1,7 +1,6 @@
-"""Decides whether a finished task has paid for a site, and if not, which one change to try.
+"""Chooses the one change to try, for a site with the verdict `worse` or a finding of the label check.
 
-It reads only the site's own measurements: its final scores, its learning curve, and the kind of model that won the
-cross-validation of its baseline. Every front end shows this result; `site_model_text` has the wording.
+Without such a finding there is no advice. Every front end shows this result; `site_model_text` has the wording.
 """
 
 from collections.abc import Sequence
@@ -16,19 +15,20 @@ from bflnode.consensus.store.tables import PARTICIPANTS, current_rules
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.models import forest
 from bflnode.fl.models.architectures import CONVNET, architecture
-from bflnode.fl.scoring.comparison import NEGLIGIBLE
+from bflnode.fl.scoring.verdict import NEGLIGIBLE
 from bflnode.fl.sums.ring import size_bytes
 from bflnode.fl.sums.trees.engine import MAX_VECTOR_BYTES
 from bflnode.fl.sums.trees.layout import Layout
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.api.comparison_text import baseline, last_accuracies
+from bflnode.node.api.comparison_text import baseline
 from bflnode.node.api.learning_types import BestAlone, JournalEntry
 from bflnode.node.api.named_metrics import format_metric, stage_metrics
-from bflnode.node.api.site_model_types import LOCAL_ONLY, AgainstAlone, NextStep, SiteModels
+from bflnode.node.api.site_model_types import NextStep, SiteModels, Verdict
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.blob_store import BlobStore
 
 from .served_task import was_cancelled
+from .verdicts import against_alone
 
 MIN_TREE_SITES = 3
 """Trees need secure aggregation, which protects nobody among two sites."""
@@ -40,6 +40,8 @@ SIMPLER_NETWORKS = ("linear", "mlp", "cnn")
 
 MIN_FURTHER_ROUNDS = 10
 """The advice doubles the rounds, but a very short task needs more than that."""
+
+_BOOSTING_LEADS = "At this site, local gradient boosting is significantly better than the task's model"
 
 TREES_COST = (
     "Trees have no differential privacy: members can read single rows in their histograms. Each site must agree with "
@@ -81,7 +83,7 @@ class FinishedTask:
 
     @property
     def fitted_baseline(self) -> BestAlone | None:
-        """The baseline of a table or a private head, from the last round that has one."""
+        """The baseline of a table or a private head, from the last round that has one. No advice depends on it."""
         found = (baseline(one) for entry in reversed(self.curve) if (one := entry.get("comparison")))
         return next(filter(None, found), None)
 
@@ -98,63 +100,27 @@ def finished_task(state: StateReader, blobs: BlobStore, task: Task, curve: Seque
 
 def with_next_step(site: SiteModels, finished: FinishedTask) -> SiteModels:
     """A site's final scores with the keys `against_alone` and `next_step`."""
-    result = _against_alone(site, finished)
-    step = None
+    result, step = site.get("verdict"), None
     if "label_warning" in site:
-        step = _check_labels("These scores rely on them.")
-    elif result is not None and not result["has_gain"] and not site["cautions"]:  # a caution names its own remedy
+        step = NextStep(kind="labels", settings={}, reason="These scores rely on them.", caution="")
+    elif result is not None and result["outcome"] == "worse" and not site["cautions"]:  # a caution names its remedy
         step = _next_step(result, finished, site)
-    return {**site, "against_alone": result, "next_step": step}
+    return {**site, "against_alone": None if result is None else against_alone(result), "next_step": step}
 
 
-def _against_alone(site: SiteModels, finished: FinishedTask) -> AgainstAlone | None:
-    """None without a baseline, a trustworthy test split, or a metric whose better direction is known."""
-    metrics = {score["kind"]: score["metrics"] for score in reversed(site["scores"])}  # the site's class rates win
-    kind = site["default"] if site["best"] == LOCAL_ONLY else site["best"]
-    if site.get("has_new_split") or kind not in metrics or LOCAL_ONLY not in metrics:
-        return None
-    names = ("rmse", "loss") if finished.is_table else ("accuracy", "loss")
-    metric = next((name for name in names if name in metrics[kind] and name in metrics[LOCAL_ONLY]), None)
-    if metric is None:
-        return None
-    federated, last = metrics[kind][metric], metrics[LOCAL_ONLY][metric]
-    if metric == "accuracy":
-        accuracies = last_accuracies(finished.curve)
-        alone = last if accuracies is None else max(last, accuracies.alone)
-        is_ahead = federated > alone
-    else:
-        alone = last
-        is_ahead = federated < alone - NEGLIGIBLE * abs(alone)
-    fitted = finished.fitted_baseline
-    is_beaten = site["best"] == LOCAL_ONLY or bool(fitted and fitted["better_alone"])
-    return AgainstAlone(
-        model=kind,
-        metric=metric,
-        federated=federated,
-        alone=alone,
-        is_peak=alone != last,
-        has_gain=is_ahead and not is_beaten,
-        is_significant=fitted.get("is_significant") if fitted else None,
-    )
-
-
-def _next_step(result: AgainstAlone, finished: FinishedTask, site: SiteModels) -> NextStep:
+def _next_step(result: Verdict, finished: FinishedTask, site: SiteModels) -> NextStep:
     """A better kind of model comes first, because more rounds cannot make up for it."""
     if result["metric"] == "accuracy" and result["alone"] == 1:
         limit = ", but only this site's own classes are tested" if site.get("untested_classes") else ""
         return _no_step(f"Training alone already gets every test sample right{limit}.")
-    fitted = finished.fitted_baseline
-    has_boosted = site.get("prefers_boosting") or (fitted is not None and fitted["model"] == "boosting")
-    prefers_trees = has_boosted and finished.network != forest.TREES
+    prefers_trees = site.get("prefers_boosting") and finished.network != forest.TREES
     obstacle = _trees_obstacle(finished) if prefers_trees else ""
     if prefers_trees and not obstacle:
-        if site.get("is_uninformative"):  # no evidence for trees, which would cost privacy
-            return _check_labels("One site's reversed outcome can spoil the result: ask all sites, then train again.")
         return _trees(finished)
     if step := _convnet(finished) or _more_rounds(result, finished):
         return step
     if obstacle:
-        return _no_step(f"Gradient boosting beats a linear model at this site, but {obstacle}.")
+        return _no_step(f"{_BOOSTING_LEADS}, but {obstacle}.")
     if finished.is_private:
         return _no_step("The cause may be the privacy noise, which more rounds would raise, or sites that differ.")
     return _no_step("This site's learning curve does not show that more rounds would close the gap.")
@@ -162,10 +128,6 @@ def _next_step(result: AgainstAlone, finished: FinishedTask, site: SiteModels) -
 
 def _no_step(reason: str) -> NextStep:
     return NextStep(kind="none", settings={}, reason=reason, caution="")
-
-
-def _check_labels(reason: str) -> NextStep:
-    return NextStep(kind="labels", settings={}, reason=reason, caution="")
 
 
 def _trees_obstacle(finished: FinishedTask) -> str:
@@ -199,8 +161,7 @@ def _trees(finished: FinishedTask) -> NextStep:
     if (depth := _tree_depth(finished.schema)) != forest.DEFAULT_DEPTH:
         settings["depth"] = depth
     conflicts = "Leave out the solver, training and aggregation settings. " if profile.trains_locally else ""
-    reason = "Gradient boosting beats a linear model at this site."
-    return NextStep(kind="trees", settings=settings, reason=reason, caution=conflicts + TREES_COST)
+    return NextStep(kind="trees", settings=settings, reason=f"{_BOOSTING_LEADS}.", caution=conflicts + TREES_COST)
 
 
 def _convnet(finished: FinishedTask) -> NextStep | None:
@@ -218,7 +179,7 @@ def _convnet(finished: FinishedTask) -> NextStep | None:
     )
 
 
-def _more_rounds(result: AgainstAlone, finished: FinishedTask) -> NextStep | None:
+def _more_rounds(result: Verdict, finished: FinishedTask) -> NextStep | None:
     """If the loss was still falling, and the metric's last pace would close the gap within the further rounds."""
     task, metric = finished.task, result["metric"]
     has_fixed_rounds = profile_of(task).personalisation is Personalisation.BLEND
@@ -235,7 +196,7 @@ def _more_rounds(result: AgainstAlone, finished: FinishedTask) -> NextStep | Non
         rounds = min(rounds, forest.MAX_TREES + 1)
     sign = 1 if metric == "accuracy" else -1
     expected_gain = sign * (values.after - values.before) / values.rounds * (rounds - done)
-    if expected_gain <= max(0, sign * (result["alone"] - result["federated"])):
+    if expected_gain <= -result["difference"]:
         return None
     change = f"from {format_metric(metric, values.before)} to {format_metric(metric, values.after)}"
     reason = f"In the last rounds, this site's test {metric} was still improving, {change}."

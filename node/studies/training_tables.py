@@ -7,6 +7,7 @@ from typing import Any
 
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.fl.data.class_rates import EQUAL, POOLED, SITE
+from bflnode.node.api.comparison_text import verdict_text
 from bflnode.node.api.learning_types import JournalEntry, Timeline
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.site_model_text import baseline_text
@@ -90,7 +91,8 @@ def final_table(
     headings = ["site", "round", *calls, "served"]
     unfinished = [f"{name}: {text}" for name, site in sites.items() if (text := baseline_text(site))]
     advice = filter(None, [common_next_step(sites, in_python=True)])
-    notes = [*calls.values(), *unfinished, *site_warnings(sites), *advice]
+    verdicts = [f"{name}: {verdict_text(found)}" for name, site in sites.items() if (found := site.get("verdict"))]
+    notes = [*calls.values(), *verdicts, *unfinished, *site_warnings(sites), *advice]
     return ResultTable(f"Test {metric} on each site's own data", headings, rows, "metrics", records, notes)
 
 

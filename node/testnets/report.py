@@ -12,6 +12,8 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
+from pydantic import TypeAdapter
+
 from bflnode.consensus.chain.task import SettledClient, SettledRound, Task
 from bflnode.consensus.chain.terms import optimiser_of
 from bflnode.consensus.codec.keys import account_text
@@ -20,15 +22,14 @@ from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.rounds.sums import has_failed
 from bflnode.consensus.store.tables import TASKS, all_tasks, stake_of
 from bflnode.fl.data.planted_groups import group_of
-from bflnode.fl.scoring.comparison import Comparison, mean_comparison
+from bflnode.fl.scoring.comparison import Comparison, mean_comparison, with_verdict
 from bflnode.fl.scoring.evaluation import Means, means_of
 from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.scoring.verdict import Verdict
 from bflnode.node.api.analysis_types import AnalysisInfo
-from bflnode.node.api.comparison_text import last_accuracies
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.round_view import RoundElection
 from bflnode.node.api.site_model_types import SiteModels
-from bflnode.node.api.site_scores import default_and_baseline
 from bflnode.node.api.task_kinds import report_keys
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.guarantee import founding_privacy_text
@@ -124,7 +125,7 @@ class RoundLine:
 
 @dataclass(frozen=True, slots=True)
 class SiteAccuracy:
-    """A site's test accuracy in the first task: of its default federated model, and of its baseline's best round."""
+    """The two accuracies of a site's final verdict on the first task."""
 
     together: float
     alone: float
@@ -248,7 +249,8 @@ class _Reporter:
     def report(self) -> Report:
         header = self._chain.reference.header(self._chain.height)
         transactions, checks = self._chain.verify()
-        sites, result, models = self._final_comparisons(), self._analysis(), self._final_models()
+        result, models = self._analysis(), self._final_models()
+        sites = {name: _judged(own, models.get(name)) for name, own in self._final_comparisons().items()}
         options = self._testnet.options
         founders = self._testnet.nodes[: options.nodes] if options.has_planted_groups else ()
         return Report(
@@ -274,7 +276,7 @@ class _Reporter:
             sites=sites,
             comparison=mean_comparison(list(sites.values())),
             models=models,
-            accuracies=self._accuracies(models),
+            accuracies=_accuracies(models),
             groups={name: group_of(index) for index, name in enumerate(founders)},
         )
 
@@ -318,14 +320,6 @@ class _Reporter:
                 site = self._inspector(node, node.home).model(task=task.id.hex()).get("site")
                 if site is not None and site["status"] != "none":
                     found[node.name] = site
-        return found
-
-    def _accuracies(self, models: Mapping[str, SiteModels]) -> dict[str, SiteAccuracy]:
-        task, found = all_tasks(self._chain.state)[0], {}
-        for node in self._honest:
-            final = default_and_baseline({node.name: models[node.name]}, "accuracy") if node.name in models else None
-            if final and (rounds := last_accuracies(self._inspector(node).journal(task=task.id.hex()))):
-                found[node.name] = SiteAccuracy(together=final[0], alone=max(final[1], rounds.alone))
         return found
 
     def _final_comparisons(self) -> dict[str, Comparison]:
@@ -403,6 +397,21 @@ class _Reporter:
             worth=earnings.worth,
             why=earnings.why,
         )
+
+
+def _accuracies(models: Mapping[str, SiteModels]) -> dict[str, SiteAccuracy]:
+    finals = {name: found for name, site in models.items() if (found := site.get("against_alone"))}
+    return {
+        name: SiteAccuracy(one["federated"], one["alone"])
+        for name, one in finals.items()
+        if one["metric"] == "accuracy"
+    }
+
+
+def _judged(last_round: Comparison, site: SiteModels | None) -> Comparison:
+    """The last round's metrics with the site's verdict on the task."""
+    found = None if site is None else site.get("verdict")
+    return last_round if found is None else with_verdict(last_round, TypeAdapter(Verdict).validate_python(found))
 
 
 def _mean_metrics(entries: Sequence[RoundEntry], stage: str) -> Metrics:

@@ -190,6 +190,13 @@ RETIRED = {
         "fit": "fl.train.fitting",
         "regularised": "_compat.names.node.site_training",
     },
+    "node.api.comparison_text": {
+        "Accuracies": "_compat.names.node.api_comparison_text",
+        "last_accuracies": "_compat.names.node.api_comparison_text",
+    },
+    "node.api.site_scores": {
+        "default_and_baseline": "_compat.names.node.api_comparison_text",
+    },
     "node.audit.reexecution": {
         "COPY_BYTES": "_compat.names.node.audit_reexecution",
         "RoundAudit": "_compat.names.node.audit_reexecution",

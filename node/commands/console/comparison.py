@@ -1,4 +1,4 @@
-"""Prints the global model, the fine-tuned model and the local-only baseline side by side, with a calibration plot."""
+"""Prints the global model, the personalised model and the local-only baseline side by side, with a calibration plot."""
 
 from collections.abc import Mapping, Sequence
 from itertools import groupby
@@ -15,27 +15,25 @@ PLOT_WIDTH = 22
 
 
 def comparison_facts(comparison: Comparison) -> list[tuple[str, str]]:
-    """A line for each model, and the verdict."""
-    headings, verdict = text.score_headings(comparison), text.verdict(comparison)
+    """A line for each model, and one that names the baseline."""
+    headings = text.score_headings(comparison)
     lines = [
         (name, ", ".join(map(" ".join, zip(headings, cells, strict=True))))
         for name, *cells in text.score_rows(comparison)
     ]
-    if named := text.baseline_text(comparison):
-        verdict = f"{verdict} {named}"
-    return [*lines, ("verdict", verdict)] if verdict else lines
+    return [*lines, ("baseline", named)] if (named := text.baseline_text(comparison)) else lines
 
 
 def print_comparison(comparison: Comparison, title: str) -> None:
-    """Print one site's table, calibration plot and verdict."""
+    """Print one site's table and calibration plot, and name its baseline."""
     _print_scores(comparison, f"{title}, {comparison['rows']} test rows")
-    if verdict := text.verdict(comparison):
-        for line in ("", *filter(None, (text.baseline_text(comparison), verdict))):
-            paragraph(line)
+    if named := text.baseline_text(comparison):
+        click.echo()
+        paragraph(named)
 
 
 def print_sites(mean: Comparison, sites: Mapping[str, Comparison]) -> None:
-    """Print the mean over sites, each site's metrics, and which sites do better alone."""
+    """Print the mean over sites, and each site's metrics."""
     _print_scores(mean, f"final model, mean of {len(sites)} sites")
     table(
         ("site", "test rows", *text.side_by_side(mean)),
@@ -47,9 +45,6 @@ def print_sites(mean: Comparison, sites: Mapping[str, Comparison]) -> None:
             named.setdefault(sentence, []).append(printable(name))
     for sentence, names in named.items():
         paragraph(sentence if len(names) == len(sites) else f"{', '.join(names)}: {sentence}")
-    for name, own in sites.items():
-        if (best := text.baseline(own)) is not None and best["better_alone"]:
-            paragraph(text.verdict(own, printable(name)))
 
 
 def print_rounds(entries: Sequence[JournalEntry]) -> None:

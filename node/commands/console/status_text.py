@@ -4,8 +4,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from bflnode.node.api.comparison_text import baseline, last_accuracies
+from bflnode.node.api.comparison_text import score_and_baseline, verdict_label
 from bflnode.node.api.named_metrics import has_custom_metrics, metric_names
+from bflnode.node.api.site_model_types import Verdict
 from bflnode.node.api.wait_types import download_text, duty_text, job_text, phase_text, wait_texts
 from bflnode.node.formatting import duration, moment, natural_order, percent, plain_tokens, short, size_text
 from bflnode.node.privacy.budget_text import APPROVALS, budget_text
@@ -45,7 +46,8 @@ class StatusText:
         peers: the accounts of the connected peers; empty if the node does not list them.
         store_bytes: the size of the block store; None for a node at `--rpc`.
         is_full: whether to show all details.
-        curve: the learning curve of the last task, for its baseline's best round.
+        curve: ignored; release 0.7 read the baseline from it.
+        verdict: the site's verdict on the last task, which only the owner gets.
     """
 
     answer: "chain_types.Status"
@@ -56,6 +58,7 @@ class StatusText:
     store_bytes: int | None
     is_full: bool
     curve: "Sequence[learning_types.JournalEntry]" = ()
+    verdict: Verdict | None = None
 
     def facts(self) -> Facts:
         """Names and values for `output.facts`."""
@@ -165,15 +168,15 @@ class StatusText:
             lines.append(("last task", self.titles.get(entry["task"], short(entry["task"]))))
         if comparison := entry.get("comparison"):
             lines.append(("evaluation", f"round {entry['number']}, {comparison['rows']} local test rows"))
-            scores = comparison_facts(comparison)
-            # The verdict repeats the main figures.
-            lines += scores if self.is_full else [line for line in scores if line[0] == "verdict"] or scores
-            if (alone := baseline(comparison)) and alone["better_alone"]:
-                lines.append(("next step", "`bflnode model` names it once the task has ended"))
+            if self.is_full or self.verdict is None:  # the verdict repeats the main figures
+                lines += comparison_facts(comparison)
         elif has_custom_metrics(entry):
             lines += [(f"test {name}", f"round {entry['number']}: {text}") for name, text in metric_facts(entry)]
         elif metric_names([entry]):
             lines.append(("accuracy", f"round {entry['number']}: {self._accuracy_text(entry)}"))
+        if self.verdict is not None:
+            value, alone = score_and_baseline((), self.verdict)
+            lines.append(("verdict", f"{verdict_label(self.verdict)}: {value}, alone {alone}"))
         return lines
 
     def _accuracy_text(self, entry: "learning_types.JournalEntry") -> str:
@@ -181,10 +184,7 @@ class StatusText:
         measured = {name: value for name, value in values.items() if isinstance(value, (int, float))}
         if not self.is_full and "after training" in measured:
             measured = {"after training": measured["after training"]}
-        parts = [f"{name} {percent(value)}" for name, value in measured.items()]
-        if (last := last_accuracies([*self.curve, entry])) and (last.is_peak or not self.is_full):
-            parts.append(f"alone {last.alone_text}")
-        return ", ".join(parts)
+        return ", ".join(f"{name} {percent(value)}" for name, value in measured.items())
 
     def _privacy(self) -> Facts:
         answer = self.answer

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from bflnode.node.api.comparison_text import brief_verdict
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.site_model_types import SiteModels
 from bflnode.node.api.site_scores import (
@@ -45,6 +46,8 @@ def _print_sites(sites: Mapping[str, SiteModels]) -> None:
         samples = site["scores"][0]["samples"] or "-"
         rows.append((name, samples, *(format_metric(metric, value) for value in values), site["served"]))
     table((f"final {metric}", "test samples", *models, "predicts with"), rows)
+    if verdicts := [(name, brief_verdict(found)) for name, site in sites.items() if (found := site.get("verdict"))]:
+        table(("site", "federated against local-only"), verdicts)
 
 
 def _print_means(sites: Mapping[str, SiteModels]) -> None:

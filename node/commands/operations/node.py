@@ -44,7 +44,7 @@ from .start_join import (
 )
 
 if TYPE_CHECKING:
-    from bflnode.node.api import chain_types, learning_types
+    from bflnode.node.api import chain_types, site_model_types
     from bflnode.node.config.home import Home
     from bflnode.node.daemon import Started
     from bflnode.node.queries.reader import Reader, RunningNode
@@ -416,15 +416,16 @@ def status(home: "Home", as_json: bool, is_full: bool = False) -> None:
         show_unsigned(home, chain)
 
 
-def _accuracy_curve(answer: "chain_types.Status", reader: "Reader") -> "list[learning_types.JournalEntry]":
+def _last_verdict(answer: "chain_types.Status", reader: "Reader") -> "site_model_types.Verdict | None":
     from bflnode.node.api.errors import QuestionError
 
-    if not (entry := answer["accuracy"]) or entry.get("comparison"):
-        return []
+    if not (entry := answer["accuracy"]):
+        return None
     try:
-        return reader.learning_curve(entry["task"])
-    except QuestionError:  # an older node, or a task that is not on this chain
-        return []
+        site = reader.model(task=entry["task"]).get("site")
+    except QuestionError:  # a task without a model, or one that is not on this chain
+        return None
+    return None if site is None else site.get("verdict")
 
 
 def _render_status(answer: "chain_types.Status", home: "Home", reader: "Reader", *, is_full: bool) -> None:
@@ -441,7 +442,7 @@ def _render_status(answer: "chain_types.Status", home: "Home", reader: "Reader",
         peers=_peer_accounts(reader) if answer["peers"] else [],
         store_bytes=sum(file.st_size for _, file in files_below(home.chain)) if is_local else None,
         is_full=is_full,
-        curve=_accuracy_curve(answer, reader),
+        verdict=_last_verdict(answer, reader),
     )
     local = [*_hold_facts(home), *_label_facts(home)] if is_local else []
     facts([*text.facts(), *local, *pending_facts(home, answer)])

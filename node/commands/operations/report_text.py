@@ -1,6 +1,7 @@
 """A testnet's report in a terminal: rounds, balances, and every check with its mark. The report is `report`'s."""
 
 import sys
+from collections import Counter
 from statistics import fmean
 from typing import Any
 
@@ -9,7 +10,7 @@ import click
 from bflnode.node.api.comparison_text import METRICS, main_metrics, metric_text
 from bflnode.node.api.named_metrics import has_baseline_metrics, metric_names, stage_values
 from bflnode.node.api.selection_types import selection_facts
-from bflnode.node.api.site_scores import common_next_step, default_and_baseline, site_warnings
+from bflnode.node.api.site_scores import common_next_step, site_warnings
 from bflnode.node.commands.console.analysis_text import show_analysis
 from bflnode.node.commands.console.comparison import print_sites
 from bflnode.node.commands.console.measures import MEASURES, baseline, measures
@@ -40,8 +41,7 @@ def print_summary(report: dict[str, Any]) -> None:
     paragraph(demo.DUTIES_TEXT)
     if gain := _mean_gain_text(report):
         paragraph(gain)
-    has_lost = sum(site["together"] - site["alone"] for site in report["accuracies"].values()) < 0
-    if has_lost and (step := common_next_step(report["models"])):
+    if step := common_next_step(report["models"]):
         paragraph(step)
     for line in report["screening"]:
         paragraph(_screening_text(line, report["options"]))
@@ -228,12 +228,15 @@ def _print_worth(last: list[dict[str, Any]], options: dict[str, Any]) -> None:
 
 
 def _mean_gain_text(report: dict[str, Any]) -> str:
-    """The comparison with training alone; empty if no site has scored both models."""
-    if sites := list(report.get("accuracies", {}).values()):
-        together, alone = (fmean(site[key] for site in sites) for key in ("together", "alone"))
-        return f"{_gain_text(together, alone, report['options'])} Alone, each counts with its best round."
-    final = default_and_baseline(report.get("models", {}), "accuracy")
-    return _gain_text(*final, report["options"]) if final else ""
+    """The means of the sites' verdicts, and their outcomes; empty if no site has one on accuracy."""
+    if not (sites := report.get("accuracies")):
+        return ""
+    together, alone = (fmean(site[key] for site in sites.values()) for key in ("together", "alone"))
+    outcomes = Counter(found["outcome"] for name in sites if (found := report["models"][name].get("verdict")))
+    counts = ", ".join(f"{outcome} at {count}" for outcome, count in outcomes.most_common())
+    peak = max((line["control_accuracy"] or 0 for line in report["rounds"] if not line.get("task")), default=0)
+    overfit = f" Alone peaked at {percent(peak)}." * (round(peak, 3) > round(alone, 3))
+    return _gain_text(together, alone, report["options"]) + f" Verdicts: {counts}." * bool(counts) + overfit
 
 
 def _samples_per_node(options: dict[str, Any]) -> int:

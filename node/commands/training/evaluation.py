@@ -7,13 +7,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.api.comparison_text import verdict
 from bflnode.node.api.named_metrics import format_metric
-from bflnode.node.api.site_model_text import NEW_SPLIT_WARNING, applied_text
+from bflnode.node.api.site_model_text import NEW_SPLIT_WARNING, against_alone_text, applied_text
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY
 from bflnode.node.commands.console.comparison import print_comparison
 from bflnode.node.commands.console.measures import area, recalls
 from bflnode.node.commands.console.options import CommandError, examples, home_option, json_option, reading
-from bflnode.node.commands.console.output import emit, facts, printable, reading_bar
+from bflnode.node.commands.console.output import emit, facts, paragraph, printable, reading_bar
 from bflnode.node.commands.console.spellings import RenamedOption
 from bflnode.node.commands.datasets.tables import show_findings, table_of_task
 from bflnode.node.formatting import percent
@@ -365,7 +366,11 @@ def _render_evaluation(answer: dict[str, Any]) -> None:
         print_comparison(answer["comparison"], "model")
         if omits_class_rates(answer):
             click.echo("Here the global model is the received one, with equal class rates: compare --which global.")
-        print_next_step(answer.get("site"))
+        site = answer.get("site")
+        is_own = answer["on"] == "own" and site and site.get("verdict")  # other data has a verdict of its own
+        if text := against_alone_text(answer["site"]) if is_own else verdict(answer["comparison"]):
+            paragraph(text)
+        print_next_step(site)
 
 
 def _render_classifier(answer: dict[str, Any]) -> None:

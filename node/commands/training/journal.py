@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from bflnode.node.api.comparison_text import score, worth
+from bflnode.node.api.comparison_text import score, verdict_text, worth
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.named_metrics import (
     TRAINING,
@@ -19,7 +19,7 @@ from bflnode.node.api.named_metrics import (
     stage_values,
 )
 from bflnode.node.api.site_model_text import model_name
-from bflnode.node.api.site_model_types import SHARED
+from bflnode.node.api.site_model_types import SHARED, Verdict
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.comparison import print_comparison, print_rounds
 from bflnode.node.commands.console.event_files import event_files, tensorboard_option
@@ -62,7 +62,7 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None, is_full: bool
 
     One screen has a sample of the latest task's rounds. Accuracy on the local test set is shown before local training
     (received), after it (post) and for the local-only baseline (local only); global is the accuracy on the global test
-    set. A tabular task compares its global model, the fine-tuned model and the local-only baseline.
+    set. A tabular task compares its global model, the personalised model and the local-only baseline.
 
     --full shows every round of every task, oldest first, with all metrics. AUC and log loss are measured after local
     training; the last columns are the training loss and time.
@@ -76,15 +76,20 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None, is_full: bool
         tasks = [reader.task(reference=task["id"]) for task in reader.tasks()] if tensorboard else []
         by_task = _by_task(answer)
         latest = served = None
+        verdicts: dict[str, Verdict] = {}
         if by_task and not as_json:
-            latest, served = _current_model(reader, list(by_task)[-1]), _current_model(reader, "")
+            served = _current_model(reader, "")
+            for task in by_task if is_full else _summarised(answer):
+                latest = _current_model(reader, task)
+                if latest is not None and "site" in latest and (verdict := latest["site"].get("verdict")):
+                    verdicts[task] = verdict
     with event_files(tensorboard) as update:
         for task in dict.fromkeys(entry["task"] for entry in answer):
             update(f"task-{short(task)}", [entry for entry in answer if entry["task"] == task])
         for found in tasks:
             if selection := found.get("selection"):
                 update(f"task-{short(found['id'])}-pooled", event_rows(selection))
-    emit(answer, as_json, partial(_render_journal if is_full else _render_summary, titles=titles))
+    emit(answer, as_json, partial(_render_journal if is_full else _render_summary, titles=titles, verdicts=verdicts))
     if served is not None:
         site = served.get("site")
         kind = site["served"] if site and (site["status"] != "none" or serves_last_model(served)) else SHARED
@@ -112,14 +117,21 @@ def _by_task(entries: "list[learning_types.JournalEntry]") -> "dict[str, list[le
     return tasks
 
 
-def _render_summary(entries: "list[learning_types.JournalEntry]", titles: dict[str, str]) -> None:
-    measured = [entry for entry in entries if entry.get("comparison") or metric_names([entry])]
-    if not measured:
+def _summarised(entries: "list[learning_types.JournalEntry]") -> "dict[str, list[learning_types.JournalEntry]]":
+    """The measured entries of the tasks that fit one screen."""
+    tasks = _by_task([entry for entry in entries if entry.get("comparison") or metric_names([entry])])
+    return dict(list(tasks.items())[-SHOWN_TASKS - 1 :])
+
+
+def _render_summary(
+    entries: "list[learning_types.JournalEntry]", titles: dict[str, str], verdicts: dict[str, Verdict]
+) -> None:
+    if not (tasks := _summarised(entries)):
         paragraph("no learning round has test metrics yet: --full lists the rounds" if entries else _NO_ROUNDS)
         return
-    *earlier, (task, own) = _by_task(measured).items()
-    for other, rows in earlier[-SHOWN_TASKS:]:
-        paragraph(f"task {titles[other]}: {score(rows) or 'no test metrics'}")
+    *earlier, (task, own) = tasks.items()
+    for other, rows in earlier:
+        paragraph(f"task {titles[other]}: {score(rows, verdicts.get(other)) or 'no test metrics'}")
     compared = [entry for entry in own if entry.get("comparison")]
     rounds = list({entry["number"]: entry for entry in compared or own}.values())  # the last attempt of each
     shown = _evenly_spaced(rounds, SHOWN_TABLE_ROUNDS if compared else SHOWN_ROUNDS)
@@ -128,7 +140,7 @@ def _render_summary(entries: "list[learning_types.JournalEntry]", titles: dict[s
         print_rounds(shown)
     else:
         _render_main_metric(shown)
-    if verdict := worth(own):
+    if verdict := worth(own, verdicts.get(task)):
         paragraph(verdict)
 
 
@@ -151,7 +163,9 @@ def _render_main_metric(entries: "list[learning_types.JournalEntry]") -> None:
         table([*headings, "global"], [[*row, cell] for row, cell in zip(rows, on_global, strict=True)])
 
 
-def _render_journal(entries: "list[learning_types.JournalEntry]", titles: dict[str, str]) -> None:
+def _render_journal(
+    entries: "list[learning_types.JournalEntry]", titles: dict[str, str], verdicts: dict[str, Verdict]
+) -> None:
     entries = sorted(entries, key=lambda entry: entry.get("settled_height") or math.inf)
     compared = {entry["task"]: entry for entry in entries if entry.get("comparison")}
     newton = compared.keys() - {entry["task"] for entry in entries if entry["loss"] is not None}  # no training loss
@@ -171,6 +185,8 @@ def _render_journal(entries: "list[learning_types.JournalEntry]", titles: dict[s
     for task, last in compared.items():
         assert last["comparison"] is not None, "the entry was chosen for it"
         print_comparison(last["comparison"], f"task {titles[task]}, round {last['number']}")
+    for task, verdict in verdicts.items():
+        paragraph(f"task {titles[task]}: {verdict_text(verdict)}")
 
 
 def _render_metrics(entries: "list[learning_types.JournalEntry]") -> None:

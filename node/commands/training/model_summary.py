@@ -31,7 +31,8 @@ def print_summary(found: "Model", curve: "Sequence[JournalEntry]") -> None:
             _print_scores(site)
         absent = "" if found["is_stored"] else "; the task's model is not on this disk"
         paragraph(f"In service: {_unscored_model(found)}{absent}.")
-        for text in filter(None, (worth(curve), site and site_model_text.status_text(site))):
+        verdict = None if site is None else site.get("verdict")
+        for text in filter(None, (worth(curve, verdict), site and site_model_text.status_text(site))):
             paragraph(text)
         paragraph(with_home(f"Next step: {_unscored_step(found)}."))
     for text in (*found.get("cautions", ()), *(site["warnings"] if site else ())):
@@ -56,7 +57,7 @@ def print_final_scores(site: SiteModels) -> None:
 
 
 def print_next_step(site: SiteModels | None) -> None:
-    """The advice for a site that did as well alone; nothing for other sites."""
+    """The advice for a site with a significant finding; nothing for other sites."""
     if site is not None and (step := site.get("next_step")):
         paragraph(with_home(site_model_text.next_step_text(step)))
 
@@ -91,8 +92,7 @@ def _unscored_step(found: "Model") -> str:
     site = found.get("site")
     if found.get("is_initial") or (site is not None and site["status"] == "training"):
         return "follow the training with `bflnode journal`"
-    which = f" --which {PERSONALISED}" if serves_last_model(found) else ""
-    return f"export it with `bflnode model get -o FILE --task {found['task'][:12]}{which}`"
+    return f"export it with `bflnode model export --task {found['task'][:12]}`"
 
 
 def serves_last_model(found: "Model") -> bool:

@@ -37,7 +37,7 @@ def test_equal_predictions_share_a_bin():
 @pytest.mark.parametrize(
     ("outputs", "better", "is_significant"),
     [
-        ((CONSTANT, CONSTANT, TRUE), ("auc", "loss"), True),
+        ((CONSTANT, CONSTANT, TRUE), ("loss",), True),
         ((3 * TRUE, None, TRUE), ("loss",), True),
         ((CONSTANT, TRUE, TRUE), (), False),
         ((TRUE, CONSTANT, CONSTANT), (), True),
@@ -67,10 +67,13 @@ def test_the_mean_omits_a_model_that_not_every_site_has():
     assert [part.rows for part in mean.fine_tuned.calibration] == [200] * 10
 
 
-def test_a_small_steady_gain_is_significant_unlike_a_larger_erratic_loss_and_the_verdict_names_the_test():
+def test_a_small_steady_gain_is_significant_unlike_a_larger_erratic_loss():
     signs, gaps = 2 * TEST.labels - 1, []
     erratic = np.where(np.arange(1000) < 3, -6 * signs, 0)
-    for shift, words in ((0.01 * signs, "log loss, p < 0.05"), (erratic, "log loss does not confirm it")):
+    for shift, words in (
+        (0.01 * signs, "Federated learning is better"),
+        (erratic, "could only show a difference above"),
+    ):
         found = compare(TEST, np.column_stack([0 * ODDS, ODDS + shift]), None, TRUE)
         losses = (np.logaddexp(0, -signs * odds) for odds in (ODDS, ODDS + shift))
         assert found.is_significant == (ttest_rel(*losses).pvalue < 0.05)

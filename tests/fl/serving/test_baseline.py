@@ -40,10 +40,10 @@ def test_reports_show_boosting_while_the_released_keys_keep_the_linear_model():
     test, fitted = rows_of(400, 1), fit_baseline(rows_of(800, 0))
     shared = fitted.linear(test.inputs)
     found = fitted.compare(test, shared, None)
-    assert replace(found, best_alone=None) == compare(test, shared, None, shared)
-    assert (found.better_alone, found.best_alone.better_alone) == ((), ("auc", "loss"))
+    assert replace(found, best_alone=None, verdict=None) == replace(compare(test, shared, None, shared), verdict=None)
+    assert (found.better_alone, found.best_alone.better_alone) == ((), ("loss",))
     shown = asdict(found)
-    assert text.verdict(shown).startswith("This site does better alone by AUC and log loss")
+    assert text.verdict(shown).startswith("This site does better alone: the global model has loss")
     assert text.baseline_text(shown) == "The local-only baseline is gradient boosting."
     assert text.side_by_side(shown)["local-only AUC"] == f"{found.best_alone.score.auc:.3f}"
     small = fit_baseline(rows_of(30, 0)).compare(test, shared, None)

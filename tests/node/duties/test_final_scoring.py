@@ -5,6 +5,7 @@ import re
 import shlex
 import shutil
 import subprocess
+from html import unescape
 from pathlib import Path
 
 import numpy as np
@@ -15,6 +16,8 @@ import trio
 import bflnode
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.fl.data.samples import as_float, load_shard
+from bflnode.node.api.comparison_text import lead_text, score_and_baseline, verdict_text
+from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.config.home import Home
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.duties import client, final_scoring
@@ -23,11 +26,14 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.label_warnings import record_check
 from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.rpc.server import encoded
 from bflnode.node.studies.training_tables import final_table
+from tests.answer_types import faults
 from tests.node.command_line import read, run
 from tests.node.networks import eventually
 from tests.node.nodes import DEADLINE_S, running, until_done
 from tests.node.pages.test_site import visitor
+from tests.node.rpc.test_public_fields import ANSWERS, withheld_values
 from tests.ready_python import ready_python
 from tests.screens import one_screen
 
@@ -131,9 +137,9 @@ def test_the_best_model_is_served_and_named_but_exported_only_by_name(home):
     with visitor(home) as browser:
         pages = [browser.get(address).text for address in ("/me", "/tasks/0")]
     for text in told, run("model", "list").output, *pages:
-        assert "The local-only model uses gradient boosting" in text
+        assert "in a paired test at the 20 % level" in " ".join(text.split())
         assert "no better than a constant prediction" in text
-        assert "here or at another site" in text
+        assert "may be wrong" not in text
     assert "give --which local-only" in refusal("get", "--which", "best", "-o", "model")
     assert read("model", "get", "--prior", "-o", "model")["applied"]["kind"] == "personalised"
     assert "not the model in service" in run("model", "get", "-o", "shared").stderr
@@ -182,14 +188,72 @@ def test_a_round_s_label_finding_is_shown_with_every_model_until_the_labels_are_
 
 def test_every_report_gives_the_same_next_step_and_no_trees_for_two_sites(home):
     site = read("model", "list", "--scores")
-    advice = "Gradient boosting beats a linear model at this site, but federated trees need at least 3 sites."
-    assert (site["against_alone"]["has_gain"], site["next_step"]["reason"]) == (False, advice)
+    advice = "but federated trees need at least 3 sites."
+    assert site["next_step"]["reason"].endswith(advice)
     with visitor(home) as browser:
         texts = [browser.get(address).text for address in ("/me", "/tasks/0")]
     texts += [one_screen("model"), one_screen("journal"), *(run("model", name).stdout for name in ("use", "eval"))]
     texts += final_table({"east": site}, {}, {}, "").notes[-1:]
     for text in texts:
         assert " ".join(text.split()).count(advice) == 1, text
+
+
+def views_of_the_verdict(home):
+    """The stored verdict, after checking that the commands, the pages, Python and the reports all show it."""
+    site = read("model", "list", "--scores")
+    found = site["verdict"]
+    sentence, figures = verdict_text(found), score_and_baseline((), found)
+    with visitor(home) as browser:
+        pages = {address: unescape(browser.get(address).text) for address in ("/", "/me", "/tasks", "/tasks/0")}
+    commands = (["model"], ["model", "--full"], ["model", "eval"], ["journal"], ["journal", "--full"])
+    texts = [run(*words).stdout for words in commands]
+    texts.append(" ".join(final_table({"east": site}, {}, {}, "").notes))
+    for text in (" ".join(text.split()) for text in (*texts, pages["/me"], pages["/tasks/0"])):
+        assert sentence in text
+        assert not re.search("No clear difference|Cannot tell|is better:|better alone", text.replace(sentence, ""))
+    assert "worse: {}, alone {}".format(*figures) in " ".join(run("status").stdout.split())
+    assert f"<b>{lead_text(found)}</b>" in pages["/"]
+    assert "{} (alone {})".format(*figures) in pages["/tasks"]
+    assert site["against_alone"] == {key: found[key] for key in ("model", "metric", "federated", "alone")} | {
+        "is_peak": False,
+        "has_gain": False,
+        "is_significant": True,
+    }
+    return found
+
+
+async def test_all_views_show_one_verdict_also_after_pruning_and_a_restart(home):
+    found = views_of_the_verdict(home)
+    assert (found["outcome"], found["round"], found["is_final"]) == ("worse", ROUNDS, True)
+    report = await trio.to_thread.run_sync(read, "testnet", "report", "net")
+    assert (report["models"]["east"]["verdict"], report["sites"]["east"]["best_alone"]["better_alone"]) == (
+        found,
+        ["loss"],
+    )
+
+    entries = len(read("journal"))
+    read("chain", "prune", "--keep-rounds", 1)
+    assert len(read("journal")) < entries
+    async with running([home]) as [node]:
+        assert (await scored(node))["verdict"] == found
+    assert views_of_the_verdict(home) == found
+    shutil.rmtree(home.rounds)
+    assert read("model", "list", "--scores")["verdict"] == found
+
+
+async def test_a_stranger_gets_only_the_public_fields(home):
+    asked, withheld = {"round": {"number": "latest"}, "block": {"reference": "latest"}}, set()
+    async with running([home]) as [node]:
+        methods = RpcMethods(node, "")
+        for name, kind in ANSWERS.items():
+            try:
+                own = await methods.call(name, asked.get(name, {}))
+            except (InspectionError, ParameterError):  # it needs an argument, or another kind of task
+                continue
+            public = json.loads(encoded(await methods.call_for_others(name, asked.get(name, {}))))
+            assert (list(faults(public, kind, name)), withheld_values(public, kind)) == ([], set())
+            withheld |= withheld_values(own, kind)
+    assert withheld >= {("Model", "site"), ("JournalEntry", "comparison")}
 
 
 def test_evaluation_and_prediction_agree_and_say_that_scoring_may_change_the_model(home):

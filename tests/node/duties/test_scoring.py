@@ -128,7 +128,7 @@ def test_reports_and_predictions_of_a_newton_task_use_the_same_models():
 def test_a_site_of_a_gradient_task_is_told_that_it_does_better_alone():
     returned_site(*CLASSIFIER, [[0, 0], [-4, 0]], [0, 0], is_newton=False)
     assert read("journal")[-1]["comparison"] == read("model", "eval")["comparison"]
-    assert "This site does better alone by AUC and log loss" in run("status").stdout
+    assert "worse after round 1: loss" in run("status").stdout
 
 
 @pytest.mark.slow

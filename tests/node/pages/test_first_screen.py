@@ -5,8 +5,10 @@ import re
 from dataclasses import replace
 
 from bflnode.consensus.chain.transaction import Slot
-from bflnode.node.pages.shown import Gain, gain, score
-from bflnode.node.state.journal import Journal
+from bflnode.fl.scoring.evaluation import Evaluation
+from bflnode.node.pages.shown import Gain, gain
+from bflnode.node.state.journal import Journal, RoundEntry
+from bflnode.node.state.verdicts import running_verdict
 from tests.consensus.economy.contract_harness import cancel, ordered
 from tests.node.stored_homes import home_of
 
@@ -14,18 +16,26 @@ from .test_site import entry, visitor
 
 
 def test_a_gain_is_coloured_only_outside_the_confidence_interval():
-    assert gain([entry(1, 0.8, 0.7, 500), entry(2, 0.9, None)]) == Gain("+10.0 points", "80.0 %, alone 70.0 %", "good")
-    assert gain([entry(1, 0.7, 0.8, 500)]) == Gain("-10.0 points", "70.0 %, alone 80.0 %", "warn")
-    assert gain([entry(1, 0.8, 0.7, 10)]) == Gain("+10.0 points", "80.0 %, alone 70.0 %; may be chance")
+    def shown(federated, alone, samples):
+        measured = RoundEntry("", 1, 0, post=Evaluation(federated, 1.0, samples, ()), control_accuracy=alone)
+        return gain([], running_verdict([measured, RoundEntry("", 2, 0, post_accuracy=0.9)], is_table=False))
+
+    assert shown(0.8, 0.7, 500) == Gain(
+        "+10.0 ± 6.2 points", "better after round 1: accuracy 80.0 %, alone 70.0 %", "good"
+    )
+    assert shown(0.7, 0.8, 500) == Gain(
+        "-10.0 ± 6.2 points", "worse after round 1: accuracy 70.0 %, alone 80.0 %", "warn"
+    )
+    assert shown(0.8, 0.7, 50) == Gain(
+        "+10.0 ± 20.0 points", "cannot tell after round 1: accuracy 80.0 %, alone 70.0 %"
+    )
 
 
-def test_an_overfitted_baseline_counts_with_its_peak():
-    journal = [entry(1, 0.7, 0.8, 500), entry(2, 0.9, 0.7, 500)]
-    assert gain(journal) == Gain("+10.0 points", "90.0 %, alone at best 80.0 %", "good")
-    assert score(journal) == "accuracy 90.0 % (alone at best 80.0 %)"
+def test_without_a_verdict_there_are_only_figures():
+    assert gain([entry(1, 0.8, 0.7, 500)]) == Gain("accuracy 80.0 %", "alone 70.0 %")
 
 
-def test_a_page_has_one_baseline_also_if_its_peak_was_long_ago(tmp_path):
+def test_a_page_has_one_baseline(tmp_path):
     harness = ordered()
     home = home_of(tmp_path, harness)
     for number in range(1, 21):
@@ -35,7 +45,7 @@ def test_a_page_has_one_baseline_also_if_its_peak_was_long_ago(tmp_path):
     with visitor(home) as browser:
         page = browser.get("/").text
 
-    assert re.findall(r"alone (?:at best )?([\d.]+) %", page) == ["80.1", "80.1"]
+    assert re.findall(r"alone ([\d.]+) %", page) == ["71.8", "71.8"]
 
 
 def test_the_chart_spans_a_long_task_with_a_bounded_number_of_points(tmp_path):

@@ -67,7 +67,7 @@ def test_a_tasks_page_shows_its_own_metric_and_the_faulty_site(home, harness):
     Journal(home.rounds).update(Slot(harness.task_id, 1, 0), post_accuracy=0.9, control_accuracy=0.7)
     with visitor(home) as browser:
         page = browser.get("/tasks/order").text
-        assert "70.0 % local-only" in page
+        assert "the local-only model 70.0 %" in page
         assert "local-only" not in browser.get("/tasks/0").text
         assert browser.get("/tasks").text.count("accuracy 90.0 % (alone 70.0 %)") == 1
     assert re.findall(r'title="round (\d): update rejected as oversized', page) == ["1", "2", "3"]

@@ -199,7 +199,7 @@ def test_what_was_measured_in_other_tasks_is_not_mixed_in(tmp_path: Path) -> Non
     with visitor(home) as client:
         text = client.get("/me").text
 
-    assert "90.0 % accuracy federated, 20.0 % local-only" in text
+    assert "accuracy 90.0 %, the local-only model 20.0 %" in text
     assert "round 1, local-only baseline: 10.0%" in text
     assert "round 8" not in text
 
@@ -211,12 +211,9 @@ def test_accounts_have_their_names_and_files_no_folders(browser: TestClient) -> 
     assert "my set.npz is slow" in browser.get("/").text
 
 
-def test_whether_joining_is_worth_it_needs_enough_samples() -> None:
+def test_without_a_verdict_a_page_names_the_round_of_its_figures() -> None:
     assert worth([entry(1, None, None)]) == ""
-    assert worth([entry(1, 0.9, 0.8, samples=40)]).startswith("No clear difference yet: 90.0 %")
-    assert worth([entry(1, 0.9, 0.8, samples=4000)]).startswith("Federated learning is better: 90.0 %")
-    assert worth([entry(1, 0.8, 0.8)]).startswith("No clear difference yet")
-    assert worth([entry(1, 0.8, 0.9)]).startswith("Local-only training is better so far: 80.0 %")
+    assert worth([entry(2, 0.9, 0.8), entry(3, 0.95, None)]) == "After round 2: accuracy 90.0 %, local-only 80.0 %."
 
 
 def test_accuracies_are_drawn_with_lines_that_fit_them() -> None:

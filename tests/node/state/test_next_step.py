@@ -1,16 +1,20 @@
-"""The one step that a site is told when training alone did as well, and that a task with this step is accepted."""
+"""The one step that a site is told after a significant finding, and that a task with this step is accepted."""
 
 from dataclasses import replace
 
+import numpy as np
 import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.store.tables import TASKS
+from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
+from bflnode.fl.scoring.verdict import Measured, compare_with_alone
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.site_model_text import absent_classes_text, against_alone_text, next_step_text
 from bflnode.node.api.site_scores import common_next_step
 from bflnode.node.state.next_step import FinishedTask, with_next_step
+from bflnode.node.state.verdicts import final_verdict
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
 from tests.consensus.economy.contract_harness import ordered
@@ -43,9 +47,17 @@ def finish(draft):
     return finished
 
 
-def site(federated, alone, **changes):
+def site(federated, alone, spread=0.1, **changes):
+    """Scores on 1,000 samples. A table has a loss, whose differences between the models have this spread."""
+    is_table, noise = "loss" in alone, np.resize([spread, -spread], 1000)
+    measured = [
+        Measured(one, 1000, one["loss"] + share * noise if is_table else None)
+        for share, one in enumerate((federated, alone))
+    ]
+    found = compare_with_alone(*measured, model="personalised", round_number=3, is_table=is_table)
+    verdict = final_verdict(SiteScores(verdict=found), "personalised", is_table=is_table)
     scores = [{"kind": "personalised", "metrics": federated}, {"kind": "local-only", "metrics": alone}]
-    return {"scores": scores, "default": "personalised", "best": "personalised", "cautions": [], **changes}
+    return {"scores": scores, "default": "personalised", "verdict": verdict, "cautions": [], **changes}
 
 
 def image_curve(accuracies, alone=0.8):
@@ -56,17 +68,13 @@ def image_curve(accuracies, alone=0.8):
     ]
 
 
-def table_curve(model, losses=(0.4, 0.4, 0.4), better_alone=()):
-    comparison = {"local_only": {}, "best_alone": {"model": model, "better_alone": better_alone}}
-    return [
-        {"number": number, "metrics": {"post": {"loss": loss}}, "comparison": comparison}
-        for number, loss in enumerate(losses, 1)
-    ]
+def table_curve(losses=(0.4, 0.4, 0.4)):
+    return [{"number": number, "metrics": {"post": {"loss": loss}}} for number, loss in enumerate(losses, 1)]
 
 
 BEHIND_ON_IMAGES = site({"accuracy": 0.7}, {"accuracy": 0.8})
 
-BEHIND_ON_A_TABLE = site({"accuracy": 0.9, "loss": 0.4}, {"accuracy": 0.8, "loss": 0.3})
+BEHIND_ON_A_TABLE = site({"accuracy": 0.9, "loss": 0.4}, {"accuracy": 0.8, "loss": 0.3}, prefers_boosting=True)
 
 
 def step_of(scores, finished):
@@ -83,18 +91,41 @@ def step_of(scores, finished):
     ],
 )
 def test_trees_are_advised_with_their_cost_where_boosting_won(finish, draft, settings, overrides):
-    step = step_of(BEHIND_ON_A_TABLE, finish(settings, table_curve("boosting")))
+    step = step_of(BEHIND_ON_A_TABLE, finish(settings, table_curve()))
 
     assert (step["kind"], step["settings"]) == ("trees", {"architecture": "trees", "rounds": 50, **overrides})
     assert "no differential privacy" in next_step_text(step)
     assert draft({"rounds": 3, **settings, **step["settings"]}).body.specification.architecture.endswith("/49x6")
 
 
-def test_a_result_no_better_than_a_constant_is_no_reason_to_give_up_privacy(finish):
-    step = step_of(BEHIND_ON_A_TABLE | {"is_uninformative": True}, finish({}, table_curve("boosting")))
+def test_a_lead_that_may_be_chance_gives_no_advice_but_says_what_could_have_shown(finish):
+    scores = site({"loss": 0.4}, {"loss": 0.3}, spread=2, prefers_boosting=True, is_uninformative=True)
+    report = with_next_step(scores, finish({}, table_curve()))
 
-    assert (step["kind"], step["settings"]) == ("labels", {})
-    assert next_step_text(step).startswith("Next step: check the labels. One site's reversed outcome")
+    assert (report["next_step"], report["against_alone"]["is_significant"]) == (None, False)
+    assert against_alone_text(report) == (
+        "No clear difference: the personalised model has loss 0.4000, the local-only model 0.3000, on 1000 test "
+        "samples. These could only show a difference above 0.12 in loss."
+    )
+
+
+@pytest.mark.parametrize(
+    ("class_rates", "is_table", "samples", "outcome"),
+    [
+        ("site", False, 200, "worse"),
+        ("site", False, 30, "cannot tell"),
+        ("site", True, 200, "cannot tell"),
+        (None, False, 200, "cannot tell"),
+    ],
+)
+def test_the_scores_of_an_earlier_release_decide_only_what_their_totals_prove(class_rates, is_table, samples, outcome):
+    rows = (
+        ModelMetrics(kind, "ab", 3, class_rates, (("accuracy", accuracy), ("loss", 1 - accuracy)), samples)
+        for kind, accuracy in (("personalised", 0.7), ("local-only", 0.9))
+    )
+    found = final_verdict(SiteScores(tuple(rows), "local-only"), "personalised", is_table=is_table)
+
+    assert (found["outcome"], found["model"], found["round"], found["is_final"]) == (outcome, "personalised", 3, True)
 
 
 @pytest.mark.parametrize("alone", [0.6, 1.0])
@@ -107,7 +138,7 @@ def test_a_label_finding_comes_before_any_other_step(finish, alone):
 def test_a_wide_table_gets_the_depth_that_fits(finish, draft):
     columns = {f"x{number}": {"centre": 0, "scale": 1} for number in range(60)}
     wide = {"schema": {"target": "y", "classes": {f"c{n}": [n] for n in range(20)}, "columns": columns}}
-    step = step_of(BEHIND_ON_A_TABLE, finish(wide, table_curve("boosting")))
+    step = step_of(BEHIND_ON_A_TABLE, finish(wide, table_curve()))
 
     assert draft(wide | step["settings"]).body.specification.architecture.endswith(f"x{step['settings']['depth']}")
     with pytest.raises(Exception, match="histograms take"):
@@ -123,7 +154,10 @@ def test_a_wide_table_gets_the_depth_that_fits(finish, draft):
     ],
 )
 def test_a_private_table_without_a_case_for_trees_gets_no_step(finish, model, network, reason):
-    step = step_of(BEHIND_ON_A_TABLE, finish({}, table_curve(model, (0.6, 0.5, 0.4)), **network))
+    step = step_of(
+        BEHIND_ON_A_TABLE | {"prefers_boosting": model == "boosting"},
+        finish({}, table_curve((0.6, 0.5, 0.4)), **network),
+    )
 
     assert (step["kind"], step["settings"]) == ("none", {})
     assert next_step_text(step).startswith("The measurements support no next step.")
@@ -134,7 +168,7 @@ def test_a_private_table_without_a_case_for_trees_gets_no_step(finish, model, ne
     ("losses", "settings"), [((0.6, 0.5, 0.4), {"rounds": 13}), ((0.6, 0.405, 0.4), {}), ((0.3, 0.35, 0.4), {})]
 )
 def test_trees_get_more_rounds_only_at_a_pace_that_closes_the_gap(finish, losses, settings):
-    finished = finish({"architecture": "trees"}, table_curve("boosting", losses))
+    finished = finish({"architecture": "trees"}, table_curve(losses))
 
     assert step_of(BEHIND_ON_A_TABLE, finished)["settings"] == settings
 
@@ -171,18 +205,6 @@ def test_a_task_that_stopped_by_itself_gets_no_more_rounds(finish, settings, cha
     assert step_of(BEHIND_ON_IMAGES, finish(IMAGES | settings, image_curve(RISING), **changes))["kind"] == "none"
 
 
-def test_the_baseline_counts_with_its_best_round(finish):
-    scores = site({"accuracy": 0.7}, {"accuracy": 0.6})
-    ahead = with_next_step(scores, finish(IMAGES, image_curve(RISING, alone=0.6)))
-    level = with_next_step(scores, finish(IMAGES, image_curve(RISING, alone=0.7)))
-
-    assert (ahead["next_step"], level["next_step"]["kind"]) == (None, "rounds")
-    assert against_alone_text(level) == (
-        "No gain over training alone: the personalised model has accuracy 70.0 %, "
-        "the baseline 70.0 % in its best round."
-    )
-
-
 def test_a_report_names_the_classes_that_a_site_can_neither_learn_nor_test(finish):
     absent = {"absent_classes": list("abcde"), "untested_classes": ["a"], "served": "personalised", "result": "ab"}
     scores = site({"accuracy": 0.9}, {"accuracy": 1.0}, **absent)
@@ -203,17 +225,9 @@ def test_a_baseline_that_stopped_early_is_named_as_such(finish):
     assert against_alone_text(report).endswith("The baseline stopped after round 1 of 3.")
 
 
-def test_a_site_that_reads_that_it_does_better_alone_by_auc_gets_a_step(finish):
-    scores = site({"loss": 0.3}, {"loss": 0.4})
+def test_doubtful_scores_give_no_advice(finish):
+    doubt = {"cautions": ["The personalised model is missing."]}
 
-    assert step_of(scores, finish({}, table_curve("boosting"))) is None
-    beaten = with_next_step(scores, finish({}, table_curve("boosting", better_alone=["auc"])))
-    assert beaten["next_step"]["kind"] == "trees"
-    assert against_alone_text(beaten).startswith("No clear gain over training alone")
-
-
-@pytest.mark.parametrize("doubt", [{"has_new_split": True}, {"cautions": ["The personalised model is missing."]}])
-def test_doubtful_scores_give_no_advice(finish, doubt):
     assert step_of(BEHIND_ON_IMAGES | doubt, finish(IMAGES, image_curve(RISING))) is None
 
 
@@ -228,13 +242,3 @@ def test_several_sites_get_the_one_step_that_most_of_them_name():
     assert common_next_step(sites) == f"{start} `--set architecture=trees --set epsilon=0`. Why."
     assert common_next_step(sites, in_python=True) == f"{start} `model='trees', epsilon=0`. Why."
     assert common_next_step({"g": sites["g"]}) == ""
-
-
-@pytest.mark.parametrize("is_significant", [False, True])
-def test_a_lead_on_a_table_says_when_the_paired_test_does_not_confirm_it(finish, is_significant):
-    curve = table_curve("linear")
-    curve[-1]["comparison"]["best_alone"]["is_significant"] = is_significant
-    scores = with_next_step(site({"loss": 0.469}, {"loss": 0.477}), finish({}, curve))
-
-    assert against_alone_text(scores).startswith("Ahead of training alone")
-    assert ("but not significantly" in against_alone_text(scores)) != is_significant

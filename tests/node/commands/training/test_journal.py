@@ -34,13 +34,13 @@ def test_one_screen_names_the_model_in_service_the_baseline_and_the_next_step(co
     text = " ".join(one_screen(command).split())
 
     assert "In service: the shared model" in text
-    assert "92.0 % accuracy federated, 80.1 % local-only at best" in text
+    assert "after round 20: the personalised model has accuracy 92.0 %, the local-only model 71.8 %" in text
     assert text.count("Next step: ") == 1
 
 
 @pytest.mark.usefixtures("here")
 def test_status_has_the_same_baseline():
-    assert "round 20: after training 92.0 %, alone at best 80.1 %" in one_screen("status")
+    assert "cannot tell after round 20: accuracy 92.0 %, alone 71.8 %" in one_screen("status")
 
 
 @pytest.mark.usefixtures("here")
@@ -48,7 +48,7 @@ def test_the_full_journal_and_its_json_have_every_round():
     everything = ROUNDS * (EARLIER_TASKS + 1)
 
     assert len(read("journal")) == everything
-    assert sum(map(run("journal", "--full").stdout.count, ("71.8 %", "80.1 %"))) == everything
+    assert sum(map(run("journal", "--full").stdout.count, ("71.8 %", "80.1 %"))) == everything + 1  # the verdict
     assert [text in run("journal").stdout for text in ("90.1 %", "90.2 %", "92.0 %")] == [True, False, True]
 
 

@@ -526,7 +526,9 @@ RETIRED = {
         "nodes_table": "_compat.names.commands.operations_progress",
     },
     "node.testnets.processes": {
+        "LOG_TAIL_BYTES": "node.log_reading",
         "end_processes": "_compat.names.node.testnets_processes",
+        "follow_logs": "node.log_reading",
     },
     "node.testnets.report": {
         "SHOWN_DIGITS": "node.testnets.checks",

@@ -1,6 +1,6 @@
 """The sites that a task expects, awaits or lacks, in responses and as text."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from bflnode.node.formatting import duration
 
@@ -27,16 +27,20 @@ class Attendance(TypedDict):
     absent: list[str]
     """After it, the members that have contributed to no round."""
     unaccepted: list[str]
-    """Those of the absent members that registered: their updates were all excluded, or never arrived."""
+    """Those of the absent members that had a round: their updates were all excluded, or never arrived."""
+    joining: NotRequired[list[str]]
+    """Those of the absent members that registered late for a running task, and whose first round is not settled."""
 
 
 def absence_groups(attendance: Attendance | None) -> dict[str, list[str]]:
     """The absent members by a phrase for what they did. A node before version 0.6 reports no attendance."""
     if attendance is None:
         return {}
+    unaccepted, joining = attendance["unaccepted"], attendance.get("joining", [])
     groups = {
-        "took no part": [account for account in attendance["absent"] if account not in attendance["unaccepted"]],
-        "had no update accepted": attendance["unaccepted"],
+        "took no part": [account for account in attendance["absent"] if account not in (*unaccepted, *joining)],
+        "had no update accepted": unaccepted,
+        "had no round yet": joining,
     }
     return {phrase: accounts for phrase, accounts in groups.items() if accounts}
 

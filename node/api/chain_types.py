@@ -219,7 +219,7 @@ class ChainStatus(RoundProgress):
     base: int
     """The height that the chain starts from here; 0 for the genesis."""
     task_notes: list[str]
-    """Why open tasks have no work for this account."""
+    """Why open tasks, or the last task, have no work or no pay for this account."""
     missing_archives: int
     """Tasks archived before that height whose records no peer has sent yet."""
     running_rounds: list[RunningRoundLine]

@@ -60,9 +60,11 @@ def common_next_step(sites: Mapping[str, SiteModels], *, in_python: bool = False
     steps = {name: step for name, site in sites.items() if (step := site.get("next_step"))}
     named: dict[str, list[str]] = {}
     for name, step in steps.items():
-        named.setdefault(step["kind"], []).append(name)
+        named.setdefault(repr((step["kind"], sorted(step["settings"].items()))), []).append(name)
     if not named:
         return ""
-    first, *others = named[max(named, key=lambda kind: (kind != "none", len(named[kind])))]
-    label = f"{first} (likewise {', '.join(others)})" if others else first
-    return next_step_text(steps[first], in_python=in_python, sites=label)
+    names = max(named.values(), key=lambda group: (steps[group[0]]["kind"] != "none", len(group)))
+    step = steps[names[0]].copy()
+    if any(steps[name]["reason"] != step["reason"] for name in names):  # a reason has one site's figures
+        step["reason"] = f"The reason at {names[0]}: {step['reason']}"
+    return next_step_text(step, in_python=in_python, sites=", ".join(names))

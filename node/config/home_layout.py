@@ -173,6 +173,11 @@ class HomeLayout:
         return self.root / "data" / "last-seen.json"
 
     @property
+    def logged_rounds_file(self) -> Path:
+        """The last round of each task that the node has logged, JSON."""
+        return self.root / "data" / "log-position.json"
+
+    @property
     def bans_file(self) -> Path:
         """Banned peers and addresses, JSON."""
         return self.root / "data" / "bans.json"

@@ -17,7 +17,6 @@ from bflnode.consensus.chain.terms import checks_labels
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.rounds.duties import Train
-from bflnode.consensus.rounds.groups.bases import FIRST_EXCLUSION_ROUND
 from bflnode.consensus.rounds.label_check import (
     NO_REPORT,
     has_binary_label_reports,
@@ -32,7 +31,13 @@ from bflnode.node.data.joint_model import JointSource, report_for
 from bflnode.node.exception_groups import unwrapped_errors
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
 from bflnode.node.privacy.gate import Plan
-from bflnode.node.privacy.outputs.label_warnings import clear_warning, record_check, remedy_text
+from bflnode.node.privacy.outputs.label_warnings import (
+    LATER_UNPAID_RISK,
+    UNPAID_RISK,
+    clear_warning,
+    record_check,
+    remedy_text,
+)
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.trainer import TrainerError
@@ -171,10 +176,9 @@ class LabelChecking(Work):
             names = module.class_names if module and module.loads_data else summary(plan.path).class_names
             text = f"in dataset {plan.entry.dataset}, {finding_text(found, names)}"
             if self._is_report_wanted(duty.slot):
-                text += ", so its updates can be left out unpaid"
+                text += UNPAID_RISK
             elif takes_label_reports(self._round(duty.slot)):
-                text += f", so from round {FIRST_EXCLUSION_ROUND} it can go unpaid, "
-                text += "unless it is in one of several groups"
+                text += LATER_UNPAID_RISK
         source, dataset, slot = self._source(duty), plan.entry.dataset, duty.slot
         was_omitted = source is not None and source.verdict is not None and source.verdict.is_omitted
         is_urgent = has_binary_label_reports(duty.terms) or was_omitted or slot.number == duty.specification.rounds

@@ -21,6 +21,9 @@ from bflnode.node.privacy.guarantee import budget_text, cost_text, told_text
 UNIT = 10_000
 """Of similarities on chain."""
 
+MAP_WIDTH, MIN_SQUARE, LETTER_WIDTH = 384, 14, 8
+"""In pixels: the similarity matrix grows beyond its usual width where its rows would be lower than their names."""
+
 BIDI_CONTROLS = frozenset(map(chr, (*range(0x202A, 0x202F), *range(0x2066, 0x206A))))
 
 
@@ -130,20 +133,24 @@ def heat_map(found: Clusters, said: Callable[[str], str]) -> Markup:
     It is put together here, since a template takes 60 ms for 64 clients.
     """
     order = sorted(range(len(found["clients"])), key=lambda place: (found["labels"][place], place))
-    names = [escape(said(short(found["clients"][place]))) for place in order]
+    plain = [said(short(found["clients"][place])) for place in order]
+    names, side = list(map(escape, plain)), max(MIN_SQUARE, MAP_WIDTH // max(1, len(order)))
     squares = []
     for y, row in enumerate(order):
+        middle = y * side + side // 2
+        squares.append(f'<text x="-6" y="{middle}" text-anchor="end">{names[y]}</text>')
+        squares.append(f'<text x="6" y="{middle}" transform="rotate(-90)">{names[y]}</text>')
         for x, column in enumerate(order):
             value = found["similarities"][row][column] / UNIT
             squares.append(
-                f'<rect x="{x}" y="{y}" width="1" height="1" fill-opacity="{value}">'
+                f'<rect x="{x * side}" y="{y * side}" width="{side}" height="{side}" fill-opacity="{value}">'
                 f"<title>{names[y]} and {names[x]}: {value:.2f}</title></rect>"
             )
-    size = len(order)
+    margin = LETTER_WIDTH * (max(map(len, plain), default=0) + 1)
+    size = margin + side * len(order)
     label = "Client similarity matrix, ordered by cluster"
-    return Markup(
-        f'<svg class="map" viewBox="0 0 {size} {size}" role="img" aria-label="{label}">{"".join(squares)}</svg>'
-    )
+    frame = f'width="{size}" viewBox="-{margin} -{margin} {size} {size}"'
+    return Markup(f'<svg class="map" {frame} role="img" aria-label="{label}">{"".join(squares)}</svg>')
 
 
 FILTERS: Mapping[str, Callable[..., str]] = {

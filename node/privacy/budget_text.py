@@ -40,7 +40,8 @@ def told_text(found: PrivacyTold) -> str:
 def budget_text(found: PrivacyBudget, *, is_brief: bool = False) -> str:
     """A privacy budget as text, with the conditions of the guarantee.
 
-    With `is_brief`, the warning about tasks without noise stands alone if no other task has used the budget.
+    With `is_brief`, the illustration of epsilon is left out, and the warning about tasks without noise stands alone if
+    no other task has used the budget.
     """
     limit = "there is no limit"
     if found["limit"]:
@@ -60,7 +61,7 @@ def budget_text(found: PrivacyBudget, *, is_brief: bool = False) -> str:
         warning = f"NO GUARANTEE for the data that {tasks} used without noise (`bflnode data report`)"
         is_unused = not (found["epsilon"] or found["agreed_epsilon"])
         return warning if is_brief and is_unused else f"{warning}. Other tasks: {text}"
-    return f"{text}. {picks_text(found['right_picks']).capitalize()}"
+    return text if is_brief else f"{text}. {picks_text(found['right_picks']).capitalize()}"
 
 
 def cost_text(offer: PendingTask) -> str:

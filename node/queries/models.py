@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
-from bflnode.consensus.chain.task import LearningRound, SettledRound, Task
+from bflnode.consensus.chain.task import Exclusion, LearningRound, SettledRound, Task
 from bflnode.consensus.chain.terms import (
     INITIAL_MODEL,
     NO_BLOB,
@@ -316,7 +316,9 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
     site["warnings"] = _warnings(site)
     if finding := _label_finding(store, files, scores):
         ways_out = "correct the data, or confirm the labels: `bflnode data labels` explains both"
-        site["label_warning"] = f"Check the labels: {finding}. Then {ways_out}."
+        is_unpaid = part.last is not None and part.last.exclusion is Exclusion.LABELS
+        effect = f", so its update was left out unpaid in round {part.round}" * is_unpaid
+        site["label_warning"] = f"Check the labels: {finding}{effect}. Then {ways_out}."
         site["warnings"].append(site["label_warning"])
     if has_new_split and scores.models:
         site["warnings"].append(NEW_SPLIT_WARNING)
@@ -386,7 +388,7 @@ def _label_finding(store: DatasetStore, files: SiteFiles, scores: SiteScores) ->
     if scores.label_finding:
         return "" if are_labels_confirmed(store, files.dataset, files.version) else scores.label_finding
     warning = label_warning(store.home, files.part.task.id)
-    return warning.text if warning is not None and warning.is_confirmed and warning.is_current(store) else ""
+    return warning.finding if warning is not None and warning.is_confirmed and warning.is_current(store) else ""
 
 
 def _warnings(site: SiteModels) -> list[str]:

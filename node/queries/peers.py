@@ -150,6 +150,9 @@ def live_members(node: "Node", inspector: Inspector, waits: Iterable[Wait], halt
     outage = _live_outage(topology, state, _namer(inspector), has_gaps=has_gaps)
     if halt is not None:
         outage["text"] = with_names(f"The chain is halted: {halt}.", inspector.names())
+        for line in lines.values():
+            if line["connection"] in ONLINE:  # it may have finished, which no block can record
+                line["pending"] = [step for step in line["pending"] if step["kind"] != "round"]
         if halt.cause is Cause.NO_QUORUM:
             outage = _outage_json(OutageRisk(has_quorum=False), topology.unreported, outage["text"])
     return _members_json(lines, outage, is_running=True)

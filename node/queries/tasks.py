@@ -19,6 +19,8 @@ from bflnode.consensus.codec.types import AccountId, ChainId, Hash
 from bflnode.consensus.economy.payment import net_round_pay
 from bflnode.consensus.economy.reputation import POINT, settled_rounds, standing
 from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.economy.valuation import deadline_header_ms
+from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.publication import MAX_TASKS_OF_REQUESTER, can_open, is_accepted, publishing_price
 from bflnode.consensus.rounds.registration import is_expelled
 from bflnode.consensus.store.archive import is_archived, registrations
@@ -47,13 +49,19 @@ from bflnode.node.api.attendance_types import Attendance, SiteCounts, start_text
 from bflnode.node.api.task_kinds import analysis_key, consequences, kind_keys
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
-from bflnode.node.formatting import plain_tokens
+from bflnode.node.formatting import moment, plain_tokens
 from bflnode.node.privacy.disclosure.on_chain import held_by_result_proof, kept_on_chain
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
 from bflnode.node.runtime.last_seen import load_sightings
 from bflnode.node.runtime.member_names import founders_of
 from bflnode.node.state.journal import RoundEntry
-from bflnode.node.state.participation import JOINABLE, awaited_sites, registration_refusal, void_round_cause
+from bflnode.node.state.participation import (
+    JOINABLE,
+    awaited_sites,
+    awaits_validation_key,
+    registration_refusal,
+    void_round_cause,
+)
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 
@@ -165,13 +173,18 @@ def queue_role(task: Task | None) -> str:
 
 
 def status_reason(state: StateReader, task: Task) -> str:
-    """Why a task waits for validators, has expired without their acceptance, or has failed in a round; else empty."""
+    """Why a task waits for validators or a key, has expired unaccepted, or has failed in a round; else empty."""
     last = SETTLED.get(state, settled_key(task.id, task.round)) if task.status is TaskStatus.CANCELLED else None
     if last is not None and last.aggregation is None and task.attempt + 1 == MAX_ATTEMPTS:
         cause, remedy = void_round_cause(task, last)
         return f"every attempt at learning round {task.round} was void, because {cause}; {remedy}"
     if task.terms is None:
         return ""
+    if awaits_validation_key(state, task):
+        return (
+            "the requester's node has yet to publish the key of the validation set; without the key by "
+            f"{moment(deadline_header_ms(state, task.id))}, the clients are paid equally"
+        )
     profile = profile_of(task)
     needs_approval = profile.valuation_needs_approval or profile.aggregation_needs_approval
     approval = RECIPE_APPROVAL if profile.valuation_needs_approval else PROTOTYPE_APPROVAL
@@ -318,7 +331,11 @@ class Roster:
             contributors = contributors or registered  # an evaluation counts no rounds
             expected = self.sites() - self._added_after(task)
             found["absent"] = sorted(map(account_text, expected - contributors))
-            found["unaccepted"] = sorted(map(account_text, (expected & registered) - contributors))
+            unaccepted = (expected & registered) - contributors
+            late = self._without_round(task, unaccepted & {account for account, one in entries if not one.is_leaving})
+            found["unaccepted"] = sorted(map(account_text, unaccepted - late))
+            if late and task.status in JOINABLE:
+                found["joining"] = sorted(map(account_text, late))
         elif task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION):
             missing = self.sites() - {account for account, entry in entries if not entry.is_leaving}
             abstained = {current_key(self.state, one.account) for _, one in ABSTENTIONS.scan(self.state, task.id)}
@@ -331,6 +348,11 @@ class Roster:
             if task.fewest_clients > members and governance(self.state).removed:
                 found["start"] += " Unless more sites join, its requester must cancel it and publish it for fewer."
         return found
+
+    def _without_round(self, task: Task, registered: set[AccountId]) -> set[AccountId]:
+        """Those of the accounts that registered too late for the task's last settled round."""
+        last = SETTLED.get(self.state, settled_key(task.id, last_settled(self.state, task))) if registered else None
+        return set() if last is None else registered - {current_key(self.state, one.account) for one in last.clients}
 
     def _added_after(self, task: Task) -> set[AccountId]:
         """The members that joined the network too late for a task that has ended."""

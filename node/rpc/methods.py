@@ -52,7 +52,7 @@ from bflnode.node.sync.snapshots import base_state, delete_snapshot, describe
 from .analysis_answer import fetched_analysis
 from .metrics import metrics_text
 from .model_answer import ModelAnswer, open_model
-from .progress import task_progress, without_local_work
+from .progress import on_halted_chain, task_progress, without_local_work
 from .verification import verify_node
 from .vital_signs import vital_signs
 
@@ -245,7 +245,8 @@ class RpcMethods:
         """What `status` answers."""
         node, known = self._node, self._inspector.status()
         findings = node.watch.look(is_owner=False)
-        if any(finding.cause in HALTS for finding in findings):
+        progress = task_progress(node, open_tasks(node.chain.tree))
+        if is_halted := any(finding.cause in HALTS for finding in findings):
             known["is_halted"] = True
         return {
             **known,
@@ -261,9 +262,9 @@ class RpcMethods:
             "uptime_ms": now_ms() - node.started_ms,
             "peers": len(node.peers.all()),
             "syncing": node.synchroniser.is_syncing,
-            "waits": self._waits(),
+            "waits": self._waits(is_halted=is_halted),
             "downloads": file_downloads(node.exchange),
-            "progress": task_progress(node, open_tasks(node.chain.tree)),
+            "progress": list(map(on_halted_chain, progress)) if is_halted else progress,
             "activity": list(node.participant.activity),
             "trainer": cast(chain_types.Trainer, asdict(node.trainer.status())),
             "mempool": len(node.mempool),
@@ -271,9 +272,14 @@ class RpcMethods:
             **(privacy or privacy_status(node.participant.gate, node.participant.context())),
         }
 
-    def _waits(self) -> list[Wait]:
+    def _waits(self, *, is_halted: bool = False) -> list[Wait]:
         state = self._node.chain.tree
-        return [wait_json(state, wait) for wait in round_waits(state, self._node.exchange)]
+        waits = [wait_json(state, wait) for wait in round_waits(state, self._node.exchange)]
+        return [{**wait, "awaited": self._not_running(wait["awaited"])} for wait in waits] if is_halted else waits
+
+    def _not_running(self, accounts: list[str]) -> list[str]:
+        running = self._node.watch.running_accounts()
+        return [account for account in accounts if account not in running]
 
     async def metrics(self, *, is_owner: bool = True) -> bytes:
         """All figures for Prometheus."""
@@ -425,6 +431,9 @@ class RpcMethods:
         for progress in task_progress(self._node, [record] if record else []):
             if progress["task"] == answer["id"]:
                 answer.setdefault("progress", progress)
+        if "progress" in answer and self._node.watch.halt() is not None:
+            answer["progress"] = on_halted_chain(answer["progress"])
+            answer["waiting_for"] = self._not_running(answer.get("waiting_for", []))
         return answer
 
     async def tasks(self) -> list[learning_types.TaskLine]:

@@ -7,6 +7,7 @@ from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.store.tables import TASKS, round_of
 from bflnode.node.api.wait_types import BASELINE, FINAL_SCORING, JobProgress, TaskProgress
 from bflnode.node.runtime.node import Node
+from bflnode.node.state.participation import awaits_validation_key
 from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.trainer import TrainerStatus
 
@@ -36,12 +37,20 @@ def without_local_work(progress: TaskProgress) -> TaskProgress | None:
     return None if progress["phase"] in (FINAL_SCORING, BASELINE) else {**progress, "jobs": []}
 
 
+def on_halted_chain(progress: TaskProgress) -> TaskProgress:
+    """Without the count of finished sites, which is not known while no block records their updates."""
+    return {**progress, "sites": 0, "finished_sites": 0}
+
+
 def _open_progress(node: Node, task: Task) -> TaskProgress | None:
     if task.status is TaskStatus.PROPOSED:
         initial = {task.specification.initial_model: task.specification.model_bytes}
         return _with_transfers(_progress(node, task, "distributing the task's files"), node, initial)
     if task.status is TaskStatus.VALUING:
-        return _progress(node, task, "evaluating contributions")
+        is_sealed = awaits_validation_key(node.chain.tree, task)
+        return _progress(
+            node, task, "waiting for the validation set's key" if is_sealed else "evaluating contributions"
+        )
     current = round_of(node.chain.tree, task.id)
     return None if current is None else _round_progress(node, task, current)
 

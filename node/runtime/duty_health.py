@@ -11,7 +11,7 @@ from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import MAX_PROPOSED_MS, Exclusion, SettledRound, Task, TaskStatus
 from bflnode.consensus.chain.transaction import ActionKind, SumOutcome
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.duties import Train, last_settled
 from bflnode.consensus.rounds.registration import has_broken_too_often
@@ -42,7 +42,7 @@ from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.task_profile import profile_of
 
 from .health import Cause, Finding
-from .screening_health import screening_findings
+from .screening_health import LABEL_REMEDY, screening_findings
 from .standing_advice import HOW_TO_RETURN, advice
 
 REPORTED_MS = 86_400_000
@@ -69,10 +69,11 @@ _EXCLUSIONS = {
 
 @dataclass(frozen=True, slots=True)
 class Rated:
-    """A finding, and whether it is a problem or a warning."""
+    """A finding, and whether it is a problem or a warning. A verdict of screening has its `task`."""
 
     finding: Finding
     is_problem: bool = False
+    task: Hash | None = None
 
 
 def failure_finding(state: StateReader, failure: Failure, *, is_owner: bool) -> Rated:
@@ -160,7 +161,8 @@ def task_findings(
 ) -> Iterator[Rated]:
     """Rounds that left this client out, and recently cancelled tasks that it requested, joined or was founded with."""
     for task in recent_tasks(state):
-        yield from map(Rated, screening_findings(state, task, account, since_ms=time_ms - REPORTED_MS))
+        for finding in screening_findings(state, task, account, since_ms=time_ms - REPORTED_MS):
+            yield Rated(finding, task=task.id)
         yield from _expulsion(state, task, account, time_ms)
         if task.status is TaskStatus.DONE and not task.is_cancelled:
             continue
@@ -201,6 +203,37 @@ def dataset_label_findings(
         others = "1 other task" if len(earlier) == 1 else f"{len(earlier)} other tasks"
         note = f" (`bflnode data labels` also shows the findings of {others})" if earlier else ""
         yield Rated(replace(latest, text=latest.text + note))
+
+
+def with_label_findings(
+    found: Iterable[Rated],
+    warnings: Sequence[tuple[LabelWarning, Task]],
+    time_ms: int,
+    store: DatasetStore | None = None,
+) -> Iterator[Rated]:
+    """`task_findings`, and then the owner's `dataset_label_findings`.
+
+    A round's verdict on a dataset's labels gets the remedy of that dataset's warning, and replaces its forecast.
+    """
+    by_age = sorted(warnings, key=lambda pair: pair[0].time_ms)
+    remedies = {
+        warning.dataset: rated.finding.remedy
+        for warning, task in by_age
+        for rated in label_findings(warning, task, time_ms, store)
+    }
+    datasets, judged = {task.id: warning.dataset for warning, task in warnings}, set[Hash]()
+    for rated in found:
+        if rated.finding.remedy == LABEL_REMEDY and rated.task is not None and rated.task in datasets:
+            judged.add(rated.task)
+            remedy = remedies.get(datasets[rated.task], LABEL_REMEDY)
+            yield replace(rated, finding=replace(rated.finding, remedy=remedy))
+        else:
+            yield rated
+    known = (
+        (warning if is_learning(task) and task.id not in judged else replace(warning, text=warning.finding), task)
+        for warning, task in warnings
+    )
+    yield from dataset_label_findings(known, time_ms, store)
 
 
 def missing_site_findings(

@@ -45,11 +45,11 @@ from bflnode.storage.blob_store import BlobStore
 from .duty_health import (
     Rated,
     account_findings,
-    dataset_label_findings,
     failure_finding,
     jail_findings,
     missing_site_findings,
     task_findings,
+    with_label_findings,
 )
 from .health import HALTS, Cause, Facts, Finding, Voter, diagnose, single_relay
 from .presence import Presence
@@ -175,6 +175,10 @@ class Watch:
         """The reason why the chain produces no block, if it is halted."""
         return next((finding for finding in self.look(is_owner=False) if finding.cause in HALTS), None)
 
+    def running_accounts(self) -> set[str]:
+        """The accounts whose nodes are known to run. A halted chain cannot show whether they have done their steps."""
+        return set(map(account_text, self._present()))
+
     def _rated(self, is_owner: bool) -> Iterator[Rated]:
         node, chain, account = self._node, self._node.chain, self._node.key.account
         if node.applicant.obstacle:
@@ -193,17 +197,16 @@ class Watch:
         if self._task_findings[0] != chain.height:
             found = task_findings(genesis, state, account, started_ms=node.started_ms, time_ms=chain.tip_time_ms)
             self._task_findings = chain.height, tuple(found)
-        yield from self._task_findings[1]
+        tasks, store = recent_tasks(state) if is_owner else (), node.participant.gate.store
+        stored = ((label_warning(node.home, task.id), task) for task in tasks)
+        current = [(labels, task) for labels, task in stored if labels is not None and labels.is_current(store)]
+        yield from with_label_findings(self._task_findings[1], current, now_ms(), store)
         yield from missing_site_findings(state, account, self._present(), self._names())
         if evicted := node.pruner.evicted:
             yield Rated(Finding(Cause.RESULT_EVICTED, "this node", eviction_text(evicted), EVICTION_REMEDY))
         for problem in node.evaluation_problems() if is_owner else ():
             remedy = "correct the cause in the error; only this node's own metrics are affected"
             yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
-        tasks, store = recent_tasks(state) if is_owner else (), node.participant.gate.store
-        stored = ((label_warning(node.home, task.id), task) for task in tasks)
-        current = [(labels, task) for labels, task in stored if labels is not None and labels.is_current(store)]
-        yield from dataset_label_findings(current, now_ms(), store)
         for task in tasks:
             for warning in node.participant.recipe_warnings(task.id):
                 remedy = "correct the recipe, or tell its author; other members cannot see this warning"
@@ -259,8 +262,8 @@ class Watch:
 
     async def run(self) -> None:
         """Look, and tell the log what is new, until cancelled."""
-        screening = ScreeningLog()
-        rounds = RoundLog(self._node.key.account, self._node.journal, self._names, self._node.started_ms)
+        screening, node = ScreeningLog(), self._node
+        rounds = RoundLog(node.key.account, node.journal, self._names, node.started_ms, node.home.logged_rounds_file)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.presence.run)
             while True:

@@ -5,6 +5,11 @@ A testnet's repeating task also gets lines with the local-only baseline, the clu
 
 import logging
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated
+
+from pydantic import StringConstraints, TypeAdapter, ValidationError
 
 from bflnode.consensus.chain.task import Exclusion, SettledRound, Task
 from bflnode.consensus.codec.keys import account_text
@@ -20,10 +25,11 @@ from bflnode.node.config.account_names import account_label
 from bflnode.node.formatting import plain_tokens, printable
 from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.state.journal import Journal, RoundEntry
-from bflnode.node.state.participation import task_label
+from bflnode.node.state.participation import EXCLUSION_REASONS, task_label
 from bflnode.node.state.served_task import was_cancelled
 from bflnode.node.state.verdicts import running_verdict
 from bflnode.node.task_profile import profile_of
+from bflnode.storage.durable import atomic_file
 
 from .duty_health import cancellation_cause
 from .screening_health import MAX_LOGGED_ROUNDS
@@ -34,28 +40,43 @@ ROUND_LOGGER = logging.getLogger(__name__)
 SUMMARY_ROUNDS = 5
 """Rounds between two summaries of a repeating task. Clusters have formed by the first."""
 
-_REASONS = {
-    Exclusion.NO_COMMIT: "no update in time",
-    Exclusion.NO_REVEAL: "update not revealed in time",
-    Exclusion.COPY: "update is a copy",
-    Exclusion.UNAVAILABLE: "update not delivered",
-    Exclusion.OVERSIZED: "update oversized",
-    Exclusion.DISAGREES: "update disagrees",
-    Exclusion.LABELS: "label check failed",
-}
+_log = logging.getLogger(f"{__name__}_position")
+"""For this module's own faults, which do not belong on standard output."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Position:
+    """How far the log has come: the node's first start, and the last logged round of each open task by hex id."""
+
+    started_ms: int
+    rounds: dict[Annotated[str, StringConstraints(pattern="^[0-9a-f]{64}$")], int]
+
+
+_POSITION = TypeAdapter(_Position)
 
 
 class RoundLog:
-    """Logs each round once, if it was settled after the node's start."""
+    """Logs each round once, if it was settled after the node's start.
+
+    With a `position_file` that is the first start, so a restarted node also logs the rounds that it has missed.
+    """
 
     def __init__(
-        self, account: AccountId, journal: Journal, names: Callable[[], Mapping[str, str]], started_ms: int
+        self,
+        account: AccountId,
+        journal: Journal,
+        names: Callable[[], Mapping[str, str]],
+        started_ms: int,
+        position_file: Path | None = None,
     ) -> None:
         self._account = account
         self._journal = journal
         self._names = names
-        self._started_ms = started_ms
-        self._logged: dict[Hash, int] = {}
+        self._position_file = position_file
+        self._position = _load_position(position_file)
+        position = self._position or _Position(started_ms, {})
+        self._started_ms = position.started_ms
+        self._logged = {Hash(bytes.fromhex(task)): number for task, number in position.rounds.items()}
         self._announced: Hash | None = None
 
     def follow(self, state: StateReader) -> None:
@@ -64,16 +85,38 @@ class RoundLog:
         for identifier, known in (logged | {task: logged.get(task, 0) for task in self._logged}).items():
             if self._logged.get(identifier) == known or (task := TASKS.get(state, identifier)) is None:
                 continue
-            for number in range(known + 1, last_settled(state, task) + 1)[-MAX_LOGGED_ROUNDS:]:
-                settled = SETTLED.get(state, settled_key(identifier, number))
-                if settled is not None and settled.settled_header_ms >= self._started_ms:
-                    outcome = self._outcome(settled, has_clusters=profile_of(task).has_clusters)
-                    ROUND_LOGGER.info("%s round %d: %s", printable(task.specification.name), number, printable(outcome))
-                    if task.repeats:
-                        self._announce(task)
-                        self._log_progress(state, task, settled)
+            self._log_rounds(state, task, range(known + 1, last_settled(state, task) + 1))
             if identifier not in self._logged and was_cancelled(task):
                 self._log_cancellation(state, task)
+        self._store_position()
+
+    def _log_rounds(self, state: StateReader, task: Task, numbers: range) -> None:
+        name, skipped = printable(task.specification.name), numbers[:-MAX_LOGGED_ROUNDS]
+        if skipped and self._new_round(state, task, skipped[-1]) is not None:
+            text = "%s rounds %d to %d: see `bflnode rounds --task %d`"
+            ROUND_LOGGER.info(text, name, skipped[0], skipped[-1], task.number)
+        for number in numbers[-MAX_LOGGED_ROUNDS:]:
+            if (settled := self._new_round(state, task, number)) is not None:
+                outcome = self._outcome(settled, has_clusters=profile_of(task).has_clusters)
+                ROUND_LOGGER.info("%s round %d: %s", name, number, printable(outcome))
+                if task.repeats:
+                    self._announce(task)
+                    self._log_progress(state, task, settled)
+
+    def _new_round(self, state: StateReader, task: Task, number: int) -> SettledRound | None:
+        settled = SETTLED.get(state, settled_key(task.id, number))
+        return settled if settled is not None and settled.settled_header_ms >= self._started_ms else None
+
+    def _store_position(self) -> None:
+        position = _Position(self._started_ms, {task.hex(): number for task, number in self._logged.items()})
+        if self._position_file is None or position == self._position:
+            return
+        self._position = position
+        try:
+            with atomic_file(self._position_file, is_durable=False) as file:
+                file.write(_POSITION.dump_json(position))
+        except OSError as error:
+            _log.warning("cannot store which rounds are logged, so a restart may log some again: %s", error)
 
     def _announce(self, task: Task) -> None:
         """Repeating tasks share their name, so give the number that selects this one, once."""
@@ -116,7 +159,7 @@ class RoundLog:
         if own is None:
             parts = ["this node did not train"]
         elif own.exclusion is not Exclusion.NONE:
-            parts = [f"left out ({_REASONS.get(own.exclusion, own.exclusion.name.lower())})"]
+            parts = [f"left out ({EXCLUSION_REASONS[own.exclusion]})"]
         else:
             metric = _metric_text(self._journal.settled_entry(settled.slot))
             parts = [metric, f"cluster {own.cluster}" if has_clusters else ""]
@@ -128,6 +171,17 @@ class RoundLog:
             if pay and (own is None or not own.gross):
                 parts[-1] += " for aggregating"
         return ", ".join(filter(None, parts))
+
+
+def _load_position(path: Path | None) -> _Position | None:
+    """None before the first start. A damaged file counts as none, and is replaced."""
+    try:
+        return None if path is None else _POSITION.validate_json(path.read_bytes())
+    except FileNotFoundError:
+        return None
+    except (OSError, ValidationError):
+        _log.warning("%s is unreadable, so the log omits the rounds before this start", path)
+        return None
 
 
 def _metric_text(entry: RoundEntry) -> str:

@@ -4,9 +4,11 @@ from bflnode.consensus.chain.task import Exclusion, Phase, SettledRound, Task, T
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.reputation import is_barred
 from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.rounds.registration import has_broken_too_often, is_expelled
 from bflnode.consensus.store.membership import is_removed
-from bflnode.consensus.store.tables import PARTICIPANTS, participant_key, round_of
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, round_of, settled_key
+from bflnode.consensus.store.task_tables import VALUATIONS, Stage
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.task_profile import profile_of
@@ -18,6 +20,17 @@ TOO_LATE = (
     "the task's last round has begun without this node, so it does not register and spends no privacy budget, "
     "unless the task has to wait for more sites"
 )
+
+EXCLUSION_REASONS = {
+    Exclusion.NO_COMMIT: "no update in time",
+    Exclusion.NO_REVEAL: "update not revealed in time",
+    Exclusion.COPY: "update is a copy",
+    Exclusion.UNAVAILABLE: "update not delivered",
+    Exclusion.OVERSIZED: "update oversized",
+    Exclusion.DISAGREES: "update disagrees",
+    Exclusion.LABELS: "label check failed",
+}
+"""Why a round left a client out, in a few words."""
 
 
 def registration_refusal(state: StateReader, task: Task, account: AccountId) -> str:
@@ -68,15 +81,33 @@ def expulsion_text(task: Task) -> str:
 
 
 def task_notes(state: StateReader, account: AccountId) -> list[str]:
-    """Why open tasks, or else the last task, have no work for an account: they wait for sites, or have expelled it."""
-    notes = []
-    for task in open_tasks(state) or recent_tasks(state)[-1:]:
-        if has_expelled(state, task, account):
+    """Why open tasks have no work or no pay for an account; while it is in none of them, also the last task."""
+    notes, tasks = [], list(open_tasks(state))
+    if not any(PARTICIPANTS.get(state, participant_key(task.id, account)) for task in tasks):
+        tasks += [task for task in recent_tasks(state)[-1:] if task not in tasks]
+    for task in tasks:
+        if is_expelled_here := has_expelled(state, task, account):
             notes.append(f"{expulsion_text(task)}: see `bflnode reward explain --task {task.number}`")
-        elif task.status is TaskStatus.REGISTRATION:
+        elif unpaid := _unpaid_note(state, task, account):
+            notes.append(unpaid)
+        if task.status is TaskStatus.REGISTRATION and not is_expelled_here:
             expected = task.awaited_clients
             notes.append(f"{task_label(task)} waits for sites: {task.clients} of {expected} have registered")
     return notes
+
+
+def _unpaid_note(state: StateReader, task: Task, account: AccountId) -> str:
+    """Why the last round of training paid a participant nothing; empty if it did pay, or will pay by contribution."""
+    if task.only_evaluates or PARTICIPANTS.get(state, participant_key(task.id, account)) is None:
+        return ""
+    number = min(last_settled(state, task), task.round - task.has_trained)
+    settled = SETTLED.get(state, settled_key(task.id, number))
+    own = None if settled is None else next((one for one in settled.clients if one.account == account), None)
+    if own is None or own.gross:
+        return ""
+    reason = EXCLUSION_REASONS.get(own.exclusion, "model unchanged" * own.is_unchanged)
+    command = f"bflnode reward explain {number} --task {task.number}"
+    return reason and f"unpaid in round {number} of {task_label(task)}: {reason}; see `{command}`"
 
 
 def task_label(task: Task) -> str:
@@ -101,6 +132,12 @@ def awaited_sites(state: StateReader, task: Task) -> tuple[AccountId, ...]:
         elif current.phase is Phase.REVEAL and profile_of(task).needs_all_updates:
             awaited.update(client.account for client in clients if client.committed and client.revealed is None)
     return tuple(sorted(awaited))
+
+
+def awaits_validation_key(state: StateReader, task: Task) -> bool:
+    """Whether a task's contributions cannot be evaluated until its requester unseals the validation set."""
+    valuation = VALUATIONS.get(state, task.id) if task.status is TaskStatus.VALUING else None
+    return valuation is not None and valuation.stage is Stage.UNSEAL
 
 
 def void_round_cause(task: Task, last: SettledRound) -> tuple[str, str]:

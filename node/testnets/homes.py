@@ -507,7 +507,7 @@ def _make_genesis(
         blobs.put(content)
     _save_test_set(directory / "test.npz", data.test)
     genesis = Genesis(
-        name=f"testnet-{_in_ascii(directory.name)}"[:64],
+        name=_chain_name(directory),
         time_ms=int(time.time() * 1000),
         mode=Mode.CACC,
         parameters=local_parameters(options),
@@ -536,9 +536,10 @@ def _needed(settings: TaskSettings, edition: int) -> dict[str, bool]:
     return {"probe": needs_probe_set(settings) or is_first, "validation": settings.pay == "shapley" or is_first}
 
 
-def _in_ascii(name: str) -> str:
-    """A name without its accents, and without letters that have no like in ASCII: a genesis has no others."""
-    return normalize("NFKD", name).encode("ascii", "ignore").decode()
+def _chain_name(directory: Path) -> str:
+    """The folder's name, which says "testnet" once. It loses accents and other letters: a genesis has only ASCII."""
+    name = normalize("NFKD", directory.name).encode("ascii", "ignore").decode()
+    return (name if "testnet" in name.lower() else f"testnet-{name}")[:64]
 
 
 def _venue(options: TestnetOptions, data: _Data) -> Venue:

@@ -73,6 +73,7 @@ class StatusText:
         state = f"running, process {answer['pid']}, up {duration(answer['uptime_ms'])}"
         standing = {"active": "yes", "none": "no"}.get(answer["standing"], f"no, {answer['standing']}")
         stake = f", with a stake of {plain_tokens(answer['stake'])} tokens" if answer["stake"] else ""
+        vote: Facts = [("vote", f"one of {members}" if answer["has_vote"] else "none")] if members else []
         return [
             ("node", f"{answer['name']} ({state if answer['running'] else 'stopped'})"),
             *([("CHAIN HALTED", self.advice)] if is_halted else []),
@@ -83,7 +84,7 @@ class StatusText:
                 f"{plain_tokens(answer['balance'])} tokens{', not admitted yet' * (not answer['is_admitted'])}",
             ),
             ("validator", standing + stake),
-            *([("vote", f"one of {members}" if answer["has_vote"] else "none")] if members else []),
+            *(self._details(*vote) if answer.get("has_vote") else vote),
             *([("next step", self.advice)] if self.advice and not is_halted else []),
         ]
 
@@ -156,7 +157,8 @@ class StatusText:
             activity = job if job.startswith(activity) else "; ".join(filter(None, (activity, job)))
         lines: Facts = [("activity", activity or _idle_text(self.answer)), *self._details(("trainer", job or "idle"))]
         if trainer and trainer.get("device_setting"):  # older nodes report no device
-            lines.append(("device", f"{trainer['device'] or trainer['device_setting']} ({trainer['device_reason']})"))
+            reason = trainer["device_reason"] if trainer["device"] or self.is_full else "not chosen yet"
+            lines.append(("device", f"{trainer['device'] or trainer['device_setting']} ({reason})"))
         return lines
 
     def _results(self) -> Facts:
@@ -198,7 +200,8 @@ class StatusText:
         return lines
 
     def _budget_text(self, budget: "chain_types.PrivacyBudget") -> str:
-        return budget_text(budget, is_brief=not self.is_full)
+        is_deciding = bool(self.answer.get("pending_tasks"))  # consent needs the whole text
+        return budget_text(budget, is_brief=not (self.is_full or is_deciding))
 
 
 def _idle_text(answer: "chain_types.Status") -> str:

@@ -200,6 +200,8 @@ def expulsion_facts(accounts: Sequence[str], label: Labels) -> list[tuple[str, o
 
 def _status_text(answer: learning_types.Task) -> str:
     status = STATUSES.get(answer["status"], answer["status"]) + " (converged)" * answer.get("is_converged", False)
+    if answer["status"] == "valuing" and answer["valuing"] == "unseal":
+        status = "trained: waits for the key of the validation set"
     if answer["has_model"]:
         return f"{status}, round {answer['round']} of {answer['rounds']}"
     if answer["status"] == "done":

@@ -216,7 +216,7 @@ def _render_account(answer: "chain_types.Account", label: Labels) -> None:
             ("balance", tokens_text(answer["balance"]) + ("" if answer["exists"] else f", {absence}")),
             ("stake", tokens_text(answer["stake"])),
             ("nonce", answer["nonce"]),
-            ("proposer queue", "not queued" if position is None else f"position {position}"),
+            ("proposer queue", "not queued" if position is None else f"position {position + 1}"),
             *(
                 ("task", f"{task_label(task['name'], task['task'])}: {_participation_text(task)}")
                 for task in answer["tasks"]
@@ -296,7 +296,7 @@ def _render_queue(answer: "chain_types.Queue", label: Labels, task: str | None, 
         "index": [one["index"] for one in voters],
         "validator": [label.with_id(one["account"]) for one in voters],
         "stake": [plain_tokens(one["stake"]) for one in voters],
-        "queue position": [one["queue_position"] for one in voters],
+        "queue position": [None if one["queue_position"] is None else one["queue_position"] + 1 for one in voters],
         "own": [one["is_own"] for one in voters],
     }
     if answer.get("election") in ("race", "stake"):  # a position would read as the order of the aggregators

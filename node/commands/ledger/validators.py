@@ -74,6 +74,7 @@ def show(account: str, home: "Home", as_json: bool) -> None:
 def _render_validator(answer: "chain_types.Validator", label: Labels) -> None:
     from bflnode.node.formatting import tokens_text
 
+    position = answer["queue_position"]
     facts(
         [
             ("account", label.with_id(answer["account"])),
@@ -81,7 +82,7 @@ def _render_validator(answer: "chain_types.Validator", label: Labels) -> None:
             ("stake", tokens_text(answer["stake"])),
             ("voting power", percent(answer["share"]) if answer["votes"] else "none"),
             ("index in commits", answer["index"]),
-            ("proposer queue", answer["queue_position"]),
+            ("proposer queue", "not queued" if position is None else f"position {position + 1}"),
             ("missed", f"{answer['missed']} of the last {answer['window']} commits"),
             ("jailed until", moment(answer["jailed_until_ms"])),
             *(

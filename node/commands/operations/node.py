@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -447,7 +448,8 @@ def _render_status(answer: "chain_types.Status", home: "Home", reader: "Reader",
     local = [*_hold_facts(home), *_label_facts(home)] if is_local else []
     facts([*text.facts(), *local, *pending_facts(home, answer)])
     if not is_full:
-        paragraph("--full adds the ids and addresses.")
+        scores = "; `bflnode model` has scores and advice" * bool(answer["accuracy"])
+        paragraph(f"--full adds the ids and addresses{scores}.")
 
 
 def _peer_accounts(reader: "Reader") -> list[str]:
@@ -506,13 +508,24 @@ def health(home: "Home", as_json: bool) -> None:
         url = running.rpc
     with RpcClient(url) as client:
         answer = client.health()
-    reasons = _with_known_names("\n".join(answer["reasons"]), home)
+    reasons = _with_known_names("\n".join(_each_remedy_once(answer["reasons"], answer.get("findings", ()))), home)
     emit(answer, as_json, lambda found: click.echo("ready" if found["ready"] else reasons))
-    for warning in () if as_json else answer.get("warnings", ()):
-        text = f"warning: {warning['text']}: {warning['remedy']}"
+    warnings = [] if as_json else answer.get("warnings", [])
+    lines = [": ".join(filter(None, ("warning", one["text"], one["remedy"]))) for one in warnings]
+    for text in _each_remedy_once(lines, warnings):
         click.echo(_with_known_names(text, home), err=True)
     if not answer["ready"]:
         raise CommandError("the node is not ready", NOT_READY)
+
+
+def _each_remedy_once(lines: Sequence[str], findings: "Sequence[chain_types.Finding]") -> list[str]:
+    """The findings' lines, grouped by remedy. Only a group's first line keeps it. Older nodes send lines alone."""
+    groups: dict[str, list[str]] = {}
+    for line, finding in zip_longest(lines, findings[: len(lines)]):
+        remedy = finding["remedy"] if finding else ""
+        group = groups.setdefault(remedy or line, [])
+        group.append(line.replace(f": {remedy}", " (same remedy as above)") if group and remedy else line)
+    return [line for group in groups.values() for line in group]
 
 
 def _with_known_names(text: str, home: "Home") -> str:

@@ -9,6 +9,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import Hash
+from bflnode.consensus.rounds.groups.bases import FIRST_EXCLUSION_ROUND
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.clock import now_ms
 from bflnode.node.config.dataset_names import FIRST
@@ -21,6 +22,10 @@ from bflnode.storage.errors import StorageError, disk_errors
 
 CLEAN_ROUNDS = 3
 """In edition 7, the clean rounds that end a confirmed episode, so that a borderline site is warned only once."""
+
+UNPAID_RISK = ", so its updates can be left out unpaid"
+LATER_UNPAID_RISK = f", so from round {FIRST_EXCLUSION_ROUND} it can go unpaid, unless it is in one of several groups"
+"""The endings of a warning's text that forecast its effect. The check precedes the round's verdict."""
 
 
 def remedy_text(dataset: str, task: Hash, store: DatasetStore | None = None) -> str:
@@ -58,6 +63,11 @@ class LabelWarning:
     is_confirmed: bool
     """A second round has had a finding too. A single one often stems from another site's mistake in the model."""
     dataset: str = FIRST
+
+    @property
+    def finding(self) -> str:
+        """The text without its forecast, for views that know the outcome."""
+        return self.text.removesuffix(UNPAID_RISK).removesuffix(LATER_UNPAID_RISK)
 
     def is_current(self, store: DatasetStore) -> bool:
         """Whether the dataset has been neither replaced nor removed since the check, nor its labels confirmed."""

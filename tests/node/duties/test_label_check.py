@@ -101,6 +101,12 @@ async def test_a_site_with_swapped_folders_is_told_once_and_left_out_until_it_co
     async with running(homes) as nodes:
         await eventually(lambda: is_held(nodes, 3))
         assert CONFUSION in await health(nodes[0])
+        views = {verb: " ".join((await by_command(nodes[0], verb)).output.split()) for verb in ("status", "health")}
+        views["model"] = " ".join((await by_command(nodes[0], "model", "--task", "1")).output.split())
+        assert "unpaid in round 2 of task 1 ('colours'): label check failed" in views["status"]
+        assert f"{CONFUSION}, so its update was left out unpaid in round 2" in views["model"]
+        assert "can be left out" not in str(views)
+        assert (views["health"].count("confirm them"), views["health"].count("same remedy as above")) == (1, 1)
         assert "confuses" not in str([nodes[0].watch.warnings(is_owner=False), nodes[1].watch.warnings()])
         assert "a task with" not in await health(nodes[0])
         corrected = write_folders(tmp_path / "corrected", 0, is_swapped=False)

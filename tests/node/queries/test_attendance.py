@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.store.tables import ABSTENTIONS, PARTICIPANTS, Abstention, participant_key
 from bflnode.consensus.store.tree import StateView
@@ -99,6 +100,20 @@ def test_a_member_whose_updates_were_all_excluded_took_part():
         "took no part": [account_text(harness.account(3))],
         "had no update accepted": [account_text(harness.account(1))],
     }
+
+
+@pytest.mark.parametrize(("rounds", "phrase"), [(3, "had no round yet"), (2, "took no part")])
+def test_a_site_that_approved_late_has_had_no_update_refused(rounds, phrase):
+    def groups():
+        return absence_groups(Roster(harness.tree, harness.genesis, {}).attendance(harness.task))
+
+    harness = ordered(clients=(0, 1, 2), rounds=rounds)
+    harness.play_round()
+    harness.play_to(Phase.REVEAL)
+    harness.block(harness.register(3, task=harness.task_id))
+    assert groups() == {"had no round yet": [account_text(harness.account(3))]}
+    harness.play_round()
+    assert groups() == {phrase: [account_text(harness.account(3))]}
 
 
 def test_founders_without_data_and_later_members_are_not_missed():

@@ -21,8 +21,10 @@ from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.rounds import round_view
 from bflnode.node.queries.task_remarks import lone_cluster_sentence, lone_positions
+from bflnode.node.queries.tasks import status_reason
 from bflnode.node.runtime.round_log import RoundLog
 from bflnode.node.state.journal import Journal
+from bflnode.node.state.participation import task_notes
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from tests.answer_types import faults
@@ -457,3 +459,50 @@ def test_the_full_round_shows_label_reports_and_their_effect(tmp_path, edition, 
     assert [effect in client["label_report_text"] for client in clients] == [report >= 16 for report in reports]
     assert f"label report {reporters}: labels contradict the other sites' joint model; {effect}" in text
     assert "label report" not in shown(home, "round 2")
+
+
+def test_queue_positions_count_from_one_in_commands_and_on_the_dashboard(queued):
+    home = queued[1]
+    found = read("queue", "--home", home.root)
+    last = found["queue"][-1]
+    [voter] = [one for one in found["validators"] if one["account"] == last]
+    position = len(found["queue"])
+    assert voter["queue_position"] == position - 1, "JSON counts from 0"
+    assert re.search(rf"{last[:12]}\S* +[\d.]+ +{position} ", run("queue", "--home", home.root).stdout)
+    for command in (("account",), ("validator", "show")):
+        assert re.search(rf"proposer queue +position {position}\n", run(*command, last, "--home", home.root).stdout)
+    with visitor(home) as browser:
+        assert f"<small>position {position}</small>" in browser.get("/").text
+
+
+def test_the_similarity_matrix_names_its_rows_and_columns_by_cluster(queued):
+    with visitor(queued[1]) as browser:
+        [matrix] = re.findall(r'<svg class="map".*?</svg>', browser.get("/rounds/1").text)
+    diagonal = re.findall(r"<title>(\w+) and \1:", matrix)
+    assert (len(set(diagonal)), "alice" in diagonal) == (5, True)
+    assert re.findall(r'"end">(\w+)<', matrix) == re.findall(r'rotate\(-90\)">(\w+)<', matrix) == diagonal
+
+
+def test_status_says_when_the_last_round_left_this_site_unpaid(tmp_path):
+    harness = ordered(TERMS, screening.FOUR, rounds=4)
+    harness.play_round()
+    labels.play_reports(harness, labels.SWAPPED, *[labels.GOOD] * 3)
+    home = named_home(tmp_path / "unpaid", harness)
+    note = "unpaid in round 2 of task 1 ('order'): label check failed; see `bflnode reward explain 2 --task 1`"
+    assert note in shown(home, "status")
+    assert "failed the label check" in shown(home, "reward explain 2 --task 1")
+    assert "unpaid" not in str(task_notes(harness.tree, harness.account(1)))
+    labels.play_reports(harness, *[labels.GOOD] * 4)
+    assert "unpaid" not in str(task_notes(harness.tree, harness.account(0)))
+    labels.play_reports(harness, labels.SWAPPED, *[labels.GOOD] * 3)
+    assert "unpaid in round 4" in shown(named_home(tmp_path / "ended", harness), "status")
+
+
+def test_task_show_says_that_a_valuation_waits_for_its_key(tmp_path):
+    harness = ordered(VALUED_TERMS, rounds=1)
+    harness.play_round()
+    text = " ".join(run("task", "show", "1", "--home", named_home(tmp_path, harness).root).stdout.split())
+    assert "status trained: waits for the key of the validation set" in text
+    assert re.search(r"the requester's node has yet to publish the key .* by \d{4}-.* UTC, the clients are paid", text)
+    harness.block(*value_answers(harness))
+    assert (harness.task.status.name, status_reason(harness.tree, harness.task)) == ("VALUING", "")

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from bflnode.consensus.codec.keys import account_text
 from bflnode.node.api.wait_types import job_text
 from bflnode.node.commands.operations.progress import PlainView
 from bflnode.node.commands.training import task_result
@@ -18,7 +19,7 @@ from bflnode.node.workers import trainer
 from bflnode.node.workers.worker_protocol import SiteScoreJob, TrainJob
 from bflnode.studies import connect
 from tests.node.networks import eventually
-from tests.node.nodes import by_command, going, learning_round, opened, small_network
+from tests.node.nodes import by_command, going, learning_round, opened, running, small_network
 from tests.reliability.alerts import get
 from tests.waiting import DEADLINE_S
 
@@ -213,3 +214,26 @@ async def test_every_view_shows_the_phase_and_only_the_owner_sees_the_steps(tmp_
             scored.set()
             await eventually(lambda: here.final_scorer.scoring is None)
             assert (await methods.status())["progress"] == []
+
+
+@pytest.mark.slow
+async def test_a_halted_chain_awaits_no_running_site(tmp_path, monkeypatch):
+    homes = small_network(tmp_path, validators=2).homes
+    accounts = [account_text(home.load_account()) for home in homes]
+    for home in homes:
+        hold_jobs(monkeypatch, trio.Event(), TrainJob, SimpleNamespace(home=home))
+
+    async def awaited(methods):
+        status, members, task = await methods.status(), await methods.members(), await methods.task()
+        steps = {one["account"]: [step["kind"] for step in one["pending"]] for one in members["members"]}
+        [wait], [progress] = status["waits"], status["progress"]
+        assert {account for account in steps if "round" in steps[account]} == set(wait["awaited"])
+        assert progress["sites"] == task["progress"]["sites"]
+        return set(wait["awaited"]), progress["sites"]
+
+    async with running(homes[:1]) as [here]:
+        async with running(homes[1:]):
+            await eventually(lambda: learning_round(here) and not here.watch.halt())
+            assert await awaited(RpcMethods(here, "")) == (set(accounts), 2)
+        await eventually(lambda: here.watch.halt() and accounts[1] not in here.watch.running_accounts())
+        assert await awaited(RpcMethods(here, "")) == ({accounts[1]}, 0)

@@ -238,7 +238,11 @@ def test_several_sites_get_the_one_step_that_most_of_them_name():
     sites = {"a": naming("rounds", rounds=20), **dict.fromkeys("bc", naming("trees", architecture="trees", epsilon=0))}
     sites |= {**dict.fromkeys("def", naming("none")), "g": {"next_step": None}}
 
-    start = "Next step for b (likewise c): run the task again with"
+    start = "Next step for b, c: run the task again with"
     assert common_next_step(sites) == f"{start} `--set architecture=trees --set epsilon=0`. Why."
     assert common_next_step(sites, in_python=True) == f"{start} `model='trees', epsilon=0`. Why."
     assert common_next_step({"g": sites["g"]}) == ""
+
+    sites["c"] = {"next_step": sites["b"]["next_step"] | {"reason": "Other figures."}}
+    assert common_next_step(sites).endswith("epsilon=0`. The reason at b: Why.")
+    assert common_next_step({"a": sites["a"], "h": naming("rounds", rounds=40)}).startswith("Next step for a: ")

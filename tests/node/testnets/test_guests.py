@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import click
+import numpy as np
 import pytest
 
 from bflnode.node.commands.operations import start_join
@@ -171,6 +172,26 @@ def test_a_users_own_link_to_an_absent_home_is_kept():
     Path(".bflnode").symlink_to("unmounted/home")
     assert run("status").exit_code == 1
     assert Path(".bflnode").is_symlink()
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("_forking")
+def test_status_fits_one_screen_after_a_private_task():
+    Path("sites").mkdir()
+    for site in range(3):
+        rows = np.random.default_rng(site).normal(size=(300, 3))
+        rows[:, 2] = rows[:, 0] > rows[:, 2]
+        np.savetxt(f"sites/site{site}.csv", rows, "%.3g", ",", header="a,b,event", comments="")
+    options = ("--sites", "sites", "--outcome", "event", "--rounds", "3")
+    assert run("testnet", "init", "-o", "testnet", *options).exit_code == 0
+    assert run("testnet", "up", "testnet").exit_code == 0
+    home = ("--home", "testnet/site0")
+    eventually("the site has its scores", lambda: any(Path("testnet/site0/data/own").glob("*.scores")))
+
+    text = " ".join(one_screen("status", *home).split())
+    assert all(part in text for part in ("verdict", "epsilon 2 spent at delta 1e-05", "Gaussian mechanism"))
+    assert "once the task has ended" not in text
+    assert "Membership inference" in run("status", "--full", *home).stdout
 
 
 @pytest.mark.slow

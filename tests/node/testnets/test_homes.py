@@ -337,7 +337,9 @@ def test_a_failure_leaves_what_was_there_before(tmp_path: Path) -> None:
     assert files(tmp_path) == [log.parent, log]
 
 
-@pytest.mark.parametrize(("folder", "name"), [("Prüfnetz", "testnet-Prufnetz"), ("テスト", "testnet-")])
+@pytest.mark.parametrize(
+    ("folder", "name"), [("Prüfnetz", "testnet-Prufnetz"), ("テスト", "testnet-"), ("testnet", "testnet")]
+)
 def test_a_folder_may_have_any_letters(tmp_path: Path, folder: str, name: str) -> None:
     testnet = make_testnet(tmp_path / folder, replace(OPTIONS, validators=1))
     assert testnet.homes[0].load_genesis().name == name

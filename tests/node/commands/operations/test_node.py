@@ -68,6 +68,21 @@ def test_health_calls_accounts_by_their_names(home: Home, monkeypatch: pytest.Mo
     assert run("health", "--home", home.root).stdout == "Missing is east (33 %)\n"
 
 
+def test_health_gives_each_remedy_once(home, monkeypatch):
+    pairs = [("A failed", "mend it"), ("B failed", ""), ("C failed", "mend it")]
+    findings = [{"text": text, "remedy": remedy} for text, remedy in pairs]
+    reasons = ["A failed: mend it; it then resumes", "B failed", "C failed: mend it; it then resumes"]
+    answer = {"ready": False, "reasons": reasons, "findings": findings, "warnings": findings}
+    monkeypatch.setattr(
+        "bflnode.node.queries.reader.find_running", lambda *_, **__: SimpleNamespace(rpc="http://127.0.0.1")
+    )
+    monkeypatch.setattr("bflnode.node.api.client.RpcClient.health", lambda _: answer)
+    said = run("health", "--home", home.root)
+    assert said.stdout.splitlines() == [reasons[0], "C failed (same remedy as above); it then resumes", "B failed"]
+    warnings = ["warning: A failed: mend it", "warning: C failed (same remedy as above)", "warning: B failed"]
+    assert said.stderr.splitlines()[:3] == warnings
+
+
 def test_ctrl_c_while_the_program_loads_is_no_traceback(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

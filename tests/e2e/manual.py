@@ -30,7 +30,7 @@ VARYING = re.compile(r"\b[0-9a-f]{4,}\b|\d+(\.\d+)?")
 """Ids, codes and figures."""
 
 RANDOM_WORDS = re.compile(
-    r" \d+ .*( [A-Z_]{6,}$|\(x| settled )| \w{12} +[A-Z]|packing queue| transaction id|  best |task \d"
+    r" \d+ .*( [A-Z_]{6,}$|\(x| settled )| \w{12} +[A-Z]|packing queue| transaction id|  best |  \.{3} |task \d"
     r"|pay +\d| \w+[ *]+\w{12} +\w{8} +yes "
 )
 """Sample lines whose words depend on the moment or on noise."""

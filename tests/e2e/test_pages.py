@@ -153,7 +153,7 @@ def test_a_phones_first_screen_has_the_chain_the_members_the_gain_and_the_chart(
     chart = page.locator("svg.plot").bounding_box()
 
     figures = ", ".join(page.locator(".tiles b").all_inner_texts())
-    assert re.fullmatch(r"Idle, \d of \d, \+\d+\.\d points", figures)
+    assert re.fullmatch(r"Idle, \d of \d, \+\d+\.\d ± \d+\.\d points", figures)
     assert chart["y"] + chart["height"] < 664
     assert page.locator("#banner").inner_text() == ""
 
@@ -162,7 +162,7 @@ def test_a_node_with_few_data_is_told_that_taking_part_is_worth_it(visit: Callab
     page = visit("node2", width=960, height=900)
     page.get_by_role("link", name="This node").click()
 
-    assert page.locator("h1").inner_text().startswith("Federated learning is better: ")
+    assert page.locator("h1").inner_text().startswith("Federated learning is better")
 
 
 def test_a_round_says_why_a_node_got_nothing(visit: Callable[..., Any]) -> None:

@@ -67,7 +67,8 @@ def test_the_demo_finds_the_groups_beats_a_trained_baseline_and_catches_a_faulty
     assert len({line["aggregator"] for line in report["rounds"]}) > 2
     together, alone = map(float, re.search(r"([0-9.]+) % together and ([0-9.]+) % alone", summary).groups())
     baselines = [line["control_accuracy"] for line in report["rounds"] if line["control_accuracy"]]
-    assert together > alone >= 100 * max(baselines) - 0.05
+    assert together > max(alone, 100 * max(baselines))
+    assert percent(max(baselines)) in " ".join(summary.split()) or alone > 100 * max(baselines), "an overfit is named"
     assert baselines[0] > 0.75, "the baseline is trained from the first round on"
     assert_fits(on_terminal("testnet", "report", kept), lines=45)
     text = run_program("testnet", "report", str(kept), "--full")

@@ -38,7 +38,8 @@ def final_verdict(scores: SiteScores, default: str, *, is_table: bool) -> site_m
 def running_verdict(entries: Sequence[RoundEntry], *, is_table: bool) -> site_model_types.Verdict | None:
     """The verdict of the latest round in which both models were measured, given one task's entries in order."""
     for entry in reversed(entries):
-        if found := (entry.comparison and entry.comparison.verdict) or _of_totals(entry, is_table=is_table):
+        paired = None if entry.comparison is None else entry.comparison.verdict
+        if found := paired or _of_totals(entry, is_table=is_table):
             return _to_json(found, entry.number, is_final=False)
     return None
 

@@ -313,3 +313,12 @@ def test_learning_page_has_the_architectures_sizes() -> None:
         floats = sum(spec.elements for spec in chosen.table.tensors if spec.dtype.value == "F32")
         found = (int(code_length), int(parameters.replace(",", "")), int(size_bytes.replace(",", "")))
         assert found == (chosen.code_length, floats, chosen.size_bytes)
+
+
+def test_the_personalised_model_has_one_name():
+    """Fine-tuning is a way to make it, and `fine_tuned` a released key."""
+    sources = (path for suffix in ("py", "html") for path in (ROOT / "node").rglob(f"*.{suffix}"))
+    paths = (ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *sources)
+    other_name = re.compile(r"(fine-tuned|personal|personalized)\s+models?\b", re.IGNORECASE)
+    assert [path.name for path in paths if other_name.search(path.read_text("utf-8"))] == []
+    assert "| personalised model " in (ROOT / "docs/reference/glossary.md").read_text("utf-8")

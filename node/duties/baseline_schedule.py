@@ -3,7 +3,7 @@
 While any task runs, a baseline gets only idle CPU time. One that would also take memory from training is deferred: it
 runs after its task's result is scored, and only while the site trains in no task. A baseline that is overdue or far
 behind does not give way, because tasks may follow each other for ever. A baseline that a caller waits for is overdue
-at once, and goes before the others.
+at once, and goes before the others. The deferred baseline of a cancelled task trains only for such a caller.
 """
 
 import math
@@ -30,7 +30,7 @@ OVERDUE_S = 60.0
 """A concurrent baseline is overdue this long after its task's last round. The final scores wait as long for it."""
 
 DEFERRED_OVERDUE_S = 3600.0
-"""The same for a deferred baseline, which the final scores never wait for. That of a cancelled task is never late."""
+"""The same for a deferred baseline, which the final scores never wait for. That of a cancelled task is dropped then."""
 
 WAITING_POLLS, MIN_POLL_GAP_S, MAX_POLL_GAP_S = 10, 1.0, 20.0
 """A caller is waiting once it has made this many queries, with gaps within these limits. A program that only exports
@@ -105,7 +105,16 @@ class BaselineSchedule:
             return task in wanted
         if self._is_overdue(view) or not self.is_deferred(view):
             return True
+        if view.status is TaskStatus.CANCELLED:
+            return False
         return self._baselines[task].is_scored and not self._unscored and not self.is_site_training()
+
+    def unwanted(self) -> list[Hash]:
+        """The cancelled tasks whose deferred baselines no caller has asked for in time."""
+        since_s = trio.current_time() - DEFERRED_OVERDUE_S
+        old = (key for key, one in self._baselines.items() if one.ended_s <= since_s and not one.has_waiting_caller)
+        tasks = filter(None, map(self._view, old))
+        return [task.id for task in tasks if task.status is TaskStatus.CANCELLED and self.is_deferred(task)]
 
     def gives_way(self, task: Hash) -> bool:
         """Whether the baseline gets only idle CPU time. Any task counts: validators and other local nodes need it."""

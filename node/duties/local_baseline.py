@@ -1,7 +1,7 @@
 """What this node measures beside the protocol: a model trained on its own data alone, and accuracy on the global test.
 
 The local-only baseline is a site's ordinary round, started from its own last model, with a longer first round. It runs
-in a trainer process of its own, when `baseline_schedule` allows. No round is dropped, even after a restart.
+in a trainer process of its own, when `baseline_schedule` allows. A restart drops no round.
 
 data/rounds/control-TASK.ROUND.ATTEMPT.*   the model and the moving average after a round, until the next has finished
 """
@@ -138,7 +138,15 @@ class Controls:
                 if self.schedule and (task := self.schedule.next_task()):
                     await self._next_round(task)
                 else:
+                    self._drop_unwanted()
                     await self._pause(is_idle=not self.schedule)
+
+    def _drop_unwanted(self) -> None:
+        for task in self.schedule.unwanted():
+            remove_pending(self._store.home, *pending_rounds(self._store.home, task.hex()))
+            self.schedule.set_rounds_left(task, 0)
+            self._shards.pop(task, None)
+            _log.info("task %s was cancelled, and nobody has asked for its baseline: it is dropped", task.hex()[:12])
 
     async def _pause(self, *, is_idle: bool) -> None:
         with trio.move_on_after(math.inf if is_idle else WATCH_S):

@@ -220,7 +220,7 @@ class Scorer:
 
 
 def _stages(before: CompareResult | None, after: CompareResult) -> dict[str, object]:
-    """The journal fields that training fills in other tasks: the fine-tuned model before and after a round."""
+    """The journal fields that training fills in other tasks: the personalised model before and after a round."""
     if after.fine_tuned is None:  # a numeric target has only named metrics
         scores = {"post": after.comparison.fine_tuned, "control": after.comparison.local_only}
         scores["received"] = None if before is None else before.comparison.fine_tuned

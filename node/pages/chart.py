@@ -27,7 +27,7 @@ LINES: tuple[tuple[Literal["post_accuracy", "control_accuracy"], str, str], ...]
 """Fields of the journal, what they are called, and the class of their style."""
 
 _GLOBAL = ("global_model", "global model", "global")
-"""The additional line of a tabular task, whose `post` metrics are those of the fine-tuned model."""
+"""The additional line of a tabular task, whose `post` metrics are those of the personalised model."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +90,7 @@ def chart(journal: Sequence[JournalEntry], metric: str = "accuracy") -> Chart | 
         return None
     drawn: Sequence[tuple[str, str, str]] = LINES
     if any(entry.get("comparison") for entry in measured):
-        drawn = (_GLOBAL, ("post_accuracy", "fine-tuned model", "network"), LINES[1])
+        drawn = (_GLOBAL, ("post_accuracy", "personalised model", "network"), LINES[1])
     values = [value for entry in measured for field, _, _ in drawn if (value := value_of(entry, field)) is not None]
     is_percentage = metric == "accuracy" and 0 <= min(values) <= max(values) <= 1
     axis = _percentage_axis(min(values), max(values)) if is_percentage else value_axis(min(values), max(values))

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
-from bflnode.consensus.chain.task import Exclusion, LearningRound, SettledRound, Task
+from bflnode.consensus.chain.task import Exclusion, LearningRound, SettledRound, Task, TaskStatus
 from bflnode.consensus.chain.terms import (
     INITIAL_MODEL,
     NO_BLOB,
@@ -313,7 +313,7 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         site["unscored_reason"] = unscored_reason(task)
     if site["status"] == "scored" and files.local is None and profile_of(task).has_baseline:
         site["no_baseline_reason"] = _no_baseline_reason(store.home, used, task)
-    site["warnings"] = _warnings(site)
+    site["warnings"] = _warnings(site, task)
     if finding := _label_finding(store, files, scores):
         ways_out = "correct the data, or confirm the labels: `bflnode data labels` explains both"
         is_unpaid = part.last is not None and part.last.exclusion is Exclusion.LABELS
@@ -391,10 +391,15 @@ def _label_finding(store: DatasetStore, files: SiteFiles, scores: SiteScores) ->
     return warning.finding if warning is not None and warning.is_confirmed and warning.is_current(store) else ""
 
 
-def _warnings(site: SiteModels) -> list[str]:
+def _warnings(site: SiteModels, task: Task) -> list[str]:
     warnings, best = [], site["best"]
     if site["is_uninformative"]:
         warnings.append("On this site's test data, the task's result is no better than a constant prediction.")
+    if task.status is TaskStatus.CANCELLED and "baseline_rounds_left" in site:
+        warnings.append(
+            "The task was cancelled, so a deferred baseline trains only if you ask for it within an hour: "
+            f"`bflnode model get --task {task.number} --which local-only -o FILE`."
+        )
     if best != site["served"]:
         warnings.append(f"{choice_text(site)} Predict with `--which {best}`.")
     return warnings
@@ -436,6 +441,8 @@ def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
         return "the baseline's file is missing; restore data/own/ from a backup"
     if not rounds:
         return "this home has no record of training in the task"
+    if task.status is TaskStatus.CANCELLED:
+        return "the task was cancelled before its baseline had trained"
     return (
         "the baseline has failed (see the log), or `training.control` was off, or a version before 0.7 was stopped "
         "before it had finished; only a new task trains one"

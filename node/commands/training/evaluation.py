@@ -109,8 +109,8 @@ def model_eval(
     By default this measures the same model that `model predict` applies. For a recipe task it runs the
     approved recipe, and shows the recipe's own metrics.
 
-    For a table it also compares the global model, the fine-tuned model and the local-only baseline by AUC and log loss
-    (RMSE and R² for a numeric target), and plots their calibration.
+    For a table it also compares the global model, the personalised model and the local-only baseline by AUC and log
+    loss (RMSE and R² for a numeric target), and plots their calibration.
     """
     from bflnode.fl.tables.loading import MisfitError
     from bflnode.node.data.model_files import own_module
@@ -381,7 +381,7 @@ def _render_classifier(answer: dict[str, Any]) -> None:
         Personalisation.NEWTON_STEPS,
         Personalisation.BLEND,
     )
-    personalised = ", fine-tuned" if is_tuned else ", with the local label prior"
+    personalised = ", personalised on the local dataset" if is_tuned else ", with the local label prior"
     is_stored = answer["has_memory"] and answer["memory"]["share"] == 1
     memory = ", personalised weights" if is_stored else ", averaged with the last local model"
     facts(

@@ -112,6 +112,17 @@ async def test_a_cancelled_tasks_baseline_trains_beside_another_task_only_for_a_
     assert schedule.may_train(LARGE)
 
 
+@pytest.mark.parametrize(("status", "is_wanted"), [(TaskStatus.DONE, True), (TaskStatus.CANCELLED, False)])
+async def test_an_idle_site_leaves_a_cancelled_tasks_deferred_baseline_and_drops_it(autojump_clock, status, is_wanted):
+    schedule = schedule_of(view(SMALL, 100, status), view(LARGE, 2**30, status))
+    schedule.note_scored(LARGE)
+    assert (schedule.may_train(SMALL), schedule.may_train(LARGE), schedule.unwanted()) == (True, is_wanted, [])
+    await trio.sleep(DEFERRED_OVERDUE_S)
+    assert schedule.unwanted() == ([] if is_wanted else [LARGE])
+    await poll(schedule, WAITING_POLLS, 1)
+    assert (schedule.may_train(LARGE), schedule.unwanted()) == (True, [])
+
+
 @pytest.mark.parametrize(("frozen_bytes", "is_deferred"), [(10_000, False), (2**24, True)])
 def test_a_recipes_baseline_is_deferred_by_its_size_with_frozen_weights(tmp_path, frozen_bytes, is_deferred):
     [home] = small_network(tmp_path, validators=1).homes
@@ -174,6 +185,18 @@ async def test_a_call_that_needs_the_baseline_returns_while_the_site_is_in_anoth
         await as_owner(node, partial(call, home, tmp_path, said))
     assert not pending_rounds(home)
     assert re.search(r"waiting for the local-only baseline of .* \(1 round left\)", " ".join(said))
+
+
+@pytest.mark.slow
+async def test_a_dropped_baseline_ends_the_wait_for_the_final_scores(home, monkeypatch):
+    async with running([home]) as [node]:
+        await until_done([node])
+        methods, [pending] = RpcMethods(node, ""), pending_rounds(home)
+        await eventually(lambda: any(home.own_models.glob("*.scores")))
+        assert (await methods.call("model", {"task": "0"}))["site"]["status"] == "pending"
+        monkeypatch.setattr(controls_of(node).schedule, "unwanted", lambda: [pending.slot.task])
+        await eventually(lambda: not pending_rounds(home))
+        assert (await methods.call("model", {"task": "0"}))["site"]["status"] == "scored"
 
 
 @pytest.mark.slow

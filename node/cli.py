@@ -174,6 +174,8 @@ bflnode.aliases = {
     "predict": "model predict",
     **dict.fromkeys(("eval", "evaluate", "model evaluate"), "model eval"),
     "blocks": "chain list",
+    **dict.fromkeys(("watch", "chain follow"), "chain list --follow"),
+    **dict.fromkeys(("txs", "transactions"), "tx list"),
     **dict.fromkeys(("verify", "verify chain"), "chain verify"),
     "verify *": "proof check",
     "export chain": "chain export",

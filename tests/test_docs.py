@@ -102,6 +102,8 @@ def _command_fault(line: CommandLine) -> str | None:
     queue = words[1:end]
     while queue:
         word = queue.pop(0)
+        if word.startswith("-") and word not in ("-h", "--help") and command in bflnode.defaults:
+            command = command.commands[bflnode.defaults[command]]
         options = {name: option for option in _options(command) for name in (*option.opts, *option.secondary_opts)}
         if word.startswith("-") and word != "-":
             name, equals, value = word.partition("=")
@@ -194,7 +196,8 @@ def test_command_lines_are_ones_of_the_command_line(page: Path) -> None:
         ("bflnode chain sing", "chain has no verb 'sing'"),
         ("bflnode status --loud", "status has no option --loud"),
         ("bflnode model eval --on moon", "'moon' is no value of --on"),
-        ("bflnode tx", "tx takes 1 to 1 arguments, not []"),
+        ("bflnode validator bond", "bond takes 1 to 1 arguments, not []"),
+        ("bflnode chain --loud", "list has no option --loud"),
         ("bflnode block 1 2 | head", "block takes 0 to 1 arguments, not ['1', '2']"),
         ("bflnode testnet init", "init needs --output"),
         ("bflnode chain export - | gzip", None),

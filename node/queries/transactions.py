@@ -13,8 +13,8 @@ from bflnode.consensus.store.tables import SETTLED, TASKS, round_of, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api import chain_types
 from bflnode.node.api.round_view import BlockRound, RoundView
+from bflnode.node.audit.account_history import AccountHistory
 from bflnode.node.formatting import short
-from bflnode.node.state.account_history import AccountHistory
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.task_archives import MissingArchiveError
 

@@ -8,10 +8,10 @@ from bflnode.consensus.chain.transaction import Action, ActionKind, TaskPublish
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.node.api.errors import INVALID_PARAMS, RpcError
+from bflnode.node.audit import account_history
 from bflnode.node.commands.ledger import transaction_list
 from bflnode.node.queries import transactions
 from bflnode.node.queries.reader import HomeReader
-from bflnode.node.state import account_history
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.deciding import decision, grant
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, ordered

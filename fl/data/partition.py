@@ -3,7 +3,7 @@
 Pure functions of data and a seed, for experiments, the demo and benchmarks: real clients bring their own data.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from numpy.typing import NDArray
@@ -160,6 +160,38 @@ def iid(shard: Shard, spread: Spread) -> tuple[Assignment, ...]:
     train = np.array_split(generator.permutation(len(shard.train)), spread.clients)
     test = np.array_split(generator.permutation(len(shard.test)), spread.clients)
     return tuple(Assignment(np.sort(first), np.sort(second)) for first, second in zip(train, test, strict=True))
+
+
+def by_unit(shard: Shard, alpha: float, spread: Spread) -> tuple[Assignment, ...]:
+    """`dirichlet_topped_up`, or `iid` if `alpha` is 0, with all samples of a unit (a person) at one client.
+
+    A unit counts for the class and the side of its first sample. Each client gets a unit of each side, so the minimums
+    of `spread` hold only on average.
+
+    Raises:
+        DatasetError: there are too many clients for the data, or no such alpha.
+    """
+    if shard.train.units is None or shard.test.units is None:
+        return dirichlet_topped_up(shard, alpha, spread) if alpha else iid(shard, spread)
+    _refuse_too_many_clients(shard, spread)
+    first_train, first_test = (
+        np.unique(units, return_index=True)[1] for units in (shard.train.units, shard.test.units)
+    )
+    first_test = first_test[~np.isin(shard.test.units[first_test], shard.train.units)]
+    if min(len(first_train), len(first_test)) < spread.clients:
+        raise DatasetError(
+            f"{len(first_train)} persons for training and {len(first_test)} others for testing are too few for "
+            f"{spread.clients} clients with one of each: use fewer clients, or more data"
+        )
+    persons = Shard(
+        *(replace(part.take(rows), units=None) for part, rows in ((shard.train, first_train), (shard.test, first_test)))
+    )
+    assignments = []
+    for own in by_unit(persons, alpha, replace(spread, min_train=1, min_test=1)):
+        units = np.concatenate([shard.train.units[first_train[own.train]], shard.test.units[first_test[own.test]]])
+        train, test = (np.flatnonzero(np.isin(side, units)) for side in (shard.train.units, shard.test.units))
+        assignments.append(Assignment(train, test))
+    return tuple(assignments)
 
 
 def shards_of(shard: Shard, assignments: tuple[Assignment, ...]) -> tuple[Shard, ...]:

@@ -23,7 +23,7 @@ import tomli_w
 
 from bflnode.fl.data.class_names import number_of
 from bflnode.fl.data.samples import DatasetError, Shard, printable
-from bflnode.fl.images.labels import LabelOptions
+from bflnode.fl.images.labels import NO_LABELS, LabelOptions
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions, split_off_tests
 from bflnode.fl.sums.analysis_registry import analyses_with
@@ -83,6 +83,7 @@ class Wish:
         settings: of the network's file.
         unit: the column that identifies the person.
         drafting: fields of `DraftOptions`, for a schema that is drafted from the tables.
+        labels: the labels table of images and its column of file names, if the reader cannot find them.
     """
 
     target: str = ""
@@ -90,6 +91,7 @@ class Wish:
     settings: Mapping[str, Any] = field(default_factory=dict)
     unit: str = ""
     drafting: Mapping[str, Any] = field(default_factory=dict)
+    labels: LabelOptions = NO_LABELS
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +118,7 @@ class Site:
     def source_with(self, wish: Wish) -> Source:
         """The source with the named columns, which for images are those of their labels table."""
         if self.kind == IMAGES:
-            return replace(self.source, labels=LabelOptions(target=wish.target, unit=wish.unit))
+            return replace(self.source, labels=replace(wish.labels, target=wish.target, unit=wish.unit))
         return replace(self.source, table=TableOptions(unit=wish.unit))
 
 
@@ -130,7 +132,7 @@ def sites_in(folder: Path) -> tuple[Site, ...]:
         entries = sorted(path for path in folder.iterdir() if not _is_remark(path))
     except OSError as error:
         raise DatasetError(f"{folder}: {error.strerror}: give a folder with a file or folder for each site") from error
-    sites = tuple(Site(_name(path), kind_of(path), path) for path in entries)
+    sites = tuple(Site(plain_name(path), kind_of(path), path) for path in entries)
     if len(sites) < 2:
         raise DatasetError(f"{folder} has {len(sites)} sites: put a file or folder for each into it, two at least")
     name, count = Counter(site.name.lower() for site in sites).most_common(1)[0]
@@ -218,7 +220,7 @@ def agreed_by(
     if needs_schema:
         if schema is None:
             read = {site.name: read_site(site.path, site.source_with(wish).table, progress) for site in tables}
-            schema = _common_schema(file, read, wish, _draft_options(wish, settings))
+            schema = _common_schema(file, read, wish, draft_options(wish, settings))
             schema = with_indicators(schema) if settings.grows_trees else schema
             agreed.pop("columns", None)  # the schema has no others
         agreed["schema"] = schema.to_document()
@@ -243,10 +245,11 @@ def agreed_by(
             log_drafted_classes(shards, classes)
         agreed = {"classes": classes, **agreed, "architecture": complete_architecture(name, model)}
     founders = [site.name for site in sites]
-    return {"name": _name(folder.absolute()), "founders": founders, **agreed}, tuple(sites)
+    return {"name": plain_name(folder.absolute()), "founders": founders, **agreed}, tuple(sites)
 
 
-def _draft_options(wish: Wish, settings: TaskSettings) -> DraftOptions:
+def draft_options(wish: Wish, settings: TaskSettings) -> DraftOptions:
+    """How to draft a schema for a task with these settings; raises `DatasetError`."""
     kind = settings.analysis_kind
     if kind is not None and kind.follow_up == "required" and "time" not in wish.drafting:
         raise DatasetError(
@@ -292,7 +295,7 @@ def _tell_of_lone_classes(sites: Sequence[Site], shards: Sequence[Shard], classe
         for site, labels in zip(sites, own, strict=True)
         if any(owners[label] == 1 for label in labels)
     ]
-    if lone:
+    if lone and len(sites) > 1:
         text = "%d classes, some of which occur at only one site (%s): if two mean the same, give them one name"
         _log.warning(text, len(classes), "; ".join(lone))
 
@@ -408,8 +411,8 @@ def _is_remark(path: Path) -> bool:
     return path.name.startswith(".") or path.suffix.lower() in NO_SITES
 
 
-def _name(path: Path) -> str:
-    """A name for a node and its folder."""
+def plain_name(path: Path) -> str:
+    """A dataset's file name as the name of a node, a task or a folder."""
     plain = normalize("NFKD", table_name(path)).encode("ascii", "ignore").decode()
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", plain).strip("-._")[:MAX_NAME] or "site"
     return f"{name}-site" if name.lower() in TAKEN_FOLDERS else name

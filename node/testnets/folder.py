@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
 from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
 from bflnode.fl.support.text_file import read_text
@@ -107,6 +107,10 @@ class TestnetOptions:
         repeats: whether a new task with the same settings follows each that ends.
         has_planted_groups: whether the digits are divided as in `planted_groups`, instead of by `alpha`.
         tasks: the number of successive tasks that `run_testnet` runs; see `task_series`.
+        data: one dataset as `start --data` takes it, instead of `dataset` and `sites`. Its parts become the sites of a
+            founded network; see `one_dataset`.
+        labels: the labels table of the images in `data`.
+        image_column: that table's column of file names.
     """
 
     validators: int = DEFAULTS.participants
@@ -156,6 +160,14 @@ class TestnetOptions:
     repeats: bool = False
     has_planted_groups: bool = False
     tasks: int = 1
+    data: str = ""
+    labels: str = ""
+    image_column: str = ""
+
+    @property
+    def is_founded(self) -> bool:
+        """Whether the nodes found the network as organisations do. It has no spare shards then."""
+        return bool(self.sites or self.data)
 
     @property
     def nodes(self) -> int:
@@ -173,13 +185,27 @@ class TestnetOptions:
         return self.min_clients or default_minimum(self.nodes)
 
 
+class SampleCounts(TypedDict):
+    """Where the samples of a partitioned dataset went."""
+
+    sites: dict[str, list[int]]
+    """Each founding node's training and test samples."""
+    spares: list[int]
+    """The samples of each spare shard."""
+    held_out: int
+    """The samples of the global test set, the probe set and the validation set."""
+    notes: list[str]
+    """The warnings from reading `TestnetOptions.data`."""
+
+
 @dataclass(frozen=True, slots=True)
 class Testnet:
-    """A testnet on disk."""
+    """A testnet on disk. `samples` is None for sites with their own data, planted groups, and before version 0.8."""
 
     directory: Path
     options: TestnetOptions
     nodes: tuple[str, ...]
+    samples: SampleCounts | None = None
 
     def home(self, name: str) -> Home:
         """The home of a node.
@@ -254,7 +280,7 @@ def load_testnet(directory: Path, command: str = "") -> Testnet:
     try:
         content = json.loads(read_text(path, MAX_TESTNET_FILE_BYTES))
         options = TestnetOptions(**{"edition": FIRST_EDITION, **content["options"]})
-        return Testnet(directory.absolute(), options, tuple(content["nodes"]))
+        return Testnet(directory.absolute(), options, tuple(content["nodes"]), content.get("samples"))
     except OSError as error:
         is_default_absent = directory == Path(DEFAULT_TESTNET) and isinstance(error, FileNotFoundError)
         if command and is_default_absent and (last := _last_testnet()):
@@ -378,10 +404,12 @@ def save_testnet(testnet: Testnet) -> None:
     """Write down what was asked for, and which nodes there are."""
     # These are omitted if unused, because earlier versions refuse unknown keys.
     optional = {"encoder", "recipe", "python", "drafting", "node_config", "clients", "test_share", "faulty", "is_live"}
-    optional |= {"repeats", "has_planted_groups"}
+    optional |= {"repeats", "has_planted_groups", "data", "labels", "image_column"}
     options = {key: value for key, value in asdict(testnet.options).items() if value or key not in optional}
     if testnet.options.tasks == 1:
         del options["tasks"]
-    content = {"options": options, "nodes": list(testnet.nodes)}
+    content: dict[str, object] = {"options": options, "nodes": list(testnet.nodes)}
+    if testnet.samples is not None:
+        content["samples"] = testnet.samples
     path = testnet.directory / "testnet.json"
     path.write_text(json.dumps(content, indent=2) + "\n", encoding="utf-8")

@@ -18,7 +18,7 @@ from bflnode.fl.support.progress import Progress, silent
 from bflnode.node.config.account_names import Names, namesakes
 from bflnode.node.config.home import Home, HomeError, read_genesis, read_seed
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.data.datasets import FOLDER, TABLE
+from bflnode.node.data.datasets import FOLDER, TABLE, kind_of
 from bflnode.node.founding.first_member import check_member_name
 from bflnode.node.founding.home_setup import HomeSetup
 from bflnode.node.founding.initialisation import Initialised, NewHome, initialise
@@ -65,7 +65,7 @@ def add_guest(testnet: Testnet, wanted: NewHome, progress: Progress = silent) ->
             name=name,
             shard=spare,
             admission_key=_admission_key(testnet),
-            blobs=first.blobs if testnet.options.sites else testnet.directory / "blobs",
+            blobs=first.blobs if testnet.options.is_founded else testnet.directory / "blobs",
             test_set=first.test_set if first.test_set.exists() else None,
             setup=replace(setup, network_key=network_key, accepts_task_epsilon=spare is not None),
         )
@@ -98,11 +98,11 @@ def _group_file(home: Home) -> Path:
 
 def _with_own_data(testnet: Testnet, wanted: NewHome, progress: Progress) -> Initialised:
     """`initialise`, whose errors also name the alternatives to data that does not fit a partitioned dataset."""
-    if testnet.options.sites:
+    if testnet.options.is_founded:
         return initialise(wanted, progress)
     kind, path = wanted.data or ("", None)
-    own = "--sites FOLDER-OF-TABLES --outcome COLUMN" if kind == TABLE else f"--dataset {kind}"
-    own += f" --data {shlex.quote(str(path))}" if path and kind != TABLE else ""
+    source = str(path) if path and kind_of(path) == kind else f"{kind}:{path or ''}".removesuffix(":")
+    own = f"--data {shlex.quote(source)}" + " --outcome COLUMN" * (kind == TABLE)
     advice = "Leave out --data to train on a spare shard"
     if kind != FOLDER:
         advice += f", or create a testnet for your data with `bflnode testnet init -o NEW-FOLDER {own}`"

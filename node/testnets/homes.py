@@ -103,6 +103,7 @@ from .demo import FUNDED_TASKS, LIVE_BLOCK_INTERVAL_MS
 from .faulty_nodes import make_faulty
 from .folder import (
     PRIVATE_FOLDERS,
+    SampleCounts,
     Testnet,
     TestnetOptions,
     connection_limits,
@@ -121,6 +122,7 @@ from .models import (
     start_with_dataset,
     with_model_settings,
 )
+from .one_dataset import make_of_dataset
 from .sites import make_of_sites
 from .task import checked_settings, effective_options, flag_spelling, has_chosen, task_settings
 from .task_series import check_series, save_later_validation
@@ -172,6 +174,8 @@ def make_testnet(
     check_series(options)
     if options.sites:
         return make_of_sites(directory, options, progress, notify)
+    if options.data:
+        return make_of_dataset(directory, options, progress, notify)
     require_approval(options, options.agreed)
     settings = task_settings(options)
     fetch_if_missing(options)
@@ -209,7 +213,8 @@ def _write(directory: Path, options: TestnetOptions, data: "_Data", notify: Noti
     for index, shard in enumerate(data.shards[options.nodes :]):
         datasets.save_shard(directory / "spare" / f"shard{index}.npz", shard)
     save_later_validation(directory, data.later_validation)
-    testnet = Testnet(directory, options, tuple(home.root.name for home in homes))
+    names = tuple(home.root.name for home in homes)
+    testnet = Testnet(directory, options, names, None if options.has_planted_groups else data.counts(names))
     share_names(testnet)
     save_testnet(testnet)
     return testnet
@@ -259,7 +264,7 @@ def spare_shard(testnet: Testnet) -> Path:
     """The next unused shard; raises `HomeError` if there is none."""
     spare = min((testnet.directory / "spare").glob("shard*.npz"), default=None)
     if spare is None:
-        data = "digits" if testnet.options.dataset == "digits" and not testnet.options.sites else "PATH"
+        data = "digits" if testnet.options.dataset == "digits" and not testnet.options.is_founded else "PATH"
         raise HomeError(
             f"{testnet.directory}/spare holds no more data: give a node its own with "
             f"`bflnode start --join {shlex.quote(str(testnet.directory))} --data {data}`"
@@ -300,6 +305,13 @@ class _Data:
     probe: bytes
     validation: bytes
     later_validation: tuple[LabelledData, ...] = ()
+    total: int = 0
+
+    def counts(self, nodes: Sequence[str]) -> SampleCounts:
+        """The first shards are those of `nodes`."""
+        sizes = [[len(shard.train), len(shard.test)] for shard in self.shards]
+        sites, spares = dict(zip(nodes, sizes, strict=False)), [sum(size) for size in sizes[len(nodes) :]]
+        return SampleCounts(sites=sites, spares=spares, held_out=self.total - sum(map(sum, sizes)), notes=[])
 
 
 def _load_data(
@@ -323,6 +335,7 @@ def _load_data(
     )
     shards, held = _partition(whole, options, settings)
     needed, names = _needed(settings, options.edition), whole.train.class_names
+    total = len(whole.train) + len(whole.test)
     test = Shard(held.global_test, held.global_test, preprocessing=whole.preprocessing)
     if network is None:
         app, declared = start_with_dataset(settings, options, shards[0], is_given)
@@ -333,7 +346,7 @@ def _load_data(
             shards, held = _partition(whole, options, settings)
             test = replace(test, train=held.global_test, test=held.global_test)
         files = _recipe_samples(settings, spec, held)
-        return _Data(shards, test, settings, RecipeModel(spec, spec.table), app.weights, *files)
+        return _Data(shards, test, settings, RecipeModel(spec, spec.table), app.weights, *files, total=total)
     own = samples_for(settings, Path(), network, names)
     probe = own.probe if own.probe and needs_probe_set(settings) else held.probe
     validation, *later = split_evenly(held.validation, options.tasks)
@@ -346,6 +359,7 @@ def _load_data(
         _sample_file(probe) if needed["probe"] else b"",
         _sample_file(own.validation or validation) if needed["validation"] else b"",
         tuple(later) if needed["validation"] else (),
+        total,
     )
 
 
@@ -386,7 +400,7 @@ def _read_dataset(
     shape = None if start is None or settings.encoder else start.network.input_shape
     path = expanded(options.dataset_path) if options.dataset_path else None
     if path is not None and options.dataset == "digits":
-        _log.warning("the digits are built in, so %s is not read: name its kind with --dataset", path)
+        _log.warning("the digits are built in, so %s is not read: leave out --dataset", path)
     how = load_options(settings, Path(), flag_spelling)
     version = LATEST_VERSION if rules_of(options.edition).has_input_versions else FIRST_VERSION
     how = replace(

@@ -58,7 +58,7 @@ def require_approval(options: TestnetOptions, settings: Mapping[str, Any]) -> No
 
 def runs_in_containers(options: TestnetOptions) -> bool:
     """Whether containers can reach all that the nodes need: not a recipe's sites, nor its own interpreter."""
-    return not (options.recipe and (options.sites or options.python))
+    return not (options.recipe and (options.is_founded or options.python))
 
 
 def fetch_if_missing(options: TestnetOptions) -> None:

@@ -32,7 +32,7 @@ from bflnode.node.api.round_view import RoundElection
 from bflnode.node.api.site_model_types import SiteModels
 from bflnode.node.api.task_kinds import report_keys
 from bflnode.node.config.home import Home
-from bflnode.node.privacy.guarantee import founding_privacy_text
+from bflnode.node.privacy.guarantee import epsilon_asked, founding_privacy_text
 from bflnode.node.queries.analyses import analysis
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.manifests import known_model
@@ -52,7 +52,7 @@ from bflnode.storage.home_lock import HomeLock
 from .checks import Check, CommonChain, StoppedNode, check_analysis
 from .earnings import earnings_of
 from .faulty_nodes import ScreeningLine, faulty_names, screening_lines
-from .folder import Testnet, load_testnet
+from .folder import SampleCounts, Testnet, load_testnet
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,6 +176,7 @@ class Report:
         models: each honest site's final scores of the global, the personalised and the local-only model.
         accuracies: each honest site's comparison with training alone, for a classifier of images or texts.
         groups: each founding node's planted group, if the data has any.
+        samples: where the samples of a partitioned dataset went.
     """
 
     directory: str
@@ -191,6 +192,7 @@ class Report:
     models: Mapping[str, SiteModels] = field(default_factory=dict)
     accuracies: Mapping[str, SiteAccuracy] = field(default_factory=dict)
     groups: Mapping[str, str] = field(default_factory=dict)
+    samples: SampleCounts | None = None
 
     @property
     def passed(self) -> bool:
@@ -278,6 +280,7 @@ class _Reporter:
             models=models,
             accuracies=_accuracies(models),
             groups={name: group_of(index) for index, name in enumerate(founders)},
+            samples=self._testnet.samples,
         )
 
     @property
@@ -301,6 +304,7 @@ class _Reporter:
             "remarks": task_remarks(self._chain.state, first) + self._group_cautions(first),
             "strategy": "" if options_suffice else strategy_text(first),
             "adapts_clusters": first.terms is not None and first.terms.adapts_clusters,
+            "epsilon": epsilon_asked(first.terms),
             "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),
         }
 

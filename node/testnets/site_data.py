@@ -54,8 +54,7 @@ def partition_dataset(
     elif alpha and not has_classes:
         _log.warning("these targets are not classes, so `alpha` only varies the sizes of the sites")
     spread = partition.Spread(clients=sites, seed=seed, min_train=MIN_SHARD_TRAIN)
-    parts = partition.dirichlet_topped_up(whole, alpha, spread) if alpha else partition.iid(whole, spread)
-    shards = partition.shards_of(whole, parts)
+    shards = partition.shards_of(whole, partition.by_unit(whole, alpha, spread))
     return {f"node{index}": replace(whole, train=one.train, test=one.test) for index, one in enumerate(shards)}
 
 

@@ -5,7 +5,8 @@ What belongs here: the steps of `founding` for all sites at once.
 
 import logging
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ import tomli_w
 from pydantic import ValidationError
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
 from bflnode.fl.tables.schemas.schema_text import schema_beside
@@ -22,12 +24,13 @@ from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.settings import change_settings
 from bflnode.node.config.toml_file import first_fault
 from bflnode.node.data.datasets import IMAGES, TABLE
+from bflnode.node.data.ingest import Source
 from bflnode.node.founding.founding_file import founding_text
 from bflnode.node.founding.genesis import found
 from bflnode.node.founding.introducing import NewFounder, introduce
 from bflnode.node.founding.joining import check_genesis, join, record_consent
 from bflnode.node.founding.member import SignedMember, read_members
-from bflnode.node.founding.network_file import MOST_FOUNDERS, NetworkFile, read_agreement
+from bflnode.node.founding.network_file import MOST_FOUNDERS, Agreement, NetworkFile, read_agreement
 from bflnode.node.founding.sites import (
     NETWORK_FILE,
     Site,
@@ -78,14 +81,47 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress, 
         HomeError, DatasetError: they can't learn together; it says why.
     """
     folder = expanded(options.sites)
-    sites = sites_in(folder)
+    sites, wish = sites_in(folder), wish_of(options)
+    stated = stated_settings(folder, wish)
+    named = named_validators(options.clients, [site.name for site in sites], stated)
+    settings = checked_before_reading(options, folder, stated, sites)
+    with founding_in(directory):
+        agreed, sites = agreed_by(folder, sites, wish, progress)
+        agreed = {**agreed, **named, **drafted_intensity(site.read for site in sites if site.read is not None)}
+        if settings.needs_code_approval:
+            if not imports_images(settings, sites):
+                sites = recipe_sites(folder, directory / SITE_FILES)
+            notify("building the recipe's initial model")
+            agreed = with_recipe_start(agreed, directory, settings, options, sites)
+        write_network_file(directory, agreed, sites)
+        if "schema" in agreed and "schema" not in stated and schema_beside(folder / NETWORK_FILE) is None:
+            _log.warning("%s: %s", directory / NETWORK_FILE, DRAFT_WARNING)
+        sources = {site.name: site.source_with(wish) for site in sites}
+        agreement = read_agreement(directory / NETWORK_FILE)
+        testnet = found_testnet(agreement, options, settings, sources, progress=progress, notify=notify)
+        save_testnet(testnet)
+        return testnet
+
+
+def wish_of(options: TestnetOptions) -> Wish:
+    """The options that describe the task and the data."""
+    labels = LabelOptions(table=expanded(options.labels) if options.labels else None, image_column=options.image_column)
+    return Wish(
+        target=options.target,
+        cuts=options.cuts,
+        settings=options.agreed,
+        unit=options.unit,
+        drafting=options.drafting,
+        labels=labels,
+    )
+
+
+def checked_before_reading(
+    options: TestnetOptions, folder: Path, stated: Mapping[str, Any], sites: Sequence[Site]
+) -> TaskSettings:
+    """The task settings, after the checks that need no data and the download of an encoder; raises `HomeError`."""
     if option_values(options) != option_values(TestnetOptions()):
         _log.warning("with sites, only `agreed` gives task settings: move the other task options there")
-    wish = Wish(
-        target=options.target, cuts=options.cuts, settings=options.agreed, unit=options.unit, drafting=options.drafting
-    )
-    stated = stated_settings(folder, wish)
-    named = _named_validators(options.clients, sites, stated)
     warn_of_memory(len(sites))
     require_approval(options, stated)
     settings = model_settings(stated, flag_spelling)
@@ -99,44 +135,60 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress, 
         _check_method(settings, sites)
     fetch_if_missing(options)
     preprocessing_of(settings, folder, flag_spelling)
+    return settings
+
+
+@contextmanager
+def founding_in(directory: Path) -> Iterator[None]:
+    """Make a testnet's folder, and leave nothing in it if the founding fails."""
     try:
         with nothing_half_made(directory):
             make_private_folder(directory / RUN_FOLDER)
-            network = directory / NETWORK_FILE
-            agreed, sites = agreed_by(folder, sites, wish, progress)
-            agreed = {**agreed, **named, **drafted_intensity(site.read for site in sites if site.read is not None)}
-            if settings.needs_code_approval:
-                if not (takes_imported_data(Path(settings.recipe)) and all(site.kind == IMAGES for site in sites)):
-                    sites = recipe_sites(folder, directory / SITE_FILES)
-                notify("building the recipe's initial model")
-                agreed = _with_recipe(agreed, directory, settings, options, sites)
-            _check_founding(agreed, sites)
-            if "schema" in agreed and "schema" not in stated and schema_beside(folder / NETWORK_FILE) is None:
-                _log.warning("%s: %s", network, DRAFT_WARNING)
-            network.write_text(tomli_w.dumps(agreed), encoding="utf-8")
-            genesis = _found(directory, sites, wish, free_ports(options.base_port, 2 * len(sites)), progress)
-            homes = [Home(directory / site.name) for site in sites]
-            for index, home in enumerate(homes):
-                joining = check_genesis(home, genesis)
-                record_consent(joining, exact=settings.needs_exact_consent)
-                join(joining)
-                give_named_consents(home, joining.founded.genesis)
-                change_settings(home, settings_to_look_at(options) | {"p2p": connection_limits(len(homes))})
-                approve_recipe(home, options, index, len(homes), notify)
-            make_faulty(homes, options.faulty)
-            log_notes(homes[0])
-            made = homes[0].load_genesis()
-            rounds, validators = made.tasks[0].specification.rounds, len(made.validators)
-            names = tuple(site.name for site in sites)
-            options = replace(options, rounds=rounds, validators=validators, clients=len(sites) - validators)
-            testnet = Testnet(directory, options, names)
-            save_testnet(testnet)
-            return testnet
+            yield
     except OSError as error:
         raise HomeError(f"cannot make a testnet in {directory}: {error.strerror}: {error.filename}") from error
 
 
-def _named_validators(clients: int, sites: Sequence[Site], stated: Mapping[str, Any]) -> dict[str, list[str]]:
+def imports_images(settings: TaskSettings, sites: Sequence[Site]) -> bool:
+    """Whether bflnode reads the sites' image folders for the task's recipe, in the size that the recipe states."""
+    return takes_imported_data(Path(settings.recipe)) and all(site.kind == IMAGES for site in sites)
+
+
+def write_network_file(directory: Path, agreed: Mapping[str, Any], sites: Sequence[Site]) -> None:
+    """Check and write the founders' agreement; raises `OrderError`."""
+    _check_founding(agreed, sites)
+    (directory / NETWORK_FILE).write_text(tomli_w.dumps(agreed), encoding="utf-8")
+
+
+def found_testnet(
+    agreement: Agreement,
+    options: TestnetOptions,
+    settings: TaskSettings,
+    sources: Mapping[str, Source],
+    *,
+    progress: Progress,
+    notify: Notify,
+) -> Testnet:
+    """Found the network in the agreement's folder, with a home for each site's source. The caller saves the testnet."""
+    directory = agreement.folder
+    genesis = _found(agreement, sources, free_ports(options.base_port, 2 * len(sources)), progress)
+    homes = [Home(directory / name) for name in sources]
+    for index, home in enumerate(homes):
+        joining = check_genesis(home, genesis)
+        record_consent(joining, exact=settings.needs_exact_consent)
+        join(joining)
+        give_named_consents(home, joining.founded.genesis)
+        change_settings(home, settings_to_look_at(options) | {"p2p": connection_limits(len(homes))})
+        approve_recipe(home, options, index, len(homes), notify)
+    make_faulty(homes, options.faulty)
+    log_notes(homes[0])
+    made = homes[0].load_genesis()
+    rounds, validators = made.tasks[0].specification.rounds, len(made.validators)
+    options = replace(options, rounds=rounds, validators=validators, clients=len(homes) - validators)
+    return Testnet(directory, options, tuple(sources))
+
+
+def named_validators(clients: int, sites: Sequence[str], stated: Mapping[str, Any]) -> dict[str, list[str]]:
     """The network file's `validators` that makes the last sites clients; empty without clients."""
     if len(sites) > MOST_FOUNDERS:
         raise HomeError(f"a network has at most {MOST_FOUNDERS} founders, not {len(sites)}: use fewer sites")
@@ -146,7 +198,7 @@ def _named_validators(clients: int, sites: Sequence[Site], stated: Mapping[str, 
         raise HomeError(f"the sites' {NETWORK_FILE} already names the validators: leave out --clients")
     if clients >= len(sites):
         raise HomeError(f"--clients {clients} leaves no validator among {len(sites)} sites: lower it")
-    return {"validators": [site.name for site in sites[:-clients]]}
+    return {"validators": list(sites[:-clients])}
 
 
 def _check_method(settings: TaskSettings, sites: Sequence[Site]) -> None:
@@ -173,7 +225,7 @@ def _check_columns(options: TestnetOptions, settings: TaskSettings, sites: Seque
         raise HomeError(f"--unit names a column, but not all sites in {options.sites} are tables: leave it out")
 
 
-def _with_recipe(
+def with_recipe_start(
     agreed: Mapping[str, Any], directory: Path, settings: TaskSettings, options: TestnetOptions, sites: Sequence[Site]
 ) -> dict[str, Any]:
     """Write the initial model as the recipe's author would; returns the settings with it and with the app's own."""
@@ -186,18 +238,17 @@ def _with_recipe(
     return complete
 
 
-def _found(directory: Path, sites: Sequence[Site], wish: Wish, ports: Sequence[int], progress: Progress) -> Path:
+def _found(agreement: Agreement, sources: Mapping[str, Source], ports: Sequence[int], progress: Progress) -> Path:
     """Make a home for each site, and the genesis of all; its path."""
-    network = directory / NETWORK_FILE
-    agreement = read_agreement(network)
+    directory = agreement.folder
     members: list[SignedMember] = []
-    for number, site in enumerate(sites):
+    for number, (name, source) in enumerate(sources.items()):
         wanted = NewFounder(
-            root=directory / site.name,
-            network=network,
+            root=directory / name,
+            network=directory / NETWORK_FILE,
             agreement=agreement,
-            name=site.name,
-            source=site.source_with(wish),
+            name=name,
+            source=source,
             port=ports[2 * number],
             rpc_port=ports[2 * number + 1],
         )

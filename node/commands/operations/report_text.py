@@ -24,9 +24,13 @@ _ROUND_HEADINGS = ("round", "aggregator", "packer", "clients", "cluster sizes")
 
 
 def print_summary(report: dict[str, Any]) -> None:
-    """Print the demo's report on one screen. Any other report is printed in full."""
+    """Print the report of the demo or of a user's dataset on one screen. Any other report is printed in full."""
     from bflnode.node.testnets import demo_summary as demo
+    from bflnode.node.testnets.trial_summary import is_trial
 
+    if is_trial(report):
+        _print_trial(report)
+        return
     if not (demo.is_demo(report) and report["rounds"]):
         print_report(report)
         return
@@ -53,8 +57,29 @@ def print_summary(report: dict[str, Any]) -> None:
     paragraph(f"{_checks_text(report)}{took} --full or --json shows all details.")
 
 
+def _print_trial(report: dict[str, Any]) -> None:
+    from bflnode.node.testnets import trial_summary as trial
+
+    options, chain = report["options"], report["chain"]
+    paragraph(trial.counts_text(report["samples"], options))
+    for line in trial.loss_lines(report["samples"], options["data"]):
+        facts([("", line)])
+    table(*trial.site_table(report))
+    gain = "" if report["comparison"] else _mean_gain_text(report)
+    limits = trial.noise_text(report), trial.few_samples_text(report)
+    screening = (_screening_text(line, options) for line in report["screening"])
+    for text in filter(None, (gain, *limits, *screening, *chain["remarks"], *site_warnings(report["models"]))):
+        paragraph(text)
+    for check in (check for check in report["checks"] if not check["ok"]):
+        paragraph(f"{mark(False)} {check['title']}: {check['detail']}")
+    took = f" Took {report['timings']['total_s']:.0f} s." if "timings" in report else ""
+    paragraph(f"{_checks_text(report)}{took} `testnet report --full` shows all details.")
+
+
 def print_report(report: dict[str, Any]) -> None:
     """Print a report in full, as `Report.to_json` gives it."""
+    from bflnode.node.testnets.trial_summary import counts_text
+
     chain, options = report["chain"], report["options"]
     clusters = "chosen by the data" if chain.get("adapts_clusters") else options["clusters"]
     learnt = (
@@ -63,9 +88,13 @@ def print_report(report: dict[str, Any]) -> None:
     )
     if chain.get("strategy"):
         learnt = f"{_data_text(options)}, seed {options['seed']}"
-    if options.get("sites"):
-        learnt = f"sites from {printable(options['sites'])}"
+    if source := options.get("sites") or options.get("data"):
+        learnt = f"sites from {printable(source)}"
     paragraph(f"{chain['nodes']} nodes, {learnt}; chain {short(chain['id'])} at height {chain['height']}")
+    if samples := report.get("samples"):
+        paragraph(counts_text(samples, options))
+        for note in samples["notes"]:
+            facts([("", note)])
     if chain.get("strategy"):
         paragraph(f"Method: {chain['strategy']}.")
     if chain.get("model") and _consequences(chain)["has_model"]:

@@ -1,10 +1,13 @@
 """The `bflnode testnet` commands, which run a whole network on this machine."""
 
+import json
 import shlex
 import signal
+import sys
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
@@ -20,14 +23,14 @@ from bflnode.node.commands.console.options import (
     full_option,
     json_option,
 )
-from bflnode.node.commands.console.output import emit, facts, notify, paragraph, reading_bar, table
+from bflnode.node.commands.console.output import emit, facts, notify, paragraph, printable, reading_bar, table
 from bflnode.node.config.default_home import DEFAULT_TESTNET
 from bflnode.node.wait_notices import long_step
 
 from .debug import log_options, print_logs
 
 if TYPE_CHECKING:
-    from bflnode.node.testnets.folder import Testnet
+    from bflnode.node.testnets.folder import Testnet, TestnetOptions
     from bflnode.node.testnets.processes import NodeStatus
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -35,7 +38,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 DATASETS = ("digits", "fashion-mnist", "mnist", "cifar10", "cifar100", "svhn", "imagefolder", "npz")
 
 COMMON_OPTIONS = (
-    *("validators", "rounds", "dataset", "dataset_path", "sites", "target"),
+    *("validators", "rounds", "dataset_path", "target", "dataset", "sites"),
     *("epsilon", "secure_aggregation", "encoder", "recipe", "task", "assignments"),
 )
 """The dozen options in `--help`, by parameter name. A new task setting needs no option: `--set` takes every one."""
@@ -46,7 +49,11 @@ MAX_NODES = 64
 
 @click.group(
     epilog=examples(
-        "bflnode testnet up", "bflnode testnet run", "bflnode testnet init -v 4 -o net", "bflnode testnet up net"
+        "bflnode testnet up",
+        "bflnode testnet run",
+        "bflnode testnet run --data patients.csv --outcome diagnosis",
+        "bflnode testnet init -v 4 -o net",
+        "bflnode testnet up net",
     )
 )
 def testnet() -> None:
@@ -94,6 +101,27 @@ def _load(directory: Path) -> "Testnet":
     return load_testnet(directory, "" if context.params.get("name") else f"testnet {context.command.name}")
 
 
+def _with_outcome(options: "TestnetOptions") -> "TestnetOptions":
+    """In a terminal, ask for a table's missing outcome. Elsewhere, creating the testnet fails with the candidates."""
+    if not (options.data and sys.stdin.isatty() and sys.stderr.isatty()):
+        return options
+    from bflnode.node.testnets.one_dataset import outcome_question
+
+    with reading_bar() as progress:
+        question = outcome_question(options, progress)
+    if not question:
+        return options
+    notify(printable(question))
+    return replace(options, target=click.prompt("Column to predict (--outcome)", err=True).strip("'"))
+
+
+def _show_counts(made: "Testnet") -> None:
+    from bflnode.node.testnets.trial_summary import counts_text
+
+    if made.samples is not None:
+        _indented(counts_text(made.samples, asdict(made.options)))
+
+
 _directory = click.argument("directory", metavar="[DIR]", type=OwnPath(), default=DEFAULT_TESTNET)
 _name = click.argument("name", required=False)
 
@@ -106,7 +134,11 @@ def _names(name: str | None) -> tuple[str, ...]:
     cls=GroupedCommand,
     groups=_option_groups,
     common=COMMON_OPTIONS,
-    epilog=examples("bflnode testnet init -v 4 -o net", "bflnode testnet init -v 20 --alpha 0.1 -o net"),
+    epilog=examples(
+        "bflnode testnet init -v 4 -o net",
+        "bflnode testnet init -v 20 --alpha 0.1 -o net",
+        "bflnode testnet init --data photos -o net",
+    ),
 )
 @click.option("-o", "--output", type=OwnPath(), required=True, help="New folder for the testnet's files.")
 @click.option("--compose", is_flag=True, help="Also write a compose.yml that runs each node in a container.")
@@ -126,13 +158,16 @@ def init(output: Path, compose: bool, **values: Any) -> None:
 
     options = parse_options(values)
     if compose and not runs_in_containers(options):
-        raise click.UsageError("containers cannot reach a recipe's --sites or --python: leave out --compose.")
-    with _complaining(values["task"]), reading_bar() as progress:
-        made = make_testnet(output, options, progress, click.echo)
+        raise click.UsageError("containers cannot reach a recipe's --sites, --data or --python: leave out --compose.")
+    with _complaining(values["task"]):
+        options = _with_outcome(options)
+        with reading_bar() as progress:
+            made = make_testnet(output, options, progress, click.echo)
     genesis = made.homes[0].load_genesis()
     task, model = genesis.tasks[0].specification, founding_model(made.homes[0])
     names = ", ".join(made.nodes) if options.sites else f"{made.nodes[0]} to {made.nodes[-1]}"
     paragraph(f"made {output}: {len(made.nodes)} nodes ({names}), chain {genesis.name}")
+    _show_counts(made)
     if made.options.clients:
         click.echo(f"  validators: {made.options.validators}; the other {made.options.clients} train and follow")
     terms, profile = genesis.tasks[0].terms, profile_of(genesis.tasks[0])
@@ -145,7 +180,7 @@ def init(output: Path, compose: bool, **values: Any) -> None:
     if privacy := founding_privacy_text(genesis) or privacy_note(terms, model.manifest):
         _indented(f"privacy: {privacy}")
     click.echo(f"  chain id {genesis.chain_id.hex()}")
-    if not options.sites:
+    if not options.is_founded:
         click.echo(f"  {output / 'admission.key'} admits further nodes, whose data is in {output / 'spare'}")
     if compose:
         click.echo(f"  {write_compose_file(made)} runs them in containers: `docker compose up` in {output}")
@@ -158,29 +193,32 @@ def _indented(text: str) -> None:
 
 
 def _live_option_groups() -> OptionGroups:
-    from .testnet_options import live_option_groups
+    from .testnet_options import data_option_groups, live_option_groups
 
-    return live_option_groups()
+    return {**live_option_groups(), **data_option_groups(MAX_NODES)}
 
 
 @testnet.command(
     cls=GroupedCommand,
     groups=_live_option_groups,
+    common=("rule", "election", "dataset_path", "target"),
     epilog=examples(
         "bflnode testnet up",
         "bflnode testnet up --rule paa",
         "bflnode testnet up --election race",
+        "bflnode testnet up --data patients.csv --outcome diagnosis",
         "bflnode testnet up net",
         "bflnode testnet up net node2",
     ),
 )
 @_directory
 @_name
-def up(directory: Path, name: str | None, **values: str) -> None:
+def up(directory: Path, name: str | None, **values: Any) -> None:
     """Start all nodes, or node NAME, in the background.
 
     DIR is ./testnet by default. If that is absent, this creates it: four nodes in two planted groups, which run
-    successive tasks on handwritten digits until you stop them. `bflnode testnet init` creates other testnets.
+    successive tasks on handwritten digits until you stop them. With --data, it creates DIR with one task on your data
+    instead. `bflnode testnet init` creates other testnets.
 
     Returns once the nodes respond to RPC requests.
     """
@@ -188,12 +226,18 @@ def up(directory: Path, name: str | None, **values: str) -> None:
     from bflnode.node.testnets.folder import remember_testnet
 
     is_default = directory == Path(DEFAULT_TESTNET)
-    is_new = is_default and name is None and not (directory / "testnet.json").exists()
+    is_absent = name is None and not (directory / "testnet.json").exists()
+    wanted, settings = _wanted_data(values), {key: values[key] for key in ("rule", "election")}
+    is_new = is_absent and is_default and wanted is None
     with _complaining():
         if is_new:
-            _make_live(directory, values)
+            _make_live(directory, settings)
+        elif is_absent and wanted is not None:
+            _make_of_data(directory, wanted)
+        elif wanted is not None:
+            _require_data(_load(directory), wanted)
         loaded = _load(directory)
-        _require_settings(loaded, values)
+        _require_settings(loaded, settings)
         if is_default:
             remember_testnet(loaded)
         with long_step(notify, "waiting for the nodes to start"):
@@ -206,12 +250,54 @@ def up(directory: Path, name: str | None, **values: str) -> None:
     click.echo(f"next: bflnode testnet status {quoted}, or in a browser {found[0].rpc}/")
     facts(
         [
-            ("  join it", f"bflnode start --join {quoted}"),
+            ("  join it", f"bflnode start --join {quoted}" + " --data PATH" * loaded.options.is_founded),
             ("  inspect it", f"bflnode rounds --home {quoted}"),
+            *[("  export its model", f"bflnode model export --home {quoted}")] * bool(loaded.options.data),
             ("  stop it", f"bflnode testnet down {quoted}"),
         ]
     )
     _show_end(loaded, found[0])
+
+
+def _wanted_data(values: Mapping[str, Any]) -> "TestnetOptions | None":
+    """The testnet that the data options of `up` describe; None without them."""
+    from .testnet_options import parse_options
+
+    context = click.get_current_context()
+    given = [key for key in values if context.get_parameter_source(key) is not ParameterSource.DEFAULT]
+    if not (others := [key for key in given if key not in ("rule", "election")]):
+        return None
+    if "dataset_path" not in others:
+        flag = next(option.opts[-1] for option in context.command.params if option.name == others[0])
+        raise click.UsageError(f"{flag} needs --data; `bflnode testnet init` creates other testnets.")
+    return parse_options(values)
+
+
+def _make_of_data(directory: Path, options: "TestnetOptions") -> None:
+    from bflnode.node.testnets.homes import make_testnet
+
+    _require_new(directory)
+    options = _with_outcome(options)
+    with reading_bar() as progress:
+        made = make_testnet(directory, options, progress, notify)
+    paragraph(f"made {directory}: {len(made.nodes)} nodes with one task of {made.options.rounds} rounds")
+    _show_counts(made)
+
+
+def _require_data(loaded: "Testnet", wanted: "TestnetOptions") -> None:
+    """Refuse data options that differ from those of an existing testnet."""
+    from bflnode.node.testnets.folder import TestnetOptions
+
+    stored, default = asdict(loaded.options), asdict(TestnetOptions())
+    given = {key: value for key, value in asdict(wanted).items() if value != default[key]}
+    if any(
+        json.dumps(value, sort_keys=True) != json.dumps(stored[key], sort_keys=True) for key, value in given.items()
+    ):
+        raise CommandError(
+            f"{loaded.directory} was created with other data or options: leave them out, or name a new folder, as in "
+            "`bflnode testnet up NEW-FOLDER --data PATH`"
+        )
+    notify("The testnet exists, and its nodes keep the data that they got when it was created.")
 
 
 def _show_end(loaded: "Testnet", node: "NodeStatus") -> None:
@@ -249,12 +335,9 @@ def _genesis_settings(loaded: "Testnet") -> dict[str, str]:
     return {"rule": choice_name(task.specification.rule.name), "election": choice_name(election.name)}
 
 
-def _make_live(directory: Path, values: Mapping[str, str]) -> None:
-    from bflnode.fl.data.planted_groups import GROUPS
+def _require_new(directory: Path) -> None:
     from bflnode.node.config.home import HomeError
-    from bflnode.node.testnets.demo import LIVE_DISK_MB_PER_HOUR, founders_in, live_options
     from bflnode.node.testnets.folder import require_unused
-    from bflnode.node.testnets.homes import make_testnet
 
     try:
         require_unused(directory.absolute())
@@ -262,6 +345,14 @@ def _make_live(directory: Path, values: Mapping[str, str]) -> None:
         cause = str(error).rpartition(": ")[0]  # its advice is for `testnet init -o`
         remains = ", or delete the remains of that testnet" if any(directory.glob("node[0-9]*")) else ""
         raise CommandError(f"{cause}: run this command in another folder{remains}") from error
+
+
+def _make_live(directory: Path, values: Mapping[str, str]) -> None:
+    from bflnode.fl.data.planted_groups import GROUPS
+    from bflnode.node.testnets.demo import LIVE_DISK_MB_PER_HOUR, founders_in, live_options
+    from bflnode.node.testnets.homes import make_testnet
+
+    _require_new(directory)
     made = make_testnet(directory, live_options(**values))
     nodes, options = len(made.nodes), made.options
     groups = (f"{' and '.join(founders_in(group, nodes))} have {group} digits" for group in GROUPS)
@@ -386,6 +477,8 @@ def add(directory: Path) -> None:
     common=COMMON_OPTIONS,
     epilog=examples(
         "bflnode testnet run",
+        "bflnode testnet run --data patients.csv --outcome diagnosis",
+        "bflnode testnet run --data photos",
         "bflnode testnet run --rule paa --faulty 1",
         "bflnode testnet run --rule paa --probe-mode aggregator",
         "bflnode testnet run --pay shapley --election race --faulty 1 --tasks 3",
@@ -403,7 +496,11 @@ def add(directory: Path) -> None:
         "bflnode testnet run --recipe my-recipe",
     ),
 )
-@click.option("--keep", type=OwnPath(), help="New folder in which to keep the testnet. Default: a temporary one.")
+@click.option(
+    "--keep",
+    type=OwnPath(),
+    help="New folder in which to keep the testnet. Default: NAME-trial for your --data, otherwise a temporary one.",
+)
 @click.option(
     "--tasks",
     type=click.IntRange(min=1),
@@ -418,10 +515,11 @@ def run(keep: Path | None, as_json: bool, is_full: bool = False, **values: Any) 
 
     Without options about data, model, training or size, this is the demo: five nodes in two planted groups, with 30
     upright or rotated digits each. They train for 30 epochs per round, or 100 with --rule paa. Its report fits one
-    screen; other reports always show all details.
+    screen, as does that of --data, which ends with the command that exports the model.
 
     Exit code 0 if every check passes, 4 if one fails. Ctrl-C stops all nodes.
     """
+    from bflnode.node.testnets.one_dataset import trial_folder
     from bflnode.node.testnets.run import run_testnet
 
     from .progress import open_view
@@ -433,16 +531,30 @@ def run(keep: Path | None, as_json: bool, is_full: bool = False, **values: Any) 
         stack.enter_context(_complaining(values["task"]))
         for number in (signal.SIGTERM, signal.SIGHUP):  # a supervisor, a closed terminal: as clean as Ctrl-C
             signal.signal(number, _interrupt)
+        options = _with_outcome(options)
+        if keep is None and options.data:
+            keep = stack.enter_context(trial_folder(options.data))
         folder = keep or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bflnet-")))
         view = stack.enter_context(open_view())
         report = run_testnet(folder.absolute(), options, view)
     emit(report, as_json, print_report if is_full else print_summary)
-    if keep is not None and not as_json:
+    if keep is not None and not as_json and not _show_export(report, keep):
         paragraph(
             f"kept in {keep}: inspect it with "
             f"`bflnode rounds --home {shlex.quote(str(keep / report['balances'][0]['node']))}`"
         )
     _exit_by(report)
+
+
+def _show_export(report: dict[str, Any], folder: Path) -> bool:
+    """End the report on a user's dataset with the export command; False if it has none."""
+    from bflnode.node.testnets.trial_summary import export_command
+
+    command = export_command(report, folder) if report["options"]["data"] else ""
+    if command:
+        paragraph(f"{folder} keeps the nodes' homes, with a copy of the data. Export the model:")
+        click.echo(f"  {printable(command)}")
+    return bool(command)
 
 
 def _interrupt(_number: int, _frame: object) -> NoReturn:
@@ -465,6 +577,8 @@ def report(directory: Path, as_json: bool, is_full: bool = False) -> None:
     with _complaining():
         made = make_report(_load(directory)).to_json()
     emit(made, as_json, print_report if is_full else print_summary)
+    if not as_json:
+        _show_export(made, directory)
     _exit_by(made)
 
 

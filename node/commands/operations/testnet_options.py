@@ -1,4 +1,4 @@
-"""The options of `testnet init` and `testnet run`. Ranges, choices and defaults come from the settings model."""
+"""The options of `testnet init`, `run` and `up`. Ranges, choices and defaults come from the settings model."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -14,6 +14,7 @@ from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.aggregate.registry import STRATEGIES, STRATEGY_HELP
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.encoders import BUILT_IN
+from bflnode.fl.loaders.datasets import KINDS
 from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.fl.sums.analysis_registry import analyses_with
 from bflnode.node.commands.console.node_config import parse_node_config
@@ -24,6 +25,7 @@ from bflnode.node.commands.console.spellings import RenamedOption
 from bflnode.node.commands.datasets.tables import EVENT_HELP, REFERENCE_HELP
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import parse_table, read_bytes
+from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_and_place, kind_of
 from bflnode.node.founding.network_file import NetworkFile
 from bflnode.node.founding.sites import sites_in
 from bflnode.node.tasks.publish import with_absolute_paths
@@ -52,7 +54,29 @@ _DEFAULTS = TestnetOptions()
 
 _DRAFT_OPTIONS = ("time", "exclude", "numeric", "categorical", "regression", "event", "reference")
 _SITE_OPTIONS = ("target", "text", "cuts", "unit", "columns", *_DRAFT_OPTIONS)
+_LABEL_OPTIONS = ("labels", "image_column")
 _PARTITION_OPTIONS = ("dataset", "dataset_path", "alpha", "samples", "edition")
+
+_MISPLACED = {
+    "sites": (
+        (*_PARTITION_OPTIONS, *_LABEL_OPTIONS),
+        "cannot be used with --sites, which founds a new network with one node and dataset per site",
+    ),
+    "data": (("samples", "edition"), "needs --dataset, which names the format: --data alone uses all samples"),
+    "dataset": ((*_SITE_OPTIONS, *_LABEL_OPTIONS), "is for your own data: give --data PATH without --dataset"),
+}
+"""By the source of the data, the options that do not fit it, and the reason."""
+
+
+class _DataSource(OwnPath):
+    """An existing path, or `KIND[:PATH]` as `start --data` takes it."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """The path, or the text of a source that names its kind."""
+        kind, colon, _ = str(value).partition(":")
+        if (kind in KINDS or (kind == FOLDER and colon)) and not Path(value).exists():
+            return value
+        return super().convert(value, param, ctx)
 
 
 class _ClusterRange(click.IntRange):
@@ -98,7 +122,8 @@ def option_groups(datasets: Sequence[str], max_nodes: int) -> OptionGroups:
     return {
         "Network": _network_options(max_nodes),
         "Data: one dataset, partitioned over the nodes": _partition_options(datasets),
-        "Data: one dataset per site": _site_options(),
+        "Data: one dataset per site": [_sites_option()],
+        "Columns and labels of --data and --sites": _column_options(),
         "Model: a pretrained encoder, or your own code": _model_options(),
         "Task": _task_options(),
         "Local training and privacy": _training_options(),
@@ -112,6 +137,18 @@ def option_groups(datasets: Sequence[str], max_nodes: int) -> OptionGroups:
 def live_option_groups() -> OptionGroups:
     """The options of `testnet up`."""
     return {"Options of a new default testnet": [_rule_option(), _election_option()]}
+
+
+def data_option_groups(max_nodes: int) -> OptionGroups:
+    """The options with which `testnet up` creates a testnet from a dataset."""
+    return {
+        "Options of a new testnet of your data": [
+            _data_option(),
+            _option("-v --validators", "validators", click.IntRange(1, max_nodes), "Number of nodes."),
+            _encoder_option(),
+            *_column_options(),
+        ]
+    }
 
 
 def _rule_option() -> click.Option:
@@ -145,13 +182,22 @@ def _network_options(max_nodes: int) -> list[click.Option]:
 
 
 def _partition_options(datasets: Sequence[str]) -> list[click.Option]:
-    alpha = "Dirichlet concentration of the label skew: smaller is more non-IID, but 0 gives an IID partition."
+    alpha = (
+        "Dirichlet concentration of the label skew: smaller is more non-IID, but 0 gives an IID partition, as --data "
+        "does without --dataset."
+    )
+    dataset = "Public dataset, or the format of --data. It is partitioned by --alpha, with spare shards for guests."
     return [
-        _option("--dataset", "dataset", click.Choice(datasets), "Public dataset, or the format of your own data."),
-        _option("--data", "dataset_path", OwnPath(exists=True), "File or folder that holds the dataset."),
+        _data_option(),
+        _option("--dataset", "dataset", click.Choice(datasets), dataset),
         _option("--alpha", "alpha", FiniteRange(min=0), alpha),
         _option("--samples", "samples", click.IntRange(min=0), "Total number of training samples. Default: all."),
     ]
+
+
+def _data_option() -> click.Option:
+    text = "Your table, image folder or .npz. All samples are divided at random among the nodes."
+    return _option("--data", "dataset_path", _DataSource(exists=True), text)
 
 
 def _column_names(text: str) -> tuple[str, ...]:
@@ -160,43 +206,53 @@ def _column_names(text: str) -> tuple[str, ...]:
     return column_list(text)
 
 
-def _site_options() -> list[click.Option]:
+def _sites_option() -> click.Option:
     sites = (
         "Folder with one data file or folder per node. The nodes found a network as organisations do, and task "
         "settings have the defaults of network.toml."
     )
+    return _option("--sites", "sites", OwnPath(exists=True, file_okay=False), sites)
+
+
+def _column_options() -> list[click.Option]:
+    labels = "For images in --data: a table with each image's file name and class."
     unit = "Column that identifies the person (the privacy unit) in tables with several rows per person."
     cut = "Threshold that divides a numeric target column into classes; repeatable."
     kind = "Treat the target as a number or as classes. Default: decided by its values."
     lists = {
-        "columns": "Input columns of the sites' tables. Default: all usable ones.",
+        "columns": "Input columns of a table. Default: all usable ones.",
         "exclude": "Columns that are not inputs, such as other outcomes.",
         "numeric": "Columns to read as numbers.",
         "categorical": "Columns to read as categories.",
     }
     return [
-        _option("--sites", "sites", OwnPath(exists=True, file_okay=False), sites),
-        _option("--target --outcome", "target", str, "Column to predict in the sites' tables.", metavar="COLUMN"),
-        _option("--text", "text", str, "Column that a text encoder reads from the sites' tables.", metavar="COLUMN"),
+        _option("--target --outcome", "target", str, "Column of a table to predict.", metavar="COLUMN"),
+        _option("--text", "text", str, "Column that a text encoder reads from a table.", metavar="COLUMN"),
         _option("--unit", "unit", str, unit, metavar="COLUMN"),
         _option("--cut", "cuts", FiniteRange(), cut, multiple=True),
         _option("--regression/--classification", "regression", None, kind),
         *(_option(f"--{name}", name, _column_names, text, metavar="NAME,NAME") for name, text in lists.items()),
+        _option("--labels", "labels", OwnPath(exists=True), labels, metavar="FILE"),
+        _option("--image-column", "image_column", str, "The labels table's column of file names.", metavar="COLUMN"),
     ]
 
 
-def _model_options() -> list[click.Option]:
+def _encoder_option() -> click.Option:
     encoder = (
         f"Frozen pretrained encoder: {', '.join(BUILT_IN)}, a Hugging Face repository or a folder; downloaded if "
         f"missing. The nodes train a linear head, by default at learning rate {ENCODER_TRAINING['learning_rate']}."
     )
+    return _option("--encoder", "encoder", str, encoder, metavar="NAME")
+
+
+def _model_options() -> list[click.Option]:
     recipe = (
         "Folder with your PyTorch code, Flower app or NVFlare job. Every node approves it and runs it as your user. "
         "Aggregation defaults to FedAvg if the code has its own training loop, and to prior-rows if it only defines "
         "build_model."
     )
     return [
-        _option("--encoder", "encoder", str, encoder, metavar="NAME"),
+        _encoder_option(),
         _option("--recipe", "recipe", OwnPath(exists=True, file_okay=False), recipe, metavar="FOLDER"),
         _option("--python", "python", str, "Interpreter that runs the recipe. Default: bflnode's.", metavar="PATH"),
         _option(
@@ -252,7 +308,7 @@ def _training_options() -> list[click.Option]:
             "training.learning_rate",
             f"Learning rate of local training. Default with epsilon: {PRIVATE_TRAINING['learning_rate']} for tables, "
             f"{PRIVATE_TEXT['learning_rate']} for text, {PRIVATE_IMAGES['learning_rate']} otherwise. "
-            f"Default without epsilon for a linear model of the tables in --sites: {LINEAR_LEARNING_RATE}.",
+            f"Default without epsilon for a linear model of tables: {LINEAR_LEARNING_RATE}.",
         ),
         _setting(
             "epsilon",
@@ -357,13 +413,16 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
         for name, value in values.items()
         if context.get_parameter_source(name) is not ParameterSource.DEFAULT and value != ""
     }
-    has_sites = "sites" in given
-    if has_sites and "validators" in given:
+    if "dataset_path" in given and not given.keys() & {"dataset", "sites"}:
+        given |= _data_fields(given.pop("dataset_path"), given.get("alpha", 0.0))
+    source = next((key for key in ("sites", "data") if key in given), "dataset")
+    is_founded = source != "dataset"
+    if source == "sites" and "validators" in given:
         _check_site_count(given.pop("validators"), given.get("clients"), Path(given["sites"]))
+    misplaced, reason = _MISPLACED[source]
     for option in context.command.params:
-        if option.name in given and option.name in (_PARTITION_OPTIONS if has_sites else _SITE_OPTIONS):
-            reason = "cannot be used with --sites, which founds a new network with one node and dataset per site"
-            raise click.UsageError(f"{option.opts[-1]} {reason if has_sites else 'is for --sites'}.")
+        if option.name in given and option.name in misplaced:
+            raise click.UsageError(f"{option.opts[-1]} {reason}.")
     flags = {
         key: given.pop(name) for key in (*OPTION_FIELDS, *SETTING_FLAGS) if (name := key.rpartition(".")[2]) in given
     }
@@ -374,14 +433,30 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
     for key, fault in value_faults(TaskSettings, {key: flags[key] for key in flags if key not in assigned}):
         raise HomeError(f"{flag_spelling(key)}: {fault}")
     typed = flags | assigned
-    from_file = _read_task(Path(given.pop("task")), typed, has_sites) if "task" in given else {}
+    from_file = _read_task(Path(given.pop("task")), typed, is_founded) if "task" in given else {}
     given |= {key: typed[key] for key in ("encoder", "recipe") if key in typed}
     has_head_rounds = "encoder" in given and "rounds" in flags  # they select DP-SGD even if they equal the default
-    if has_sites or from_file or assigned or flags.keys() & SETTING_FLAGS or has_head_rounds:
+    if is_founded or from_file or assigned or flags.keys() & SETTING_FLAGS or has_head_rounds:
         options = TestnetOptions(**given, agreed=nest(from_file | typed))
     else:
         options = TestnetOptions(**given, **option_fields(flags))
     return with_demo_defaults(options, {*given, *from_file, *typed} - {"drafting"}) if is_demo else options
+
+
+def _data_fields(source: str, alpha: float) -> dict[str, Any]:
+    """The fields for `--data` without `--dataset`. A public dataset's kind stands for that option."""
+    try:
+        kind, path = kind_and_place(source)
+    except DatasetError as error:
+        raise HomeError(f"--data: {error}") from error
+    if kind == FOLDER:
+        raise HomeError(f"only a recipe can read {source}, so it cannot be divided: give --sites a folder per node")
+    if path is None or kind not in (TABLE, IMAGES, "npz"):
+        if kind == TABLE:
+            raise HomeError("--data: a table needs a path: give its file")
+        return {"dataset": kind, "dataset_path": "" if path is None else str(path.absolute())}
+    path = path.resolve() if path.name in ("", "..") else path.absolute()  # a link's own name may give the format
+    return {"data": f"{kind}:" * (kind != kind_of(path)) + str(path), "alpha": alpha}
 
 
 def _check_site_count(validators: int, clients: int | None, folder: Path) -> None:
@@ -398,7 +473,7 @@ def _check_site_count(validators: int, clients: int | None, folder: Path) -> Non
         raise click.UsageError(f"-v and --clients must add up to the {count} sites in {folder}: leave out -v.")
 
 
-def _read_task(path: Path, typed: Mapping[str, Any], has_sites: bool) -> dict[str, Any]:
+def _read_task(path: Path, typed: Mapping[str, Any], is_founded: bool) -> dict[str, Any]:
     table = with_inline_schema(parse_table(read_bytes(path, "task"), path, "task"), path.parent)
-    require_valid_values(NetworkFile if has_sites else TaskSettings, table, path, overridden=typed)
+    require_valid_values(NetworkFile if is_founded else TaskSettings, table, path, overridden=typed)
     return flatten(with_absolute_paths(table, path.parent))

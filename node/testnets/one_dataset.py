@@ -1,0 +1,285 @@
+"""A testnet of one dataset (`--data`): it is read as a founder's data, and each site gets a random part of it."""
+
+import itertools
+import logging
+import os
+import shutil
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory, mkdtemp
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data import partition
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, content_digest, load_shard, naming, save_shard
+from bflnode.fl.data.splitting import all_records, held_out, unit_count
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions, split_off_tests
+from bflnode.fl.loaders.texts import read_texts
+from bflnode.fl.support.progress import Progress
+from bflnode.fl.tables.checks.questions import open_questions
+from bflnode.fl.tables.draft.outcomes import outcome_candidates
+from bflnode.fl.tables.loading import TableOptions, draft_site, load_table, read_site
+from bflnode.fl.tables.schemas.mapping import answers_beside
+from bflnode.fl.tables.schemas.persons import likely_persons
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import schema_beside, schema_file_beside
+from bflnode.fl.tables.schemas.translation import NOTHING, distinct, translated_labels
+from bflnode.fl.tables.values.table import name_key
+from bflnode.fl.tables.views.roles import with_indicators
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place
+from bflnode.node.data.ingest import Source
+from bflnode.node.founding.introducing import founders_data, learnt_first
+from bflnode.node.founding.network_file import Agreement, read_agreement
+from bflnode.node.founding.sites import NETWORK_FILE, Site, Wish, agreed_by, draft_options, plain_name, stated_settings
+from bflnode.node.operations.waiting import Notify
+from bflnode.node.tasks.inputs import drafted_intensity
+from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings
+
+from .folder import SampleCounts, Testnet, TestnetOptions, require_unused, save_testnet
+from .sites import (
+    checked_before_reading,
+    found_testnet,
+    founding_in,
+    imports_images,
+    named_validators,
+    wish_of,
+    with_recipe_start,
+    write_network_file,
+)
+
+_log = logging.getLogger(__name__)
+
+MAX_CANDIDATES = 12
+"""Columns that the question for the outcome lists."""
+
+MAX_STEM = 20
+"""Characters of the data's name in that of a trial's folder, whose path must fit a socket's address."""
+
+
+def data_place(source: str) -> tuple[str, Path]:
+    """The kind and the path of `TestnetOptions.data`; raises `DatasetError`."""
+    kind, path = kind_and_place(source)
+    if path is None:
+        raise DatasetError(f"data of kind {kind} needs a path: give the file or folder")
+    return kind, path
+
+
+@contextmanager
+def trial_folder(source: str) -> Iterator[Path]:
+    """A new folder that is named after the data. It stays, unless no testnet was made in it.
+
+    It is in the working directory, or among the temporary files if that is read-only or too deep for sockets.
+    """
+    stem = f"{plain_name(data_place(source)[1])[:MAX_STEM]}-trial"
+    for number in itertools.count(1):
+        folder = Path(f"{stem}-{number}" if number > 1 else stem)
+        if os.path.lexists(folder):
+            continue
+        try:
+            require_unused(folder.absolute())
+            folder.mkdir(mode=0o700)
+        except FileExistsError:  # another trial was faster
+            continue
+        except (HomeError, OSError):
+            folder = Path(mkdtemp(prefix=f"{stem}-"))
+        break
+    try:
+        yield folder
+    finally:
+        if not (folder / "testnet.json").exists():
+            shutil.rmtree(folder, ignore_errors=True)
+
+
+def outcome_question(options: TestnetOptions, progress: Progress) -> str:
+    """The candidates, if the data is a table whose outcome nothing names; otherwise empty. Raises `DatasetError`."""
+    kind, path = data_place(options.data)
+    is_named = options.target or options.recipe or options.agreed.keys() & {"schema", "target", "analyses", "evaluate"}
+    if kind != TABLE or is_named or (not options.encoder and _schema_beside(path, wish_of(options))):
+        return ""
+    table = read_site(path, TableOptions(unit=options.unit), progress).table
+    candidates = [f"{name!r} ({values})" for name, values in outcome_candidates(table).items()]
+    if len(candidates) > MAX_CANDIDATES:
+        candidates[MAX_CANDIDATES:] = [f"and {len(candidates) - MAX_CANDIDATES} more"]
+    found = ", ".join(candidates) or "none, since no column has numbers or a few repeated values"
+    return " ".join([*open_questions(table)[: not candidates], f"Candidates for the outcome in {path.name}: {found}"])
+
+
+def make_of_dataset(directory: Path, options: TestnetOptions, progress: Progress, notify: Notify) -> Testnet:
+    """Make a testnet whose sites share all samples of `options.data`.
+
+    Raises:
+        HomeError, DatasetError: the data cannot be read, or is too small for so many sites.
+    """
+    kind, path = data_place(options.data)
+    _check_options(options, kind)
+    if question := outcome_question(options, progress):
+        raise DatasetError(f"name the column to predict with --outcome. {question}")
+    sites, wish = [Site(f"node{index}", kind, path) for index in range(options.nodes)], wish_of(options)
+    names, stated = [site.name for site in sites], stated_settings(directory, wish)
+    named = named_validators(options.clients, names, stated)
+    settings = checked_before_reading(options, directory, stated, sites)
+    with founding_in(directory), TemporaryDirectory(dir=directory) as scratch:
+        with _recorded_warnings() as notes:
+            if kind == TABLE and not settings.encoder and "schema" not in stated:
+                wish = _with_schema(path, wish, settings, progress)
+            agreed, (site,) = agreed_by(directory, sites[:1], wish, progress)
+            agreed = {**agreed, **named, "name": stated.get("name", plain_name(path)), "founders": names}
+            agreed |= drafted_intensity([] if site.read is None else [site.read])
+            if kind != TABLE and settings.defines_inputs and not settings.encoder:
+                agreed.setdefault("rounds", DEFAULTS.rounds)  # a founding task has five times as many
+            if settings.needs_code_approval:
+                if not imports_images(settings, sites):
+                    reading = LoadOptions(labels=site.source_with(wish).labels, is_for_new_model=True)
+                    site = replace(site, read=load(kind, path, replace(reading, progress=progress)))
+                notify("building the recipe's initial model")
+                agreed = with_recipe_start(agreed, directory, settings, options, [site] * len(sites))
+            write_network_file(directory, agreed, sites)
+            agreement = read_agreement(directory / NETWORK_FILE)
+            whole = _read_whole(agreement, site, wish, progress)
+        sources = {name: Source(shard=Path(scratch, f"{name}.npz")) for name in names}
+        for name, part in zip(names, _parts(whole, path, options), strict=True):
+            save_shard(Path(scratch, f"{name}.npz"), part)
+        testnet = found_testnet(agreement, options, settings, sources, progress=progress, notify=notify)
+        testnet = replace(testnet, samples=_counts(testnet.homes, notes))
+        save_testnet(testnet)
+        return testnet
+
+
+def _check_options(options: TestnetOptions, kind: str) -> None:
+    if kind == TABLE and options.recipe:
+        raise HomeError("a recipe reads a table by itself, so it cannot be divided: give --sites a file per node")
+    if kind != IMAGES and (options.labels or options.image_column):
+        raise HomeError("--labels and --image-column apply only to images: leave them out")
+    if kind != TABLE and options.cuts:
+        raise HomeError("--cut applies only to tables: leave it out")
+    if kind not in (TABLE, IMAGES) and (options.target or options.unit):
+        raise HomeError("arrays have no columns, and their labels are in y: leave out --outcome and --unit")
+
+
+class _Recorder(logging.Handler):
+    def __init__(self) -> None:
+        super().__init__(logging.WARNING)
+        self.lines: list[str] = []
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if (line := record.getMessage()) not in self.lines:
+            self.lines.append(line)
+        if not logging.getLogger().handlers and logging.lastResort:  # Python uses it only without any handler
+            logging.lastResort.handle(record)
+
+
+@contextmanager
+def _recorded_warnings() -> Iterator[list[str]]:
+    """The readers log all that they leave out or doubt. The report repeats it, since progress lines come between."""
+    recorder, logger = _Recorder(), logging.getLogger("bflnode")
+    logger.addHandler(recorder)
+    try:
+        yield recorder.lines
+    finally:
+        logger.removeHandler(recorder)
+
+
+def _schema_beside(path: Path, wish: Wish) -> Schema | None:
+    """The schema in the table's folder, unless the options ask for another."""
+    schema = None if wish.cuts or wish.drafting or "columns" in wish.settings else schema_beside(path)
+    if schema is None or schema.is_dictionary or name_key(wish.target or schema.target) != name_key(schema.target):
+        return None
+    return schema
+
+
+def _with_schema(path: Path, wish: Wish, settings: TaskSettings, progress: Progress) -> Wish:
+    """The wish with the schema beside the table, or else with the one that `data schema` would draft."""
+    if (schema := _schema_beside(path, wish)) is not None:
+        _log.warning("%s is read with the schema in %s", path, schema_file_beside(path))
+    else:
+        options = TableOptions(target=wish.target, unit=wish.unit, draft=draft_options(wish, settings))
+        read, draft = draft_site(path, options, wish.cuts, progress=progress)
+        for line in draft.decisions():
+            _log.warning("%s: %s", path, line)
+        outcome = read.table.column(draft.schema.target)
+        has_numbers = outcome.numbers is not None and not (wish.cuts or options.draft.event)
+        if has_numbers and 0 < len(draft.schema.classes) < len(distinct(outcome)[0]):
+            _log.warning("%s: left out: rare values of %s; --regression or --cut keeps them", path, outcome.name)
+        schema = with_indicators(draft.schema) if settings.grows_trees else draft.schema
+    others = {key: value for key, value in wish.settings.items() if key != "columns"}  # the schema has no others
+    return replace(wish, cuts=(), drafting={}, settings={**others, "schema": schema.to_document()})
+
+
+def _read_whole(agreement: Agreement, site: Site, wish: Wish, progress: Progress) -> Shard:
+    """All samples as a founder's node reads them. `units` has their persons, even if no option names that column."""
+    network, source = agreement.network, site.source_with(wish)
+    if network.columns is not None and site.kind == TABLE:
+        return _read_table(site.path, replace(source.table, schema=network.columns), progress)
+    if network.needs_code_approval and site.read is not None:
+        return site.read
+    whole, _ = founders_data(network, learnt_first(agreement.task), source, progress)
+    if whole is None:  # the recipe would take the folder as it is
+        return load(site.kind, site.path, LoadOptions(labels=source.labels, is_for_new_model=True, progress=progress))
+    if site.kind != TABLE or whole.unit:
+        return whole
+    rows = read_texts(site.path, LoadOptions(text=network.text, table=TableOptions(target=network.target)))
+    persons = likely_persons(rows.table)
+    if len(np.unique(persons)) == len(persons):
+        return whole
+    return _with_text_persons(whole, rows.texts, persons)
+
+
+def _read_table(path: Path, options: TableOptions, progress: Progress) -> Shard:
+    assert options.schema is not None, "the network has one"
+    read = read_site(path, options, progress)
+    if serious := [finding for finding in read.check(options.schema).findings if finding.is_serious]:
+        questions = " ".join(open_questions(replace(read.table, doubts=()), serious))
+        raise DatasetError(
+            f"{path}: {questions} (write such lines into {answers_beside(path)}, the column mapping file)"
+        )
+    site = load_table(path, options, progress)
+    is_used = translated_labels(read.table, options.schema, read.answers)[0] != NOTHING
+    persons = site.data.units if site.unit else likely_persons(read.table)[is_used]
+    with naming(path):
+        whole = split_off_tests(replace(site.data, units=persons))
+    return replace(whole, schema=site.schema.to_bytes(), answers=site.answers_text, unit=site.unit)
+
+
+def _with_text_persons(whole: Shard, texts: Sequence[str], persons: NDArray[np.uint64]) -> Shard:
+    """Embeddings with each one's person, split again. Equal texts have equal embeddings, so any may stand for a row."""
+    authors = defaultdict[int, list[int]](list)
+    for text, person in zip(texts, persons.tolist(), strict=True):
+        authors[content_digest(text.encode())].append(person)
+    data = all_records(whole)
+    units = np.array([authors[digest].pop() for digest in data.record_digests().tolist()], np.uint64)
+    split = split_off_tests(replace(data, units=units))
+    return replace(whole, train=split.train, test=split.test)
+
+
+def _parts(whole: Shard, path: Path, options: TestnetOptions) -> Iterator[Shard]:
+    """Each site's samples. Persons that were only recognised by a column's name do not become the privacy unit."""
+    spread = partition.Spread(clients=options.nodes, seed=options.agreed.get("seed", options.seed))
+    sizes = len(whole.train) // spread.min_train, len(whole.test) // spread.min_test
+    most = min(*sizes, unit_count(whole.train), unit_count(whole.test))
+    if most < options.nodes:
+        advice = f"give -v {most}, or add samples" if most else "add samples"
+        raise DatasetError(
+            f"{path} has {len(whole.train)} training and {len(whole.test)} test samples, too few for {options.nodes} "
+            f"nodes with {spread.min_train} and {spread.min_test} each, of different persons: {advice}"
+        )
+
+    def declared(data: LabelledData) -> LabelledData:
+        return data if whole.unit else replace(data, units=None)
+
+    with naming(path):
+        assignments = partition.by_unit(whole, options.alpha, spread)
+    for own in assignments:
+        yield replace(whole, train=declared(whole.train.take(own.train)), test=declared(whole.test.take(own.test)))
+
+
+def _counts(homes: Sequence[Home], notes: Sequence[str]) -> SampleCounts:
+    """Counted in the homes, since a node splits a table again by its own key."""
+    shards = ((home.root.name, load_shard(home.shard, exact=False)) for home in homes)
+    sites = {name: [len(shard.train), len(held_out(shard))] for name, shard in shards}
+    return SampleCounts(sites=sites, spares=[], held_out=0, notes=list(notes))

@@ -1,0 +1,125 @@
+"""The sentences and the table of the one-screen report on a user's dataset. They are made from `Report.to_json`."""
+
+import itertools
+import shlex
+from collections.abc import Sequence
+from math import sqrt
+from pathlib import Path
+
+from bflnode.fl.scoring.intervals import CONFIDENT
+from bflnode.node.api.comparison_text import METRICS
+from bflnode.node.api.named_metrics import format_metric
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY
+from bflnode.node.api.site_scores import mean_metric, scored_metrics, scores_by_model
+
+from .demo_summary import Json, Table
+from .folder import SampleCounts
+
+FEW_TESTS = 200
+"""With fewer test samples in all, the 95 % confidence interval of an accuracy can be wider than 7 points each way."""
+
+MAX_LOSSES = 3
+"""Warnings about left-out data that the report repeats. All were printed when the data was read."""
+
+
+def is_trial(report: Json) -> bool:
+    """Whether a report is of a model that was trained on the parts of a user's dataset."""
+    return bool(report["options"].get("data") and report["rounds"] and scored_metrics(report["models"]))
+
+
+def counts_text(samples: SampleCounts, options: Json) -> str:
+    """Where the samples went, for `TestnetOptions` as a dictionary."""
+    sites, spares = samples["sites"].values(), samples["spares"]
+    train, test = sum(site[0] for site in sites), sum(site[1] for site in sites)
+    if source := options.get("data"):
+        parts = f"parts of this one dataset, with label skew (alpha {options['alpha']:g})"
+        parts = parts if options["alpha"] else "random parts of this one dataset, so more alike than real sites"
+        return (
+            f"{Path(source).name}: {train + test:,} samples, {train:,} for training and {test:,} for testing. "
+            f"The {len(sites)} sites are {parts}."
+        )
+    total = train + test + sum(spares) + samples["held_out"]
+    text = (
+        f"The nodes train on {train:,} of {total:,} samples, and test on {test:,}. {len(spares)} spare shards for "
+        f"guests hold {sum(spares):,}, and {samples['held_out']:,} are held out for the whole network."
+    )
+    return text + " Without --dataset, --data uses all." * (options["dataset"] in ("imagefolder", "npz"))
+
+
+def loss_lines(samples: SampleCounts, source: str) -> list[str]:
+    """The reader's warnings about rows, columns and files that it left out, and the number of its other warnings."""
+    notes, path = samples["notes"], source[source.find("/") :]
+    losses = sorted((note for note in notes if "left out:" in note), key=lambda note: "; left out:" not in note)
+    lines = [note.removeprefix(f"{path}: ") for note in losses[:MAX_LOSSES]]
+    if others := len(notes) - len(lines):
+        lines.append(f"{others} {'more ' * bool(lines)}warning{'s' * (others > 1)} about the data: see --full")
+    return lines
+
+
+def main_metric(report: Json) -> str:
+    """The metric of the table. Accuracy would flatter a table with a rare outcome."""
+    metrics = scored_metrics(report["models"])
+    return next((name for name in ("auc", "rmse") if name in metrics and report["comparison"]), metrics[0])
+
+
+def site_table(report: Json) -> Table:
+    """Each site's samples, the scores of its models on its test samples, and their means."""
+    metric, models = main_metric(report), scores_by_model(report["models"])
+    rows: list[Sequence[object]] = []
+    for name, site in report["models"].items():
+        values = (scores[name]["metrics"].get(metric) if name in scores else None for scores in models.values())
+        counts = report["samples"]["sites"].get(name, ("-", "-"))
+        rows.append((name, *counts, *(format_metric(metric, value) for value in values), site["served"]))
+    rows.append(
+        ("mean", "", "", *(format_metric(metric, mean_metric(one.values(), metric)) for one in models.values()), "")
+    )
+    return (METRICS.get(metric, metric), "train", "test", *models, "in service"), rows
+
+
+def noise_text(report: Json) -> str:
+    """Whether the task has privacy noise, and whether the scores show its cost.
+
+    A noise-free fit on all rows would beat the same model at one site, so a global model that does not is held back by
+    the noise.
+    """
+    if not (epsilon := report["chain"]["epsilon"]):
+        return ""
+    options, mean = report["options"], report["comparison"]
+    noise = f"Privacy noise (epsilon {epsilon:g}{', the default' * ('epsilon' not in options['agreed'])})"
+    remedy = "--epsilon 0 trains without it"
+    if mean and mean["local_only"] and mean["global_model"]["loss"] > mean["local_only"]["loss"]:
+        return f"{noise} limits this result: one site's linear model without noise has a lower loss. {remedy}."
+    return f"{noise} may limit this result: {remedy}."
+
+
+def few_samples_text(report: Json) -> str:
+    """The uncertainty of the scores, if the dataset is small."""
+    sites, options = report["samples"]["sites"].values(), report["options"]
+    train, test = sum(site[0] for site in sites), sum(site[1] for site in sites)
+    if test >= FEW_TESTS:
+        return ""
+    margin = f" (an accuracy by up to {50 * CONFIDENT / sqrt(max(test, 1)):.0f} points)" * (
+        main_metric(report) != "rmse"
+    )
+    has_pixels = not (
+        report["comparison"] or options["encoder"] or options["recipe"] or options["data"].endswith(".npz")
+    )
+    return (
+        f"Few samples limit this result: a site trains on about {train // len(sites)}, and {test} test samples leave "
+        f"the mean uncertain{margin}.{' For photographs, try --encoder dinov2-small.' * has_pixels}"
+    )
+
+
+def export_command(report: Json, folder: Path) -> str:
+    """The command that writes a new file with a site's model in service; empty if no site has a model.
+
+    It prefers a site that serves a federated model, because a local-only one has seen only a part of the data.
+    """
+    served = {name: site["served"] for name, site in report["models"].items() if site["scores"]}
+    if not served:
+        return ""
+    site = min(served, key=lambda name: (served[name] == LOCAL_ONLY, served[name] != GLOBAL))
+    stem = folder.resolve().name.replace("-trial", "").lstrip("-") or "model"
+    files = (f"{stem}{f'-{number}' * (number > 1)}.safetensors" for number in itertools.count(1))
+    words = ["--home", str(folder / site), "-o", next(file for file in files if not Path(file).exists())]
+    return shlex.join(["bflnode", "model", "export", *words, *["--which", LOCAL_ONLY] * (served[site] == LOCAL_ONLY)])

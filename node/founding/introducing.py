@@ -272,7 +272,7 @@ def _check_classes(network: Path, learnt: Learnt, shard: Shard | None) -> None:
     """Refuse data whose classes have names where the network has none: each founder would number them by itself."""
     if (
         shard is None
-        or shard.is_table
+        or shard.schema  # it fixes their order
         or learnt.class_names
         or shard.train.class_names == numbered_classes(shard.classes)
     ):

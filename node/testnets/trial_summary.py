@@ -49,7 +49,8 @@ def counts_text(samples: SampleCounts, options: Json) -> str:
 def loss_lines(samples: SampleCounts, source: str) -> list[str]:
     """The reader's warnings about rows, columns and files that it left out, and the number of its other warnings."""
     notes, path = samples["notes"], source[source.find("/") :]
-    losses = sorted((note for note in notes if "left out:" in note), key=lambda note: "; left out:" not in note)
+    losses = [note for note in notes if "left out" in note.lower()]
+    losses.sort(key=lambda note: ("; left out:" not in note, "left out:" not in note))  # the totals, then columns
     lines = [note.removeprefix(f"{path}: ") for note in losses[:MAX_LOSSES]]
     if others := len(notes) - len(lines):
         lines.append(f"{others} {'more ' * bool(lines)}warning{'s' * (others > 1)} about the data: see --full")

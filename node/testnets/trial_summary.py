@@ -9,8 +9,9 @@ from pathlib import Path
 from bflnode.fl.scoring.intervals import CONFIDENT
 from bflnode.node.api.comparison_text import METRICS
 from bflnode.node.api.named_metrics import format_metric
-from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY
-from bflnode.node.api.site_scores import mean_metric, scored_metrics, scores_by_model
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, ModelScore
+from bflnode.node.api.site_scores import mean_metric, scored_metrics
+from bflnode.node.formatting import listed
 
 from .demo_summary import Json, Table
 from .folder import SampleCounts
@@ -53,7 +54,9 @@ def loss_lines(samples: SampleCounts, source: str) -> list[str]:
     losses.sort(key=lambda note: ("; left out:" not in note, "left out:" not in note))  # the totals, then columns
     lines = [note.removeprefix(f"{path}: ") for note in losses[:MAX_LOSSES]]
     if others := len(notes) - len(lines):
-        lines.append(f"{others} {'more ' * bool(lines)}warning{'s' * (others > 1)} about the data: see --full")
+        lines.append(
+            f"{others} {'more ' * bool(lines)}warning{'s' * (others > 1)} about the data, as printed at the start"
+        )
     return lines
 
 
@@ -63,34 +66,46 @@ def main_metric(report: Json) -> str:
     return next((name for name in ("auc", "rmse") if name in metrics and report["comparison"]), metrics[0])
 
 
+def table_title(report: Json) -> str:
+    """The line above `site_table`."""
+    metric, model = main_metric(report), report["chain"]["model"].partition("/")[0]
+    return f"Test {METRICS.get(metric, metric)} of each site's models ({model}, {len(report['rounds'])} rounds):"
+
+
 def site_table(report: Json) -> Table:
-    """Each site's samples, the scores of its models on its test samples, and their means."""
-    metric, models = main_metric(report), scores_by_model(report["models"])
+    """Each site's samples, the scores of its models, its verdict on federated learning, and the mean scores."""
+    metric, models = main_metric(report), dict[str, dict[str, ModelScore]]()
+    for name, site in report["models"].items():
+        for score in site["scores"]:  # of the two scores of a global model, the first has the site's class rates
+            models.setdefault(score["kind"], {}).setdefault(name, score)
     rows: list[Sequence[object]] = []
     for name, site in report["models"].items():
         values = (scores[name]["metrics"].get(metric) if name in scores else None for scores in models.values())
         counts = report["samples"]["sites"].get(name, ("-", "-"))
-        rows.append((name, *counts, *(format_metric(metric, value) for value in values), site["served"]))
-    rows.append(
-        ("mean", "", "", *(format_metric(metric, mean_metric(one.values(), metric)) for one in models.values()), "")
-    )
-    return (METRICS.get(metric, metric), "train", "test", *models, "in service"), rows
+        rows.append((name, *counts, *(format_metric(metric, value) for value in values), _outcome(site) or "-"))
+    means = (format_metric(metric, mean_metric(scores.values(), metric)) for scores in models.values())
+    return ("site", "train", "test", *models, "federated is"), [*rows, ("mean", "", "", *means, "")]
+
+
+def _outcome(site: Json) -> str:
+    return str(site["verdict"]["outcome"]) if site.get("verdict") else ""
 
 
 def noise_text(report: Json) -> str:
-    """Whether the task has privacy noise, and whether the scores show its cost.
-
-    A noise-free fit on all rows would beat the same model at one site, so a global model that does not is held back by
-    the noise.
-    """
+    """The task's privacy noise, if it has any. It is blamed where a site's noise-free model of the same kind wins."""
     if not (epsilon := report["chain"]["epsilon"]):
         return ""
-    options, mean = report["options"], report["comparison"]
-    noise = f"Privacy noise (epsilon {epsilon:g}{', the default' * ('epsilon' not in options['agreed'])})"
-    remedy = "--epsilon 0 trains without it"
-    if mean and mean["local_only"] and mean["global_model"]["loss"] > mean["local_only"]["loss"]:
-        return f"{noise} limits this result: one site's linear model without noise has a lower loss. {remedy}."
-    return f"{noise} may limit this result: {remedy}."
+    sites = report["models"]
+    budget = f"(epsilon {epsilon:g}{', the default' * ('epsilon' not in report['options']['agreed'])})"
+    if all(_outcome(site) == "better" for site in sites.values()):
+        return f"The model was trained with differential privacy {budget}."
+    boosted = {
+        name for name, own in report["sites"].items() if (own.get("best_alone") or {}).get("model") == "boosting"
+    }
+    if losers := [name for name, site in sites.items() if _outcome(site) == "worse" and name not in boosted]:
+        evidence = f"{listed(losers)} {'do' if losers[1:] else 'does'} better alone, without noise"
+        return f"Privacy noise {budget} limits this result: {evidence}. --epsilon 0 trains without it."
+    return f"Privacy noise {budget} may limit this result: compare with --epsilon 0."
 
 
 def few_samples_text(report: Json) -> str:

@@ -64,16 +64,17 @@ def _print_trial(report: dict[str, Any]) -> None:
     paragraph(trial.counts_text(report["samples"], options))
     for line in trial.loss_lines(report["samples"], options["data"]):
         facts([("", line)])
+    paragraph(trial.table_title(report))
     table(*trial.site_table(report))
-    gain = "" if report["comparison"] else _mean_gain_text(report)
     limits = trial.noise_text(report), trial.few_samples_text(report)
     screening = (_screening_text(line, options) for line in report["screening"])
-    for text in filter(None, (gain, *limits, *screening, *chain["remarks"], *site_warnings(report["models"]))):
+    advice = *site_warnings(report["models"]), common_next_step(report["models"])
+    for text in filter(None, (*limits, *screening, *chain["remarks"], *advice)):
         paragraph(text)
     for check in (check for check in report["checks"] if not check["ok"]):
         paragraph(f"{mark(False)} {check['title']}: {check['detail']}")
     took = f" Took {report['timings']['total_s']:.0f} s." if "timings" in report else ""
-    paragraph(f"{_checks_text(report)}{took} `testnet report --full` shows all details.")
+    paragraph(f"{_checks_text(report)}{took} --full or --json shows all details.")
 
 
 def print_report(report: dict[str, Any]) -> None:

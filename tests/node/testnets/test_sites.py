@@ -119,7 +119,7 @@ def test_tables_need_to_know_what_is_predicted(hospitals: Path) -> None:
     said = complaint(run("testnet", "init", "-o", hospitals.parent / "net", "--sites", hospitals), 1)
     assert "name the target, which is the column to predict, or write" in said
     said = complaint(run("testnet", "init", "-o", hospitals.parent / "net", "--target", "diagnosis"), 2)
-    assert "--outcome is for --sites" in said
+    assert "--outcome is for your own data" in said
 
 
 def test_classes_are_the_same_ones_at_all_sites_where_only_the_model_is_said(tmp_path: Path) -> None:

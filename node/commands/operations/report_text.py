@@ -74,7 +74,7 @@ def _print_trial(report: dict[str, Any]) -> None:
     for check in (check for check in report["checks"] if not check["ok"]):
         paragraph(f"{mark(False)} {check['title']}: {check['detail']}")
     took = f" Took {report['timings']['total_s']:.0f} s." if "timings" in report else ""
-    paragraph(f"{_checks_text(report)}{took} --full or --json shows all details.")
+    paragraph(f"{_checks_text(report)}{took}")
 
 
 def print_report(report: dict[str, Any]) -> None:

@@ -552,7 +552,8 @@ def _show_export(report: dict[str, Any], folder: Path) -> bool:
 
     command = export_command(report, folder) if report["options"]["data"] else ""
     if command:
-        paragraph(f"{folder} keeps the nodes' homes, with a copy of the data. Export the model:")
+        details = f"`bflnode testnet report {shlex.quote(str(folder))} --full` shows all details"
+        paragraph(f"{folder} keeps the nodes' homes, with a copy of the data; {details}. Export the model:")
         click.echo(f"  {printable(command)}")
     return bool(command)
 

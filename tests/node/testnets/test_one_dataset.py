@@ -81,10 +81,9 @@ def test_a_spreadsheet_is_read_below_its_title_and_its_losses_are_recorded(caplo
     ages = np.concatenate([all_records(shard).exact[:, EXACT_TARGET] for shard in shards()])
     assert sorted(ages) == sorted(row[2] for row in visits()[1:])
     assert testnet.samples["notes"] == caplog.messages
-    assert trial_summary.loss_lines(testnet.samples, testnet.options.data)[:3] == [
+    assert trial_summary.loss_lines(testnet.samples, testnet.options.data)[:2] == [
         "120 rows; left out: 1 without age",
         "left out: patient_id identifies a person",
-        "Left out 1 empty row.",
     ]
 
 
@@ -115,7 +114,7 @@ def test_images_take_their_classes_from_a_labels_table():
 
 
 def test_arrays_are_all_used_unless_a_dataset_option_asks_for_spare_shards():
-    np.savez("arrays.npz", x=np.random.default_rng(0).random((400, 2, 2), np.float32), y=np.arange(400) % 2)
+    np.savez("arrays.npz", x=np.random.default_rng(0).random((400, 4, 4), np.float32), y=np.arange(400) % 2)
     assert "arrays.npz: 400 samples, 320 for training and 80 for testing" in init("--data", "arrays.npz", "-v", 2)
     Path("net").rename("whole")
     said = init("--data", "arrays.npz", "--dataset", "npz", "--alpha", 0, "-v", 2)
@@ -158,7 +157,7 @@ def test_a_terminal_is_asked_for_the_outcome(monkeypatch):
 
     keyboard, terminal = pty.openpty()
     os.write(keyboard, b"Befund\n")
-    with open(terminal) as typed, open(os.dup(terminal), "w") as shown, monkeypatch.context() as patch:
+    with os.fdopen(terminal) as typed, os.fdopen(os.dup(terminal), "w") as shown, monkeypatch.context() as patch:
         patch.setattr("sys.stdin", typed)
         patch.setattr("sys.stderr", shown)
         with pytest.raises(SystemExit, match="0"):

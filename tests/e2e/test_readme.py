@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from bflnode import load_model
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.formatting import percent
 from bflnode.node.state.stored_chain import open_store
@@ -15,6 +16,8 @@ from tests.screens import assert_fits, on_terminal
 
 JOIN = "bflnode start --join testnet"
 PAID = "until grep -q 'local-only.*guest1' first-terminal; do sleep 0.5; done; cat first-terminal"
+TRIAL = "bflnode testnet run --data patients.csv --outcome diagnosis"
+EXPORT = "bflnode model export --home patients-trial/node0 -o patients.safetensors"
 SCORING = "import torch\nprint((model(torch.Tensor(digits.data / 16)).argmax(1).numpy() == digits.target).mean())"
 
 
@@ -23,10 +26,14 @@ def folder(tmp_path_factory):
     """The folder in which the commands ran, with their `output`."""
     made = tmp_path_factory.mktemp("readme")
     demo = re.search(r"\ndemo:.*\n\t\$\(BIN\)/(.*)\n\n", (ROOT / "Makefile").read_text())[1]
+    rows = [f"{age};{age % 7},5;{'ill' if age > 50 else 'healthy'}" for age in list(range(20, 80)) * 10]
+    (made / "patients.csv").write_text("\n".join(["age;dose;diagnosis", *rows, "44;1,5;"]))
     output = run_page(
         "README.md",
         made,
         ("make demo", f"{demo} --keep demo > demo.txt"),
+        (TRIAL, f"{TRIAL} -v 2 > trial.txt"),
+        (EXPORT, 'eval "$(tail -n 1 trial.txt)"'),  # it names another node if node0 serves its local-only model
         (JOIN, f"{JOIN} > first-terminal & {PAID}"),
         ("bflnode testnet down", "bflnode stop; wait; bflnode testnet down"),
         ("--probe-mode aggregator", "--probe-mode aggregator --rounds 2 --keep bfln"),
@@ -47,6 +54,19 @@ def test_the_sample_output_is_printed(folder):
 
 def test_the_own_model_learns(folder):
     assert float((folder / "output").read_text().split()[-1]) > 0.9
+
+
+def test_an_own_table_gives_a_report_on_one_screen_and_a_model_that_predicts(folder, monkeypatch):
+    monkeypatch.chdir(folder)
+    summary = (folder / "trial.txt").read_text()
+    model = load_model(folder / "patients.safetensors")
+    (folder / "new.csv").write_text("age;dose\n22;1,5\n78;1,5\n")
+
+    assert summary.splitlines()[-1].replace("node1", "node0").removesuffix(" --which local-only") == f"  {EXPORT}"
+    for text in ("patients.csv: 600 samples", "random parts", "left out: 1 without diagnosis", "epsilon 2", "Few sam"):
+        assert text in summary
+    assert [model.class_names[label] for label in model.predict(model.read(folder / "new.csv"))] == ["healthy", "ill"]
+    assert_fits(on_terminal("testnet", "report", "patients-trial"), lines=30)
 
 
 def test_the_method_of_bfln_finds_two_clusters(folder):

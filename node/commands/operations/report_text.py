@@ -68,7 +68,10 @@ def _print_trial(report: dict[str, Any]) -> None:
     table(*trial.site_table(report))
     limits = trial.noise_text(report), trial.few_samples_text(report)
     screening = (_screening_text(line, options) for line in report["screening"])
-    advice = *site_warnings(report["models"]), common_next_step(report["models"])
+    advising = {
+        name: site for name, site in report["models"].items() if (site.get("next_step") or {}).get("kind") != "none"
+    }
+    advice = *site_warnings(report["models"]), common_next_step(advising)
     for text in filter(None, (*limits, *screening, *chain["remarks"], *advice)):
         paragraph(text)
     for check in (check for check in report["checks"] if not check["ok"]):

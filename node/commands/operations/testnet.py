@@ -515,7 +515,10 @@ def run(keep: Path | None, as_json: bool, is_full: bool = False, **values: Any) 
 
     Without options about data, model, training or size, this is the demo: five nodes in two planted groups, with 30
     upright or rotated digits each. They train for 30 epochs per round, or 100 with --rule paa. Its report fits one
-    screen, as does that of --data, which ends with the command that exports the model.
+    screen.
+
+    With --data, the nodes found a network on random parts of your dataset; images train for 10 rounds. The report also
+    fits one screen, and ends with the command that exports the model.
 
     Exit code 0 if every check passes, 4 if one fails. Ctrl-C stops all nodes.
     """

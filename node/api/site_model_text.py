@@ -134,6 +134,12 @@ def against_alone_text(site: SiteModels) -> str:
     return text
 
 
+def shown_step(site: SiteModels) -> NextStep | None:
+    """The next step, unless it only repeats that the verdict is `cannot tell`."""
+    step, found = site.get("next_step"), site.get("verdict")
+    return None if step and step["kind"] == "none" and found and found["outcome"] == "cannot tell" else step
+
+
 def next_step_text(step: NextStep, *, in_python: bool = False, sites: str = "") -> str:
     """The advice, with its settings as options or as keyword arguments. `sites` names those that give it."""
     source = f" for {sites}" if sites else ""

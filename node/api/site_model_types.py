@@ -141,4 +141,4 @@ class SiteModels(TypedDict):
     against_alone: NotRequired[AgainstAlone | None]
     """With the status `scored`; None without a `verdict`."""
     next_step: NotRequired[NextStep | None]
-    """With the status `scored`; None without a significant finding, or if `cautions` come first."""
+    """With the status `scored`; None if the verdict is `better` or `cautions` come first, unless labels are in doubt."""

@@ -5,7 +5,7 @@ from statistics import fmean
 
 from bflnode.fl.data.class_rates import EQUAL
 
-from .site_model_text import next_step_text
+from .site_model_text import next_step_text, shown_step
 from .site_model_types import GLOBAL, ModelScore, SiteModels
 
 
@@ -56,8 +56,8 @@ def site_warnings(sites: Mapping[str, SiteModels]) -> list[str]:
 
 
 def common_next_step(sites: Mapping[str, SiteModels], *, in_python: bool = False) -> str:
-    """One step for a task that all sites share: the one that most sites name. Empty if the task paid at every site."""
-    steps = {name: step for name, site in sites.items() if (step := site.get("next_step"))}
+    """One step for a task that all sites share: the one that most sites name. Empty if no site has a finding."""
+    steps = {name: step for name, site in sites.items() if (step := shown_step(site))}
     named: dict[str, list[str]] = {}
     for name, step in steps.items():
         named.setdefault(repr((step["kind"], sorted(step["settings"].items()))), []).append(name)

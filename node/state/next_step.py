@@ -103,8 +103,9 @@ def with_next_step(site: SiteModels, finished: FinishedTask) -> SiteModels:
     result, step = site.get("verdict"), None
     if "label_warning" in site:
         step = NextStep(kind="labels", settings={}, reason="These scores rely on them.", caution="")
-    elif result is not None and result["outcome"] == "worse" and not site["cautions"]:  # a caution names its remedy
-        step = _next_step(result, finished, site)
+    elif result is not None and result["outcome"] != "better" and not site["cautions"]:  # a caution names its remedy
+        is_worse = result["outcome"] == "worse"
+        step = _next_step(result, finished, site) if is_worse else _no_step("No difference is significant.")
     return {**site, "against_alone": None if result is None else against_alone(result), "next_step": step}
 
 

@@ -18,7 +18,7 @@ from bflnode.node.api.named_metrics import (
     stage_metrics,
     stage_values,
 )
-from bflnode.node.api.site_model_text import model_name
+from bflnode.node.api.site_model_text import model_name, shown_step
 from bflnode.node.api.site_model_types import SHARED, Verdict
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.comparison import print_comparison, print_rounds
@@ -94,7 +94,7 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None, is_full: bool
         site = served.get("site")
         kind = site["served"] if site and (site["status"] != "none" or serves_last_model(served)) else SHARED
         paragraph(f"In service: the {model_name(kind)} of task {titles[served['task']]}.")
-    if latest is not None and (site := latest.get("site")) and site.get("next_step"):
+    if latest is not None and (site := latest.get("site")) and shown_step(site):
         print_next_step(site)
     elif served is not None:
         paragraph(with_home("Next step: see its scores and use it with `bflnode model`."))

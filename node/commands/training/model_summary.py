@@ -23,7 +23,7 @@ def print_summary(found: "Model", curve: "Sequence[JournalEntry]") -> None:
     if site is not None and site["status"] == "scored":
         _print_scores(site)
         _print_outcome(site)
-        if not site.get("next_step"):
+        if not site_model_text.shown_step(site):
             command = next(score["command"] for score in site["scores"] if score["kind"] == site["served"])
             paragraph(with_home(f"Next step: use it with `{command}`."))
     else:
@@ -58,7 +58,7 @@ def print_final_scores(site: SiteModels) -> None:
 
 def print_next_step(site: SiteModels | None) -> None:
     """The advice for a site with a significant finding; nothing for other sites."""
-    if site is not None and (step := site.get("next_step")):
+    if site is not None and (step := site_model_text.shown_step(site)):
         paragraph(with_home(site_model_text.next_step_text(step)))
 
 

@@ -102,7 +102,8 @@ def test_a_lead_that_may_be_chance_gives_no_advice_but_says_what_could_have_show
     scores = site({"loss": 0.4}, {"loss": 0.3}, spread=2, prefers_boosting=True, is_uninformative=True)
     report = with_next_step(scores, finish({}, table_curve()))
 
-    assert (report["next_step"], report["against_alone"]["is_significant"]) == (None, False)
+    assert (report["next_step"]["kind"], report["against_alone"]["is_significant"]) == ("none", False)
+    assert common_next_step({"east": report}) == ""
     assert against_alone_text(report) == (
         "No clear difference: the personalised model has loss 0.4000, the local-only model 0.3000, on 1000 test "
         "samples. These could only show a difference above 0.12 in loss."

@@ -141,4 +141,4 @@ class SiteModels(TypedDict):
     against_alone: NotRequired[AgainstAlone | None]
     """With the status `scored`; None without a `verdict`."""
     next_step: NotRequired[NextStep | None]
-    """With the status `scored`; None if the verdict is `better` or `cautions` come first, unless labels are in doubt."""
+    """With the status `scored`; None after `better` or if `cautions` come first, unless labels are in doubt."""

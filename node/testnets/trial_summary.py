@@ -69,7 +69,9 @@ def main_metric(report: Json) -> str:
 def table_title(report: Json) -> str:
     """The line above `site_table`."""
     metric, model = main_metric(report), report["chain"]["model"].partition("/")[0]
-    return f"Test {METRICS.get(metric, metric)} of each site's models ({model}, {len(report['rounds'])} rounds):"
+    judged = next((site["verdict"]["metric"] for site in report["models"].values() if site.get("verdict")), metric)
+    title = f"Test {METRICS.get(metric, metric)} of each site's models ({model}, {len(report['rounds'])} rounds)"
+    return title + f", and a paired test of {judged}" * (judged != metric) + ":"
 
 
 def site_table(report: Json) -> Table:
@@ -121,8 +123,19 @@ def few_samples_text(report: Json) -> str:
         report["comparison"] or options["encoder"] or options["recipe"] or options["data"].endswith(".npz")
     )
     return (
-        f"Few samples limit this result: a site trains on about {train // len(sites)}, and {test} test samples leave "
+        f"Few samples limit this trial: a site trains on about {train // len(sites)}, and {test} test samples leave "
         f"the mean uncertain{margin}.{' For photographs, try --encoder dinov2-small.' * has_pixels}"
+    )
+
+
+def local_only_text(report: Json) -> str:
+    """The caution if `export_command` has no federated model in service to offer."""
+    if any(site["served"] != LOCAL_ONLY for site in report["models"].values() if site["scores"]):
+        return ""
+    noise = ", without privacy noise" * bool(report["chain"]["epsilon"])
+    return (
+        f"Every site serves its local-only model, which has seen only that site's samples{noise}. To export the "
+        f"federated model instead, give --which {GLOBAL}."
     )
 
 

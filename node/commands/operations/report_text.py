@@ -66,7 +66,7 @@ def _print_trial(report: dict[str, Any]) -> None:
         facts([("", line)])
     paragraph(trial.table_title(report))
     table(*trial.site_table(report))
-    limits = trial.noise_text(report), trial.few_samples_text(report)
+    limits = trial.noise_text(report), trial.few_samples_text(report), trial.local_only_text(report)
     screening = (_screening_text(line, options) for line in report["screening"])
     advising = {
         name: site for name, site in report["models"].items() if (site.get("next_step") or {}).get("kind") != "none"

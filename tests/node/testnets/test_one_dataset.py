@@ -19,6 +19,8 @@ from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.site_data import partition_dataset
 from tests.node.command_line import complaint, run
 
+pytestmark = pytest.mark.slow
+
 ROWS = 120
 
 
@@ -237,13 +239,15 @@ def site(served="personalised", outcome="cannot tell"):
 
 
 def test_the_export_command_names_a_new_file_and_a_site_with_a_federated_model():
-    report = {"models": {"node0": site("local-only"), "node1": site()}}
+    report = {"models": {"node0": site("local-only"), "node1": site()}, "chain": {"epsilon": 2}}
     Path("my data.safetensors").touch()
 
     assert trial_summary.export_command(report, Path("my data-trial")) == (
         "bflnode model export --home 'my data-trial/node1' -o 'my data-2.safetensors'"
     )
+    assert trial_summary.local_only_text(report) == ""
     del report["models"]["node1"]
+    assert "only that site's samples, without privacy noise" in trial_summary.local_only_text(report)
     assert trial_summary.export_command(report, Path("net")).endswith("net/node0 -o net.safetensors --which local-only")
 
 

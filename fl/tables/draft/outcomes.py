@@ -10,7 +10,7 @@ from bflnode.fl.tables.values.table import MIN_PERSONS, Table, name_key
 
 from .semantics import is_record_identifier
 
-_USUAL_NAME = re.compile(r"y|.*(?:outcome|target|label|class|category|diagnos|result|event|died|death|surviv).*")
+_USUAL_NAME = re.compile(r"y|class|.*(?:outcome|target|label|category|diagnos|result|event|died|death|surviv).*")
 
 
 def outcome_candidates(table: Table) -> dict[str, str]:

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory, mkdtemp
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -106,8 +107,9 @@ def outcome_question(options: TestnetOptions, progress: Progress) -> str:
     candidates = [f"{name!r} ({values})" for name, values in outcome_candidates(table).items()]
     if len(candidates) > MAX_CANDIDATES:
         candidates[MAX_CANDIDATES:] = [f"and {len(candidates) - MAX_CANDIDATES} more"]
-    found = ", ".join(candidates) or "none, since no column has numbers or a few repeated values"
-    return " ".join([*open_questions(table)[: not candidates], f"Candidates for the outcome in {path.name}: {found}"])
+    if not candidates:
+        return " ".join([f"No column of {path.name} has numbers or repeated values.", *open_questions(table)])
+    return f"Candidates for the outcome in {path.name}: {', '.join(candidates)}"
 
 
 def make_of_dataset(directory: Path, options: TestnetOptions, progress: Progress, notify: Notify) -> Testnet:
@@ -128,8 +130,13 @@ def make_of_dataset(directory: Path, options: TestnetOptions, progress: Progress
         with _recorded_warnings() as notes:
             if kind == TABLE and not settings.encoder and "schema" not in stated:
                 wish = _with_schema(path, wish, settings, progress)
-            agreed, (site,) = agreed_by(directory, sites[:1], wish, progress)
-            agreed = {**agreed, **named, "name": stated.get("name", plain_name(path)), "founders": names}
+            drafted, (site,) = agreed_by(directory, sites[:1], wish, progress)
+            agreed: dict[str, Any] = {
+                **drafted,
+                **named,
+                "name": stated.get("name", plain_name(path)),
+                "founders": names,
+            }
             agreed |= drafted_intensity([] if site.read is None else [site.read])
             if kind != TABLE and settings.defines_inputs and not settings.encoder:
                 agreed.setdefault("rounds", DEFAULTS.rounds)  # a founding task has five times as many

@@ -57,7 +57,7 @@ _SITE_OPTIONS = ("target", "text", "cuts", "unit", "columns", *_DRAFT_OPTIONS)
 _LABEL_OPTIONS = ("labels", "image_column")
 _PARTITION_OPTIONS = ("dataset", "dataset_path", "alpha", "samples", "edition")
 
-_MISPLACED = {
+_MISPLACED: Mapping[str, tuple[Sequence[str], str]] = {
     "sites": (
         (*_PARTITION_OPTIONS, *_LABEL_OPTIONS),
         "cannot be used with --sites, which founds a new network with one node and dataset per site",

@@ -56,6 +56,12 @@ def require_approval(options: TestnetOptions, settings: Mapping[str, Any]) -> No
         )
 
 
+def refuse_code_on_one_table(options: TestnetOptions) -> None:
+    """Raise `OrderError` if a recipe would get the table in `data`."""
+    if options.recipe:
+        raise OrderError("a recipe reads a table by itself, so it cannot be divided: give --sites a file per node")
+
+
 def runs_in_containers(options: TestnetOptions) -> bool:
     """Whether containers can reach all that the nodes need: not a recipe's sites, nor its own interpreter."""
     return not (options.recipe and (options.is_founded or options.python))

@@ -43,6 +43,7 @@ from bflnode.node.tasks.inputs import drafted_intensity
 from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings
 
 from .folder import SampleCounts, Testnet, TestnetOptions, require_unused, save_testnet
+from .models import refuse_code_on_one_table
 from .sites import (
     checked_before_reading,
     found_testnet,
@@ -98,10 +99,17 @@ def trial_folder(source: str) -> Iterator[Path]:
 
 
 def outcome_question(options: TestnetOptions, progress: Progress) -> str:
-    """The candidates, if the data is a table whose outcome nothing names; otherwise empty. Raises `DatasetError`."""
+    """The candidates, if the data is a table whose outcome nothing names; otherwise empty.
+
+    Raises:
+        HomeError, DatasetError: the table cannot be read, or cannot serve this testnet.
+    """
     kind, path = data_place(options.data)
-    is_named = options.target or options.recipe or options.agreed.keys() & {"schema", "target", "analyses", "evaluate"}
-    if kind != TABLE or is_named or (not options.encoder and _schema_beside(path, wish_of(options))):
+    if kind != TABLE:
+        return ""
+    refuse_code_on_one_table(options)
+    is_named = options.target or options.agreed.keys() & {"schema", "target", "analyses", "evaluate"}
+    if is_named or (not options.encoder and _schema_beside(path, wish_of(options))):
         return ""
     table = read_site(path, TableOptions(unit=options.unit), progress).table
     candidates = [f"{name!r} ({values})" for name, values in outcome_candidates(table).items()]
@@ -159,8 +167,6 @@ def make_of_dataset(directory: Path, options: TestnetOptions, progress: Progress
 
 
 def _check_options(options: TestnetOptions, kind: str) -> None:
-    if kind == TABLE and options.recipe:
-        raise HomeError("a recipe reads a table by itself, so it cannot be divided: give --sites a file per node")
     if kind != IMAGES and (options.labels or options.image_column):
         raise HomeError("--labels and --image-column apply only to images: leave them out")
     if kind != TABLE and options.cuts:

@@ -112,16 +112,14 @@ def noise_text(report: Json) -> str:
 
 def few_samples_text(report: Json) -> str:
     """The uncertainty of the scores, if the dataset is small."""
-    sites, options = report["samples"]["sites"].values(), report["options"]
+    sites = report["samples"]["sites"].values()
     train, test = sum(site[0] for site in sites), sum(site[1] for site in sites)
     if test >= FEW_TESTS:
         return ""
     margin = f" (an accuracy by up to {50 * CONFIDENT / sqrt(max(test, 1)):.0f} points)" * (
         main_metric(report) != "rmse"
     )
-    has_pixels = not (
-        report["comparison"] or options["encoder"] or options["recipe"] or options["data"].endswith(".npz")
-    )
+    has_pixels = report["chain"]["model"].startswith(("convnet/", "cnn/"))
     return (
         f"Few samples limit this trial: a site trains on about {train // len(sites)}, and {test} test samples leave "
         f"the mean uncertain{margin}.{' For photographs, try --encoder dinov2-small.' * has_pixels}"

@@ -300,6 +300,7 @@ def test_the_launchers_entry_writes_the_same_report(finished: testnet_homes.Test
         "models",
         "accuracies",
         "groups",
+        "samples",
     }
 
 

@@ -171,7 +171,7 @@ def group_table(reader: Reader, task: str, number: str = "") -> ResultTable:
         for group in reader.result(task, number).get("groups", ())
     ]
     table = plain_table("Sites that share a model", "groups", records)
-    note = "model(cluster=N) gives a cluster's model." if records else "All sites share the global model."
+    note = "model(cluster=N) gives a cluster's model." if records else "No group has its own model."
     return replace(table, notes=[note])
 
 

@@ -118,7 +118,7 @@ def round_clusters(
         accounts: the clients of all available updates.
         verdicts: one for each account; empty without screening.
         clusters: the number of clusters, or with a history their maximum.
-        history: None if the number is fixed.
+        history: None if the task keeps none.
         bases: the base model of each account.
     """
     kept = [not verdicts or verdicts[index].is_accepted for index in range(len(accounts))]

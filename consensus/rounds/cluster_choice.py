@@ -24,6 +24,7 @@ from .clustering import (
     SIMILARITY_ONE,
     Integers,
     by_first_appearance,
+    cluster,
     matrix_from_triangle,
     spectral_partitions,
     triangle_from_matrix,
@@ -64,11 +65,23 @@ MIN_PEERS = 3
 """The fewest sites with a majority against an outlier."""
 
 
-def cluster_history(reader: StateReader, task: Task) -> ClusterHistory | None:
-    """The history before a task's current round; None if its number of clusters is fixed."""
-    if task.terms is None or not task.terms.adapts_clusters:
+def empty_history(*, adapts_clusters: bool, has_group_models: bool) -> ClusterHistory | None:
+    """A task's first history; None if it clusters each round's similarities alone.
+
+    Group models need one also for a fixed number: once each group's model has converged, a round's similarities are
+    noise, and clustering them would mix the groups.
+    """
+    if not adapts_clusters and not has_group_models:
         return None
-    return CLUSTER_HISTORIES.get(reader, task.id) or ClusterHistory(is_scale_free=task.terms.has_group_models)
+    return ClusterHistory(is_scale_free=has_group_models, is_fixed=not adapts_clusters)
+
+
+def cluster_history(reader: StateReader, task: Task) -> ClusterHistory | None:
+    """The history before a task's current round, if it keeps one."""
+    if (terms := task.terms) is None:
+        return None
+    empty = empty_history(adapts_clusters=terms.adapts_clusters, has_group_models=terms.has_group_models)
+    return None if empty is None else CLUSTER_HISTORIES.get(reader, task.id) or empty
 
 
 def round_history(reader: StateReader, task: Task, current: LearningRound) -> ClusterHistory | None:
@@ -154,9 +167,11 @@ def choose_clusters(
         for index in present:
             sites[index] = replace(sites[index], weight=min(MAX_WEIGHT, sites[index].weight + weight))
 
-    outliers = _outliers(means, sites)
+    outliers = frozenset[int]() if history.is_fixed else _outliers(means, sites)
     core = [index for index, site in enumerate(sites) if site.weight >= ESTABLISHED_WEIGHT and index not in outliers]
-    if history.is_scale_free:
+    if history.is_fixed:
+        groups = _fixed_groups(means, sites, max_clusters)
+    elif history.is_scale_free:
         partition = find_groups(means[np.ix_(core, core)], history.groups, max_clusters - bool(outliers))
         groups = [[core[place] for place in group] for group in partition]
     else:
@@ -180,6 +195,15 @@ def _round_weight(history: ClusterHistory, observed: Integers) -> int:
         return max(1, excess)
     is_early = all(site.weight < ESTABLISHED_WEIGHT for site in history.sites)
     return ROUND_WEIGHT if excess > 0 or is_early else 1
+
+
+def _fixed_groups(means: Integers, sites: Sequence[ComparedSite], count: int) -> list[list[int]]:
+    """BFLN's spectral clusters of the sites that were compared before convergence, absent ones included."""
+    peers = [index for index, site in enumerate(sites) if site.weight >= PEER_WEIGHT]
+    if not peers:
+        return [peers]
+    labels = dict(zip(peers, cluster(means[np.ix_(peers, peers)], count), strict=True))
+    return [[index for index in peers if labels[index] == label] for label in range(max(labels.values()) + 1)]
 
 
 def _by_base(sites: Sequence[ComparedSite], bases: dict[int, BlobId], groups: list[list[int]]) -> dict[int, int]:

@@ -180,6 +180,8 @@ class ClusterHistory(Record):
     """The last number of clusters, without outliers."""
     is_scale_free: bool = False
     """Whether groups are found as in a task with group models, by `rounds.groups.separation`."""
+    is_fixed: bool = False
+    """Whether the task fixes the number of clusters, so that the evidence only decides on their members."""
 
 
 OPEN_TASKS = Cell(b"cell/open-tasks", OpenTasks)

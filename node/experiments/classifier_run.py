@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from bflnode.consensus.chain.specification import MAX_ADAPTIVE_CLUSTERS
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, BlobId
-from bflnode.consensus.rounds.cluster_choice import choose_clusters
+from bflnode.consensus.rounds.cluster_choice import choose_clusters, empty_history
 from bflnode.consensus.rounds.clustering import triangle_from_matrix
 from bflnode.consensus.rounds.groups.bases import FIRST_SPLIT_ROUND
 from bflnode.consensus.store.task_tables import ClusterHistory
@@ -42,22 +42,19 @@ _log = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class _AdaptiveClustering:
-    """The chain's choice of one round's clusters, in place of a method's fixed number."""
+    """The chain's choice of one round's clusters, in place of a method's clustering of that round alone."""
 
     history: ClusterHistory
     accounts: tuple[AccountId, ...]
-    max_clusters: int
+    is_early: bool
     bases: tuple[BlobId, ...]
     updated: ClusterHistory | None = None
 
-    def __call__(self, matrix: CorrelationMatrix, _clusters: int) -> tuple[int, ...]:
+    def __call__(self, matrix: CorrelationMatrix, clusters: int) -> tuple[int, ...]:
         triangle = triangle_from_matrix(matrix.astype("int64"))
-        labels, self.updated = choose_clusters(self.history, self.accounts, triangle, self.max_clusters, self.bases)
+        most = 1 if self.is_early else clusters if self.history.is_fixed else MAX_ADAPTIVE_CLUSTERS
+        labels, self.updated = choose_clusters(self.history, self.accounts, triangle, most, self.bases)
         return labels
-
-
-def _one_cluster(matrix: CorrelationMatrix, _clusters: int) -> tuple[int, ...]:
-    return (0,) * len(matrix)
 
 
 class Run(Simulation):
@@ -121,22 +118,19 @@ class Run(Simulation):
             return super()._has_group_models
         return has_group_models(method_settings(self._experiment, entry, self._method, self._similarity))
 
-    def _adaptive_clustering(self, sent: "tuple[Sent, ...]", most: int) -> _AdaptiveClustering | None:
-        """The clustering of a run without a ledger, with the checkpoint's history; None for a fixed number."""
+    def _adaptive_clustering(self, sent: "tuple[Sent, ...]", number: int) -> _AdaptiveClustering | None:
+        """The clustering of a run without a ledger, with the checkpoint's history; None if it keeps none."""
         entry = self._plan.entry
         if entry.name not in CHAIN_METHODS:
             return None
-        if not adapts_clusters(method_settings(self._experiment, entry, self._method, self._similarity)):
+        adapts = adapts_clusters(method_settings(self._experiment, entry, self._method, self._similarity))
+        if (empty := empty_history(adapts_clusters=adapts, has_group_models=self._has_group_models)) is None:
             return None
         stored = bytes.fromhex(self._state.cluster_history)
-        history = (
-            ClusterHistory.from_bytes(stored, max_bytes=len(stored))
-            if stored
-            else ClusterHistory(is_scale_free=self._has_group_models)
-        )
+        history = ClusterHistory.from_bytes(stored, max_bytes=len(stored)) if stored else empty
         accounts = tuple(AccountId(one.client.to_bytes(32, "big")) for one in sent)
         bases = tuple(BlobId(bytes.fromhex(self._received_id(one.client))) for one in sent)
-        return _AdaptiveClustering(history, accounts, most, bases)
+        return _AdaptiveClustering(history, accounts, self._has_group_models and number < FIRST_SPLIT_ROUND, bases)
 
     def _next_state(self, number: int, results: "Mapping[int, ClientResult]", given: "_Given") -> RunState:
         state = super()._next_state(number, results, given)
@@ -168,8 +162,7 @@ class Run(Simulation):
     def _gathered(self, number: int, sent: "tuple[Sent, ...]") -> "Gathered":
         from bflnode.fl.methods.method import Gathered
 
-        is_early = self._has_group_models and number < FIRST_SPLIT_ROUND
-        self._clustering = self._adaptive_clustering(sent, 1 if is_early else MAX_ADAPTIVE_CLUSTERS)
+        self._clustering = self._adaptive_clustering(sent, number)
         return Gathered(
             round=number,
             seed=drawn_seed("aggregation", self._plan.seed, number),
@@ -177,7 +170,7 @@ class Run(Simulation):
             clients=self._experiment.clients,
             sent=sent,
             probe=self._drawn_probe(tagged_hash("experiment-probe", *self._place(number))),
-            cluster=self._clustering or (_one_cluster if is_early else cluster_exactly),
+            cluster=self._clustering or cluster_exactly,
             has_group_models=self._has_group_models,
             combine=self._combination,
         )

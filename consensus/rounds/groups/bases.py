@@ -109,8 +109,9 @@ def with_choice(reader: StateReader, task: Task, current: LearningRound, positio
 def previous_base(last: SettledRound | None, terms: Terms | None, site: Participant | RoundClient) -> BlobId:
     """The model from which a site's momentum looks ahead, or `NO_BLOB`.
 
-    The difference between two groups' models is no direction of progress. So momentum restarts for a newcomer, and for
-    a whole cluster whose members came from different models.
+    The difference between two groups' models is no direction of progress. So momentum restarts for a site that
+    changes its group, and for a whole cluster whose members came from different models. A screened-out site keeps it:
+    screening can only compare the directions of updates that start from the same point.
     """
     clients = () if last is None else last.clients
     before = next((client.base for client in clients if client.account == site.account), NO_BLOB)
@@ -118,7 +119,7 @@ def previous_base(last: SettledRound | None, terms: Terms | None, site: Particip
         return before
     outputs = last.aggregation.outputs
     origins = {client.base for client in clients if client.cluster >= 0 and outputs[client.cluster] == site.base}
-    return before if origins == {before} and not site.is_newcomer else NO_BLOB
+    return before if origins == {before} else NO_BLOB
 
 
 def only_warned(task: Task, participants: Sequence[Participant]) -> frozenset[AccountId]:

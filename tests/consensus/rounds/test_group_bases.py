@@ -98,6 +98,15 @@ def test_no_models_part_before_round_three(terms, clusters):
     assert [sites.play("aaabbx") for _ in range(3)] == ["000000", "000000", "000112"]
 
 
+@pytest.mark.parametrize("terms", [GROUPED, replace(GROUPED, adapts_clusters=False)], ids=["chosen", "fixed"])
+def test_groups_outlast_noise_after_convergence_and_the_absence_of_one_of_them(terms):
+    sites = Sites("aabbcc", terms, 3)
+    assert sites.play("aabbcc", 4) == "001122"
+    assert sites.play("abcabc", 5, within=500, between=-500) == "001122"
+    assert sites.play("aabb--") == "0011--"
+    assert sites.play("aabbcc") == "001122"
+
+
 @pytest.mark.parametrize("fault", [{"kinds": "aaaab-"}, {"kinds": "aaaabb", "oversized": (5,)}])
 def test_a_site_without_an_accepted_update_keeps_its_group_and_its_momentum(fault):
     sites = parted("aaaabb")
@@ -109,6 +118,13 @@ def test_a_site_without_an_accepted_update_keeps_its_group_and_its_momentum(faul
     assert received_model(harness.tree, harness.settled(4), harness.account(5)) == given
     assert sites.play("aaaabb") == "000011"
     assert received_model(harness.tree, harness.settled(4), harness.account(5)) == given
+
+
+def test_a_site_that_was_never_accepted_looks_ahead_like_the_others():
+    sites = Sites("aaaa")
+    sites.play("aaaa", 2, oversized=(3,))
+    assert (sites.duty(3).is_newcomer, sites.duty(3).restarts_momentum) == (True, False)
+    assert len({site.previous_base for site in sites.harness.round.screen.sites}) == 1
 
 
 def test_a_whole_group_keeps_its_model_while_it_is_dropped_and_returns():

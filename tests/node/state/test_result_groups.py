@@ -123,7 +123,7 @@ def test_a_task_with_one_cluster_has_no_groups(tmp_path):
 def test_a_group_that_missed_the_last_round_keeps_its_model_and_an_absent_site_its_group(rounds, tmp_path):
     harness = trained((0, 0, 1, 1, 2, 2), rounds=rounds)
     kept = harness.participant(5).base.hex()
-    harness.labels = (0, 1, 2)
+    harness.labels = (0, 0, 1)
     for _ in range(3, rounds):
         harness.play_round(actors=(0, 1, 2))
     home = named_home(tmp_path, harness)
@@ -140,7 +140,7 @@ def test_a_group_that_missed_the_last_round_keeps_its_model_and_an_absent_site_i
 
 def test_an_archived_task_keeps_its_groups_and_their_proofs(tmp_path):
     harness = trained((0, 0, 1, 1, 2, 2), rounds=4)
-    harness.labels = (0, 1, 2)
+    harness.labels = (0, 0, 1)
     harness.play_round(actors=(0, 1, 2))
     with open_reader(named_home(tmp_path / "before", harness)) as reader:
         groups = reader.result("order")["groups"]
@@ -152,7 +152,7 @@ def test_an_archived_task_keeps_its_groups_and_their_proofs(tmp_path):
         assert reader.result("order")["groups"] == groups
         models = [reader.result("order", cluster=one["cluster"]) for one in groups]
     assert [proven(home, one)["output"] for one in models] == [one["model"] for one in groups]
-    assert [one["names"] for one in groups] == [["a"], ["b"], ["c", "d"], ["e", "f"]]
+    assert [one["names"] for one in groups] == [["a", "b"], ["c", "d"], ["e", "f"]]
 
 
 def test_the_best_round_has_its_own_groups(tmp_path):
@@ -173,7 +173,7 @@ def test_the_best_round_has_its_own_groups(tmp_path):
 
 def test_a_site_whose_group_missed_the_best_round_gets_the_model_that_it_kept(tmp_path):
     harness = trained((0, 0, 0, 1, 1), replace(GROUPED, selection=ACCURACY), rounds=6)
-    kept, harness.labels = harness.participant(4).base.hex(), (0, 0, 1)
+    kept, harness.labels = harness.participant(4).base.hex(), (0, 0, 0)
     for value in (0.1, 0.9):
         for act in (commit, reveal):
             harness.block(*(act(harness, actor, report(value)) for actor in range(3)))

@@ -128,8 +128,7 @@ class TaskProfile:
     trains_with_prior: bool = False
     """A site adds its label prior to the logits in training, so that its update has no class rates."""
     boosts_small_sites: bool = False
-    """The local-only baseline of a table tries boosting also with under 200 rows, and may replace a linear task's
-    personalised model as the default."""
+    """The local-only baseline of a table tries boosting also with under 200 rows."""
     has_baseline: bool
     """A site can compare the task's model with a local-only baseline."""
     trains_baseline: bool

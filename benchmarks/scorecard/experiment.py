@@ -1,7 +1,7 @@
 """Trains a split as an experiment's default task, on a ledger in this process, and applies its models."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +10,7 @@ import tomli_w
 from torch import nn
 
 from benchmarks.default_method import ROUNDS, Schedule, ScoredRun
+from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.rounds.label_check import NO_REPORT, label_report
 from bflnode.fl.data.manifest import Preprocessing
 from bflnode.fl.data.samples import LabelledData, Shard
@@ -49,30 +50,52 @@ class _Run(ScoredRun):
         return load_classifier(self._architecture, self._result)
 
 
-def run(case: Case, split: Split, seed: int, scratch: Path, settings: dict[str, Any]) -> Delivery:
-    """Run the task with these further settings of the experiment. Every site serves its personalised model."""
+@dataclass(frozen=True, slots=True)
+class Trained:
+    """A finished task. `inputs` and `updates` are as in `Delivery`, and `personalised` has each site's model."""
+
+    architecture: str
+    terms: Terms
+    inputs: np.ndarray
+    shards: list[Shard]
+    result: nn.Module
+    personalised: list[nn.Module]
+    updates: list[list[Update]]
+
+
+def train(case: Case, split: Split, seed: int, scratch: Path, settings: dict[str, Any]) -> Trained:
+    """Run the task with these further settings of the experiment."""
     document = {"name": "scorecard", "rounds": ROUNDS, "evaluate_every": ROUNDS, "seeds": [seed], "task": {}}
     document |= {"clients": len(split.sites), "data": {"kind": "sites", "path": "."}, "training": {"device": "cpu"}}
     content = tomli_w.dumps(document | {"encoder": case.encoder} | settings).encode()
     folder = make_folder(scratch, scratch, parse_experiment(content, scratch), content)
     (plan,), inputs = folder.plans, model_inputs(case, split.data)
-    population = population_of_sites(_shards(case, split, inputs), population_options(folder.experiment, 0, seed))
+    shards = _shards(case, split, inputs)
+    population = population_of_sites(shards, population_options(folder.experiment, 0, seed))
     sites = _Sites(population)
     simulation = _Run(Schedule(), folder, plan, checked_methods(folder.experiment)[plan.entry.title], population, sites)
     updates = [_updates(simulation.chain, record.number, len(split.sites)) for record in simulation.rounds()]
-    result = logits(simulation.result_model(), inputs[split.outside])
+    task = folder.metadata()["architecture"], simulation.chain.task.terms
+    return Trained(*task, inputs, shards, simulation.result_model(), list(sites.models.values()), updates)
+
+
+def run(case: Case, split: Split, seed: int, scratch: Path, settings: dict[str, Any]) -> Delivery:
+    """`train`, with every site's personalised model as its served one; `benchmarks.small_sites` measures the choice."""
+    task = train(case, split, seed, scratch, settings)
+    outside = task.inputs[split.outside]
+    result = logits(task.result, outside)
     return Delivery(
-        architecture=folder.metadata()["architecture"],
-        rounds=len(updates),
-        missed_updates=sum(update.cluster is None for one in updates for update in one),
-        inputs=inputs,
+        architecture=task.architecture,
+        rounds=len(task.updates),
+        missed_updates=sum(update.cluster is None for one in task.updates for update in one),
+        inputs=task.inputs,
         result_outputs=result,
         pooled_rates_outputs=result,
         sites=[
-            SiteDelivery(training_and_test(rows)[0], "personalised", logits(model, inputs[split.outside]), result)
-            for rows, model in zip(split.sites.values(), sites.models.values(), strict=True)
+            SiteDelivery(training_and_test(rows)[0], "personalised", logits(model, outside), result)
+            for rows, model in zip(split.sites.values(), task.personalised, strict=True)
         ],
-        updates=updates,
+        updates=task.updates,
     )
 
 

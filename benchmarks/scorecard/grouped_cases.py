@@ -80,13 +80,15 @@ GROUPED_CASES = {
 }  # fmt: skip
 
 
-def grouped_partition(case: GroupedCase, data: Dataset, seed: int) -> Split:
+def grouped_partition(
+    case: GroupedCase, data: Dataset, seed: int, outside_samples: int = GROUP_OUTSIDE_SAMPLES
+) -> Split:
     """Each group has outside samples with its own shift, and each site weights them by its class rates if skewed."""
     generator, groups = np.random.default_rng(seed), tuple(map(int, case.groups))
     pool = np.random.default_rng(0).permutation(len(data.targets))[: case.pool or None]
     sizes = case.samples * np.geomspace(case.size_ratio**-0.5, case.size_ratio**0.5, len(groups))
     sources = _sources(case, data, generator.permutation(pool))
-    outside = [rows[: min(GROUP_OUTSIDE_SAMPLES, len(rows) // 2)] for rows in sources]
+    outside = [rows[: min(outside_samples, len(rows) // 2)] for rows in sources]
     free, sites = ~np.isin(np.arange(len(data.targets)), np.concatenate(outside)), []
     for group, size in zip(groups, generator.permutation(sizes.round().astype(int)), strict=True):
         sites.append(_drawn_site(case, data, sources[group][free[sources[group]]], size, generator))

@@ -1,6 +1,6 @@
-"""Chooses among a site's federated models on its test data, and detects a model that has learnt nothing."""
+"""Chooses among a site's models on its test data, and detects a model that has learnt nothing."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from math import sqrt
 from typing import Any, Self
@@ -10,7 +10,6 @@ from numpy.typing import NDArray
 
 from .comparison import NEGLIGIBLE, Outputs
 from .evaluation import evaluation_of, log_probabilities
-from .verdict import MIN_STANDARD_ERRORS as MIN_STANDARD_ERRORS
 from .verdict import MIN_UNITS as MIN_UNITS
 from .verdict import Measured, compare_with_alone
 
@@ -40,34 +39,10 @@ class Errors:
         return cls((residuals**2).sum(axis=1), float((outputs.argmax(axis=1) == truth).mean()))
 
 
-def choose_federated(default: tuple[str, Measured], rival: tuple[str, Measured], *, is_table: bool) -> str:
-    """The name of the default model, unless the rival beats it as a local-only model would have to."""
+def choose_between(default: tuple[str, Measured], rival: tuple[str, Measured], *, is_table: bool) -> str:
+    """The name of the default model, unless the rival beats it by the verdict's test at the 20 % level."""
     found = compare_with_alone(default[1], rival[1], model=default[0], round_number=None, is_table=is_table)
     return rival[0] if found is not None and found.favours_local else default[0]
-
-
-def choose_model(errors: Mapping[str, Errors], default: str, units: NDArray[Any] | None = None) -> str:
-    """The best of the models that are clearly better than `default`, or else that one.
-
-    Args:
-        errors: by model, on the same samples.
-        default: a key of `errors`.
-        units: each sample's person, if persons have several samples.
-    """
-    better = [name for name, own in errors.items() if _is_clearly_better(own, errors[default], units)]
-    return min(better, key=lambda name: float(errors[name].losses.mean()), default=default)
-
-
-def _is_clearly_better(model: Errors, default: Errors, units: NDArray[Any] | None) -> bool:
-    gains = default.losses - model.losses
-    if model.accuracy < default.accuracy or gains.sum() <= NEGLIGIBLE * abs(default.losses.sum()):
-        return False
-    if units is not None:
-        gains = np.bincount(np.unique(units, return_inverse=True)[1], gains).astype(np.float64)
-    if len(gains) < MIN_UNITS:
-        return False
-    standard_error = gains.std(ddof=1) / sqrt(len(gains))
-    return bool(gains.mean() > MIN_STANDARD_ERRORS * standard_error)
 
 
 def is_uninformative(outputs: Outputs, truth: NDArray[Any], constant: Sequence[float]) -> bool:

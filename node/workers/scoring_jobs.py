@@ -19,7 +19,7 @@ from bflnode.fl.scoring.comparison import compare
 from bflnode.fl.scoring.evaluation import evaluation_of
 from bflnode.fl.scoring.label_check import LabelCheck, checked_classes, reversal_text
 from bflnode.fl.scoring.label_significance import check_final_model
-from bflnode.fl.scoring.model_choice import choose_federated
+from bflnode.fl.scoring.model_choice import choose_between
 from bflnode.fl.scoring.site_scores import Assessment, ModelMetrics, SiteScores, absent_labels
 from bflnode.fl.scoring.verdict import Measured, Verdict, compare_with_alone
 from bflnode.fl.serving.baseline import Baseline, baseline_network, fit_baseline, on_all_rows
@@ -58,7 +58,7 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
     best, verdict = job.default, None
     if best in measured and _can_apply(model):
         if GLOBAL in measured:
-            best = choose_federated((best, measured[best]), (GLOBAL, measured[GLOBAL]), is_table=job.is_table)
+            best = choose_between((best, measured[best]), (GLOBAL, measured[GLOBAL]), is_table=job.is_table)
         if LOCAL_ONLY in measured:
             verdict = _verdict(job, model, best, (measured[best], measured[LOCAL_ONLY]))
     return SiteScores(

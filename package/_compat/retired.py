@@ -142,6 +142,10 @@ RETIRED = {
         "MIN_PRECISION": "fl.scoring.label_grades",
         "rank_classes": "fl.scoring.label_grades",
     },
+    "fl.scoring.model_choice": {
+        "MIN_STANDARD_ERRORS": "fl.scoring.verdict",
+        "choose_model": "_compat.names.fl.scoring_model_choice",
+    },
     "fl.serving.export": {
         "FORMATS": "_compat.names.fl.serving_export",
     },

@@ -303,6 +303,11 @@ class TaskManifest:
         """The recipe's torch module, if its own loop trains it."""
         return None if self.recipe is None else self.recipe.loop
 
+    @property
+    def can_predict(self) -> bool:
+        """False if only an app or a recipe's own code can run the model, so that a site serves none."""
+        return self.recipe is None or self.loop is not None or self.module is not None
+
     def to_bytes(self) -> bytes:
         """Canonical JSON. Unset parts are omitted, so that a new optional part changes no existing manifest."""
         encoder, recipe = self.preprocessing.encoder, self.recipe

@@ -1,6 +1,6 @@
 """Labelled texts from two columns of a table. Each row is read from its own cells alone, as privacy requires."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -9,7 +9,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.class_names import number_of
-from bflnode.fl.data.samples import MAX_CLASS_NAME, DatasetError, Labels, printable
+from bflnode.fl.data.samples import MAX_CLASS_NAME, DatasetError, Labels, Shard, content_digest, printable
+from bflnode.fl.data.splitting import all_records
 from bflnode.fl.models.architectures import MAX_CLASSES
 from bflnode.fl.tables.checks.parsing import close_votes
 from bflnode.fl.tables.checks.questions import log_questions, open_questions
@@ -24,7 +25,7 @@ from bflnode.fl.tables.schemas.schema_text import toml_key
 from bflnode.fl.tables.schemas.translation import left_out_rows
 from bflnode.fl.tables.values.table import Column, Table, setting_for
 
-from .options import LoadOptions
+from .options import LoadOptions, split_off_tests
 
 MAX_LISTED = 5
 """Labels that a message names."""
@@ -150,6 +151,22 @@ def classes_of(labels: Iterable[str], path: Path) -> tuple[str, ...]:
                 "or check --outcome"
             )
     return names
+
+
+def with_persons(embedded: Shard, texts: Iterable[str], persons: NDArray[np.uint64]) -> Shard:
+    """The embeddings of these texts, split again by person if anybody has written several.
+
+    Equal texts have equal embeddings, so any of them may stand for a row.
+    """
+    if len(np.unique(persons)) == len(persons):
+        return embedded
+    authors = defaultdict[int, list[int]](list)
+    for text, person in zip(texts, persons.tolist(), strict=True):
+        authors[content_digest(text.encode())].append(person)
+    data = all_records(embedded)
+    units = np.array([authors[digest].pop() for digest in data.record_digests().tolist()], np.uint64)
+    split = split_off_tests(replace(data, units=units))
+    return replace(embedded, train=split.train, test=split.test)
 
 
 def _columns(table: Table, options: LoadOptions, answers: Answers) -> tuple[Column, Column]:

@@ -369,7 +369,7 @@ def prediction_mapping(text: bytes, schema: Schema) -> str:
     It may leave the site in a model file, so it has no comments, no `leave_out` and nothing on the identifier column.
     """
     document = parse_toml_text(decode(text))
-    kept = {key: document[key] for key in ("decimal", "day_first") if key in document}
+    kept: dict[str, Any] = {key: document[key] for key in ("decimal", "day_first") if key in document}
     for key in ("missing", "decimal_in", "suffix"):
         kept[key] = {name: value for name, value in document.get(key, {}).items() if name != document.get("unit")}
     used = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}

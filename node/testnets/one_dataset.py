@@ -4,7 +4,6 @@ import itertools
 import logging
 import os
 import shutil
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -12,15 +11,12 @@ from pathlib import Path
 from tempfile import TemporaryDirectory, mkdtemp
 from typing import Any
 
-import numpy as np
-from numpy.typing import NDArray
-
 from bflnode.fl.data import partition
-from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, content_digest, load_shard, naming, save_shard
-from bflnode.fl.data.splitting import all_records, held_out, unit_count
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, load_shard, naming, save_shard
+from bflnode.fl.data.splitting import held_out, unit_count
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions, split_off_tests
-from bflnode.fl.loaders.texts import read_texts
+from bflnode.fl.loaders.texts import read_texts, with_persons
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.checks.questions import open_questions
 from bflnode.fl.tables.draft.outcomes import outcome_candidates
@@ -237,10 +233,7 @@ def _read_whole(agreement: Agreement, site: Site, wish: Wish, progress: Progress
     if site.kind != TABLE or whole.unit:
         return whole
     rows = read_texts(site.path, LoadOptions(text=network.text, table=TableOptions(target=network.target)))
-    persons = likely_persons(rows.table)
-    if len(np.unique(persons)) == len(persons):
-        return whole
-    return _with_text_persons(whole, rows.texts, persons)
+    return with_persons(whole, rows.texts, likely_persons(rows.table))
 
 
 def _read_table(path: Path, options: TableOptions, progress: Progress) -> Shard:
@@ -257,17 +250,6 @@ def _read_table(path: Path, options: TableOptions, progress: Progress) -> Shard:
     with naming(path):
         whole = split_off_tests(replace(site.data, units=persons))
     return replace(whole, schema=site.schema.to_bytes(), answers=site.answers_text, unit=site.unit)
-
-
-def _with_text_persons(whole: Shard, texts: Sequence[str], persons: NDArray[np.uint64]) -> Shard:
-    """Embeddings with each one's person, split again. Equal texts have equal embeddings, so any may stand for a row."""
-    authors = defaultdict[int, list[int]](list)
-    for text, person in zip(texts, persons.tolist(), strict=True):
-        authors[content_digest(text.encode())].append(person)
-    data = all_records(whole)
-    units = np.array([authors[digest].pop() for digest in data.record_digests().tolist()], np.uint64)
-    split = split_off_tests(replace(data, units=units))
-    return replace(whole, train=split.train, test=split.test)
 
 
 def _parts(whole: Shard, path: Path, options: TestnetOptions) -> Iterator[Shard]:

@@ -56,7 +56,7 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
             servable.setdefault(one.kind, found)  # of the global model, the form with the site's class rates
     measured = {kind: found.measured for kind, found in servable.items()}
     best, verdict = job.default, None
-    if best in measured and _can_apply(model):
+    if best in measured and model.manifest.can_predict:
         if GLOBAL in measured:
             best = choose_between((best, measured[best]), (GLOBAL, measured[GLOBAL]), is_table=job.is_table)
         if LOCAL_ONLY in measured:
@@ -71,12 +71,6 @@ def run_site_scores(job: SiteScoreJob, threads: int) -> SiteScores:
         verdict=verdict,
         is_boosted=LOCAL_ONLY in measured and bool(job.baseline_path) and _fitted_baseline(job).name == "boosting",
     )
-
-
-def _can_apply(model: TaskModel) -> bool:
-    """False if only an app or a recipe's own code can run the model, so that the site serves none."""
-    recipe = model.manifest.recipe
-    return recipe is None or recipe.loop is not None or recipe.module is not None
 
 
 def _verdict(job: SiteScoreJob, model: TaskModel, kind: str, tested: tuple[Measured, Measured]) -> Verdict | None:

@@ -11,8 +11,10 @@ import openpyxl
 import pytest
 from PIL import Image
 
-from bflnode.fl.data.samples import EXACT_TARGET, load_shard
+from bflnode.fl.data.samples import EXACT_TARGET, LabelledData, content_digest, load_shard
 from bflnode.fl.data.splitting import all_records
+from bflnode.fl.loaders.options import split_off_tests
+from bflnode.fl.loaders.texts import with_persons
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.testnets import one_dataset, trial_summary
 from bflnode.node.testnets.folder import load_testnet
@@ -132,9 +134,9 @@ def test_arrays_are_all_used_unless_a_dataset_option_asks_for_spare_shards():
 
 def test_texts_of_one_person_are_found_among_shuffled_embeddings():
     texts, persons = [f"text {number % 30}" for number in range(40)], np.arange(40, dtype=np.uint64) // 4
-    digests = np.array([one_dataset.content_digest(text.encode()) for text in texts], np.uint64)
-    data = one_dataset.LabelledData(np.zeros((40, 1, 1, 1), np.float32), np.arange(40) % 2, ("a", "b"), digests=digests)
-    found = all_records(one_dataset._with_text_persons(one_dataset.split_off_tests(data), texts, persons))
+    digests = np.array([content_digest(text.encode()) for text in texts], np.uint64)
+    data = LabelledData(np.zeros((40, 1, 1, 1), np.float32), np.arange(40) % 2, ("a", "b"), digests=digests)
+    found = all_records(with_persons(split_off_tests(data), texts, persons))
 
     assert sorted(zip(found.digests, found.units, strict=True)) == sorted(zip(digests, persons, strict=True))
 

@@ -52,6 +52,7 @@ from bflnode.fl.tables.draft.draft_options import DraftOptions
 from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.schemas.columns import TargetClass
 from bflnode.fl.tensors.weights import serialize
 from bflnode.fl.train.prior import folded_tensors
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED
@@ -122,7 +123,7 @@ def stored(path: Path, content: bytes) -> str:
 
 
 def table_sites(study: Study, split: Split, seed: int, scratch: Path) -> Iterator[Site]:
-    """The largest site drafts the schema."""
+    """The largest site drafts the schema, and adds the classes that only its partners have."""
 
     def read(rows: np.ndarray) -> Any:
         own = split.data.take(rows)
@@ -131,6 +132,9 @@ def table_sites(study: Study, split: Split, seed: int, scratch: Path) -> Iterato
 
     options = DraftOptions(regression=not split.data.classes)
     schema = drafted(read(max(split.sites.values(), key=len)), "outcome", options=options).schema
+    known = {value for one in schema.classes for value in one.values}
+    others = (TargetClass(name=name, values=(name,)) for name in split.data.classes if name not in known)
+    schema = replace(schema, classes=(*schema.classes, *others))
     data = replace(encoded(read(np.arange(len(split.data.targets))), schema), exact=None)
     shards = [Shard(*map(data.take, training_and_test(rows))) for rows in split.sites.values()]
     for name, shard in zip(split.sites, shards, strict=True):

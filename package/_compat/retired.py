@@ -347,7 +347,7 @@ RETIRED = {
         "differing": "_compat.names.duties.duties_validator",
     },
     "node.experiments.chain": {
-        "ChainOptions": "_compat.names.node.experiments_chain",
+        "ChainOptions": "_compat.names.experiments.chain",
     },
     "node.experiments.file": {
         "MAX_FILE_BYTES": "node.config.toml_file",

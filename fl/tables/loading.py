@@ -349,7 +349,8 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
         if site.left_out:
             _log.warning("%s: %d rows; left out: %d by the column mapping file", path, len(data), site.left_out)
         return SiteData(data, schema, _without_left_out_values(site.answers_text), site.table.unit)
-    counts = {f"without {schema.target}": unlabelled, "by the column mapping file": site.left_out}
+    reason = f"without {schema.target}{' (empty, or in no class)' * bool(schema.classes)}"
+    counts = {reason: unlabelled, "by the column mapping file": site.left_out}
     if left_out := ", ".join(f"{count} {reason}" for reason, count in counts.items() if count):
         _log.warning("%s: %d rows; left out: %s", path, len(data), left_out)
     return SiteData(data, schema, site.answers_text, site.table.unit, unlabelled)

@@ -21,6 +21,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.fl.scoring.verdict import Measured, compare_with_alone
+from bflnode.node.api.comparison_text import verdict_text
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, PERSONALISED
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.privacy.datasets.confirmed_labels import are_labels_confirmed
@@ -41,6 +42,7 @@ from bflnode.node.state.chain import Chain
 from bflnode.node.state.results import best_model, description_files
 from bflnode.node.state.served_task import has_stopped_training
 from bflnode.node.state.task_history import TaskHistory, recent_tasks
+from bflnode.node.state.verdicts import final_verdict
 from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.node.workers.aggregation_jobs import stored_memory
@@ -217,7 +219,11 @@ class FinalScorer:
             self._tried[task.id] = files.basis
             if scores.label_finding:
                 await trio.to_thread.run_sync(self._warn_of_labels, files, scores.label_finding)
-            return await trio.to_thread.run_sync(keep_scores, self._store, files, outcome, scores, fitted)
+            is_kept = await trio.to_thread.run_sync(keep_scores, self._store, files, outcome, scores, fitted)
+            verdict = scores.verdict and final_verdict(scores, scores.verdict.model, is_table=is_of_table(task.terms))
+            if is_kept and verdict:
+                _log.info("task %d: %s", task.number, verdict_text(verdict))
+            return is_kept
         finally:
             self.scoring = None
             remove_results([fitted])

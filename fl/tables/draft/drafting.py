@@ -592,7 +592,7 @@ def _classes(
             f"{MAX_CLASS_NAME} printable characters"
         )
     if len(names) < len(texts):
-        remarks[names[-1]] = "the target also has rarer values: add them to a class, or their rows are left out"
+        remarks[names[-1]] = "the last class; rows with rarer values are left out unless you add those to a class"
     elif counts.min() < MIN_ROWS:
         remarks[texts[int(counts.argmin())]] = _NAMES_RARE_VALUE
     ordered = names if target.numbers is not None else sorted(names)

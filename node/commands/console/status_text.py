@@ -178,7 +178,8 @@ class StatusText:
             lines.append(("accuracy", f"round {entry['number']}: {self._accuracy_text(entry)}"))
         if self.verdict is not None:
             value, alone = score_and_baseline((), self.verdict)
-            lines.append(("verdict", f"{verdict_label(self.verdict)}: {value}, alone {alone}"))
+            method = ", cross-validated" * self.verdict["is_cross_validated"]
+            lines.append(("verdict", f"{verdict_label(self.verdict)}: {value}, alone {alone}{method}"))
         return lines
 
     def _accuracy_text(self, entry: "learning_types.JournalEntry") -> str:

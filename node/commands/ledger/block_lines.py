@@ -98,5 +98,6 @@ class _Follower:
         if first > self._next_height:
             notify(f"skipping blocks {self._next_height} to {first - 1}: the node's chain now starts from a snapshot")
         for block in blocks:
-            click.echo(json.dumps(block) if self._as_json else "  ".join(map(printable, _cells(block, label))))
+            line = "{}  {}  {}  proposer {}  transactions: {}".format(*map(printable, _cells(block, label)))
+            click.echo(json.dumps(block) if self._as_json else line)
         self._next_height = max(first, last + 1)

@@ -348,6 +348,8 @@ def model_export(
     answer = {**found, **(predictor.to_json() if predictor else {}), **announce_rates(found, predictor)}
     answer |= {"output": str(output), "has_column_mapping": has_mapping}
     is_personal = kind == LOCAL_ONLY or (predictor is not None and predictor.is_personal)
+    if predictor is not None and found["applied"]["kind"] == GLOBAL and found["applied"]["round"]:
+        found["origin"] = f"global model of round {found['applied']['round']}"
     emit(answer, as_json, lambda _: _print_written(output, found, predictor, is_personal=is_personal))
     if has_mapping:
         warn("The file contains this site's column mapping, and reads tables with this site's names, units and codes.")
@@ -413,8 +415,6 @@ def _print_written(
     output: Path, found: "learning_types.Model", predictor: "Predictor | None", *, is_personal: bool
 ) -> None:
     origin, label = found["origin"], found.get("model_label", found["architecture"])
-    if predictor is not None and found["applied"]["kind"] == GLOBAL and found["applied"]["id"] != found["id"]:
-        origin = f"global model of round {found['applied']['round']}"
     if is_personal:
         kind = found["applied"]["kind"]
         origin, label = site_model_text.model_name(kind), label if predictor is None else predictor.model.label

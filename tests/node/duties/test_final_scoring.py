@@ -222,7 +222,7 @@ def views_of_the_verdict(home):
     return found
 
 
-async def test_all_views_show_one_verdict_also_after_pruning_and_a_restart(home):
+async def test_all_views_show_one_verdict_also_after_pruning_and_a_restart(home, caplog):
     found = views_of_the_verdict(home)
     assert (found["outcome"], found["round"], found["is_final"]) == ("worse", ROUNDS, True)
     report = await trio.to_thread.run_sync(read, "testnet", "report", "net")
@@ -237,6 +237,10 @@ async def test_all_views_show_one_verdict_also_after_pruning_and_a_restart(home)
     async with running([home]) as [node]:
         assert (await scored(node))["verdict"] == found
     assert views_of_the_verdict(home) == found
+    next(home.own_models.glob("*.scores")).unlink()
+    caplog.set_level("INFO", final_scoring.__name__)
+    async with running([home]):
+        await eventually(lambda: f"task 0: {verdict_text(found)}" in caplog.messages)
     shutil.rmtree(home.rounds)
     assert read("model", "list", "--scores")["verdict"] == found
 

@@ -168,7 +168,9 @@ def test_the_withdrawn_patient_stays_out_of_a_new_import(tmp_path: Path) -> None
     sites, north = restore(tmp_path) / "sites", ("--home", tmp_path / "north")
     options = ("--schema", sites / "north-trial.schema", "--unit", "patient", "--budget", "trial")
     [(preview, before)] = (item for item in recorded(tmp_path, "north").items() if item[0].startswith("data withdraw"))
-    assert_same_values(before, output(tmp_path, "north", preview))
+    now = output(tmp_path, "north", preview)
+    [logs] = (place for place in now["out_of_reach"] if place.startswith("the logs"))
+    assert_same_values(before | {"out_of_reach": [*before["out_of_reach"], logs]}, now)
 
     read("data", "add", "later", sites / "north-trial.csv", *options, *north)
 

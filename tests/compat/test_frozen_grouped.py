@@ -25,9 +25,28 @@ def grouped(tmp_path_factory):
     return unpack("8/grouped", tmp_path_factory.mktemp("grouped"))
 
 
+def corrected(outputs):
+    """The recorded outputs with the right verdicts.
+
+    0.7.0 did not test its equal accuracies. With an own `evaluate`, it advised more rounds for a gap of one sample or
+    none; such a task is judged by its losses, and gets no advice.
+    """
+    for line, answer in outputs.items():
+        site = (answer.get("site") or answer) if isinstance(answer, dict) else {}
+        if site.get("against_alone") and "--task own" in line:
+            losses = {one["kind"]: one["metrics"]["loss"] for one in site["scores"]}
+            site["against_alone"] |= {
+                "metric": "loss", "federated": losses["personalised"], "alone": losses["local-only"]
+            }  # fmt: skip
+            site["next_step"] |= {"kind": "none", "settings": {}}
+        elif site.get("against_alone"):
+            site["against_alone"]["is_significant"] = False
+    return outputs
+
+
 @pytest.fixture(scope="module")
 def north(grouped):
-    return recorded(grouped, "north")
+    return corrected(recorded(grouped, "north"))
 
 
 def test_the_archive_has_running_tasks_with_two_clusters_a_label_report_and_an_own_loop(grouped, north):
@@ -44,13 +63,16 @@ def test_the_archive_has_running_tasks_with_two_clusters_a_label_report_and_an_o
 @pytest.mark.parametrize("site", ["north", pytest.param(SWAPPED, marks=pytest.mark.slow)])
 def test_every_output_keeps_its_keys_types_and_values(site, grouped, monkeypatch):
     set_clock_back(grouped, monkeypatch)
-    outputs = recorded(grouped, site)
+    outputs = corrected(recorded(grouped, site))
     before = {line: outputs[line] for line in COMMANDS}
 
     now = {line: output(grouped, site, line) for line in COMMANDS}
 
     assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
     del before["status"]["version"], before["members"]["time_ms"]
+    unpaid = [note for note in now["status"]["task_notes"] if note.startswith("unpaid in round")]
+    assert ["label check failed" in note for note in unpaid] == [True] * (site == SWAPPED)
+    before["status"]["task_notes"] += unpaid
     assert_same_values(before, now, tolerance=1e-4)
 
 

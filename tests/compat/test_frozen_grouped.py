@@ -18,6 +18,7 @@ from .skewed import KINDS, PREDICT
 from .test_frozen_consortium import assert_reexecuted
 from .test_frozen_invited import set_clock_back
 from .test_frozen_studies import assert_same_values
+from .verdicts import with_right_verdicts
 
 
 @pytest.fixture(scope="module")
@@ -25,28 +26,9 @@ def grouped(tmp_path_factory):
     return unpack("8/grouped", tmp_path_factory.mktemp("grouped"))
 
 
-def corrected(outputs):
-    """The recorded outputs with the right verdicts.
-
-    0.7.0 did not test its equal accuracies. With an own `evaluate`, it advised more rounds for a gap of one sample or
-    none; such a task is judged by its losses, and gets no advice.
-    """
-    for line, answer in outputs.items():
-        site = (answer.get("site") or answer) if isinstance(answer, dict) else {}
-        if site.get("against_alone") and "--task own" in line:
-            losses = {one["kind"]: one["metrics"]["loss"] for one in site["scores"]}
-            site["against_alone"] |= {
-                "metric": "loss", "federated": losses["personalised"], "alone": losses["local-only"]
-            }  # fmt: skip
-            site["next_step"] |= {"kind": "none", "settings": {}}
-        elif site.get("against_alone"):
-            site["against_alone"]["is_significant"] = False
-    return outputs
-
-
 @pytest.fixture(scope="module")
 def north(grouped):
-    return corrected(recorded(grouped, "north"))
+    return with_right_verdicts(recorded(grouped, "north"), own_loop="own")
 
 
 def test_the_archive_has_running_tasks_with_two_clusters_a_label_report_and_an_own_loop(grouped, north):
@@ -63,7 +45,7 @@ def test_the_archive_has_running_tasks_with_two_clusters_a_label_report_and_an_o
 @pytest.mark.parametrize("site", ["north", pytest.param(SWAPPED, marks=pytest.mark.slow)])
 def test_every_output_keeps_its_keys_types_and_values(site, grouped, monkeypatch):
     set_clock_back(grouped, monkeypatch)
-    outputs = corrected(recorded(grouped, site))
+    outputs = with_right_verdicts(recorded(grouped, site), own_loop="own")
     before = {line: outputs[line] for line in COMMANDS}
 
     now = {line: output(grouped, site, line) for line in COMMANDS}

@@ -29,6 +29,7 @@ from .archives import awake, recorded, unpack
 from .invited import COMMANDS, COMMANDS_WITH_RECIPE, RUNNING_ROUNDS, SITES, output
 from .test_frozen_consortium import assert_reexecuted
 from .test_frozen_studies import assert_same_values
+from .verdicts import with_right_verdicts
 
 RECORDED_SITES = ("north", "east")
 
@@ -59,7 +60,7 @@ def invited(request, tmp_path_factory):
 @pytest.mark.parametrize("site", RECORDED_SITES)
 def test_every_output_keeps_its_keys_types_and_values(site, invited, monkeypatch):
     set_clock_back(invited, monkeypatch)
-    before = {line: recorded(invited, site)[line] for line in COMMANDS}
+    before = with_right_verdicts({line: recorded(invited, site)[line] for line in COMMANDS})
 
     now = {line: output(invited, site, line) for line in COMMANDS}
 
@@ -71,7 +72,8 @@ def test_every_output_keeps_its_keys_types_and_values(site, invited, monkeypatch
 @pytest.mark.slow
 @pytest.mark.parametrize("line", COMMANDS_WITH_RECIPE)
 def test_a_personalised_own_model_predicts_as_before(line, invited):
-    assert_same_values(recorded(invited, "east")[line], output(invited, "east", line), tolerance=1e-4)
+    before = with_right_verdicts(recorded(invited, "east"))[line]
+    assert_same_values(before, output(invited, "east", line), tolerance=1e-4)
 
 
 @pytest.mark.parametrize("task", ["builtin", "own"])

@@ -17,7 +17,9 @@ def listed_places() -> list[str]:
 
 
 def is_listed(path: str) -> bool:
-    return any(one.match(f"/{place.rstrip('/')}") for place in listed_places() for one in _lineage(path))
+    """Logs do not count: they are listed for errors that quote data, and a run without such errors must leave none."""
+    places = [place for place in listed_places() if not place.startswith("run/")]
+    return any(one.match(f"/{place.rstrip('/')}") for place in places for one in _lineage(path))
 
 
 def _lineage(path: str) -> list[Path]:

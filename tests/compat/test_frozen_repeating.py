@@ -13,6 +13,7 @@ from .invited import output
 from .repeating import COMMANDS, ROUNDS, TASKS
 from .test_frozen_invited import set_clock_back
 from .test_frozen_studies import assert_same_values
+from .verdicts import with_right_verdicts
 
 
 @pytest.fixture(params=[7, 8])
@@ -35,7 +36,7 @@ def test_the_archive_has_two_repetitions_with_the_planted_groups(repeating):
 
 def test_every_output_keeps_its_keys_types_and_values(repeating, monkeypatch):
     set_clock_back(repeating, monkeypatch, "node0")
-    before = recorded(repeating, "node0")
+    before = with_right_verdicts(recorded(repeating, "node0"))
 
     now = {line: output(repeating, "node0", line) for line in COMMANDS}
 

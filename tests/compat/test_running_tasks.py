@@ -86,7 +86,10 @@ def wait_for_end(archive, *folders):
 
 
 def outcome(archive, home):
-    """Each round's updates, verdicts and cluster models, and the ids of the site's three final models."""
+    """Each round's updates, verdicts and cluster models, and the ids of the site's three final models.
+
+    Which of them it serves is the site's own choice, by the test of the software that scores them.
+    """
     found = {}
     for task, rounds in archive.running_rounds.items():
         options = ("--task", task, "--home", home)
@@ -96,7 +99,7 @@ def outcome(archive, home):
             for site, client in zip(SITES, shown["clients"], strict=True):
                 found[task, number, site] = (client["model"], client["exclusion"], client["screening"])
         scores = read("model", "list", "--scores", *options)
-        found[task, "models"] = (scores["served"], [(one["kind"], one["id"]) for one in scores["scores"]])
+        found[task, "models"] = [(one["kind"], one["id"]) for one in scores["scores"]]
         sketches = [one.get("sketch") for one in read("task", "show", task, "--home", home)["participants"]]
         assert all(sketches) or (archive.name, task) in WITHOUT_SKETCHES
         found[task, "sketches"] = sketches

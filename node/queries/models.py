@@ -394,7 +394,7 @@ def _label_finding(store: DatasetStore, files: SiteFiles, scores: SiteScores) ->
 def _warnings(site: SiteModels, task: Task) -> list[str]:
     warnings, best = [], site["best"]
     if site["is_uninformative"]:
-        warnings.append("On this site's test data, the task's result is no better than a constant prediction.")
+        warnings.append("The task's result is no better than a constant prediction on this site's test data.")
     if task.status is TaskStatus.CANCELLED and "baseline_rounds_left" in site:
         warnings.append(
             "The task was cancelled, so a deferred baseline trains only if you ask for it within an hour: "

@@ -94,3 +94,19 @@ def test_vectors():
             counts.add(max(labels) + 1)
     assert counts == {1, 2, 3, 4}
     assert digest.hexdigest() == "a9bae4c0914558246fe2953c979dc867173e8454b5a9400771909104f888fc12"
+
+
+def test_vectors_of_a_fixed_number():
+    """Edition 9's clusters with absent and late sites, which no later version may change."""
+    digest, counts = hashlib.sha256(), set()
+    for seed, kinds in enumerate(["0101", "00011", "012012", "00112233", "000001111222"] * 3):
+        sites = Sites()
+        sites.history = ClusterHistory(is_scale_free=True, is_fixed=True)
+        for number in range(10):
+            present = [site for site in range(len(kinds) - (number < seed % 8)) if site != number - 4]
+            matrix = planted(kinds, 3_000 - 500 * number, 250 + 40 * seed, 500, seed=10 * seed + number)
+            labels = sites.observe(present, matrix[np.ix_(present, present)], most=2 + seed % 3)
+            digest.update(bytes(labels) + sites.history.to_bytes())
+            counts.add(max(labels) + 1)
+    assert counts >= {2, 3, 4}
+    assert digest.hexdigest() == "791a6ea25b8bb61395be37abcfd97fc4ee225a4dd86f7d205c7072d25e241fae"

@@ -80,8 +80,7 @@ def leave_task(work: Workspace, task: Task) -> None:
     left = tuple(other for other in index.open if other != task.id)
     OPEN_TASKS.put(work.view, replace(index, open=left, ended=(*index.ended, task.id)[-MAX_REMEMBERED_TASKS:]))
     TASK_QUEUES.delete(work.view, task.id)
-    if task.terms is not None and (task.terms.adapts_clusters or task.terms.has_group_models):
-        CLUSTER_HISTORIES.delete(work.view, task.id)
+    CLUSTER_HISTORIES.delete(work.view, task.id)
     if work.rules.archives_tasks and len(index.ended) == MAX_REMEMBERED_TASKS:
         ARCHIVING.put(work.view, index.ended[0], Archiving())
 

@@ -26,6 +26,7 @@ from .clustering import (
     by_first_appearance,
     cluster,
     matrix_from_triangle,
+    members_by_label,
     spectral_partitions,
     triangle_from_matrix,
 )
@@ -200,10 +201,7 @@ def _round_weight(history: ClusterHistory, observed: Integers) -> int:
 def _fixed_groups(means: Integers, sites: Sequence[ComparedSite], count: int) -> list[list[int]]:
     """BFLN's spectral clusters of the sites that were compared before convergence, absent ones included."""
     peers = [index for index, site in enumerate(sites) if site.weight >= PEER_WEIGHT]
-    if not peers:
-        return [peers]
-    labels = dict(zip(peers, cluster(means[np.ix_(peers, peers)], count), strict=True))
-    return [[index for index in peers if labels[index] == label] for label in range(max(labels.values()) + 1)]
+    return members_by_label(cluster(means[np.ix_(peers, peers)], count), peers) if peers else [peers]
 
 
 def _by_base(sites: Sequence[ComparedSite], bases: dict[int, BlobId], groups: list[list[int]]) -> dict[int, int]:
@@ -304,9 +302,7 @@ def _groups(means: Integers, core: list[int], earlier_count: int, max_count: int
     if not _may_separate(core_means, earlier_count):
         return [core]
     for labels in spectral_partitions(core_means, min(max_count, len(core) // 2)):
-        groups: list[list[int]] = [[] for _ in range(max(labels) + 1)]
-        for index, label in zip(core, labels, strict=True):
-            groups[label].append(index)
+        groups = members_by_label(labels, core)
         if separation(means, groups) >= _required_gap(len(groups), earlier_count):
             return groups
     return [core]

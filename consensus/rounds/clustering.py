@@ -14,7 +14,7 @@ rows is at most 2^60 * (1 + 2^-11) < 2^63, for any number of clients.
 """
 
 import hashlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from math import isqrt
 from typing import TypeAlias
@@ -170,7 +170,7 @@ def centroids(similarity: SimilarityMatrix, labels: Sequence[int]) -> tuple[int,
         One client index for each label, in the order of labels; ties go to the lowest index (a pair always ties).
     """
     distances = distances_to_means(similarity, labels)
-    clusters = ([index for index, own in enumerate(labels) if own == label] for label in range(max(labels) + 1))
+    clusters = members_by_label(labels, range(len(labels)))
     return tuple(min(members, key=distances.__getitem__) for members in clusters)
 
 
@@ -211,6 +211,14 @@ def by_first_appearance(keys: Sequence[object]) -> tuple[int, ...]:
     """Numbers equal keys alike: 0 for the first key, 1 for the first that differs, and so on."""
     numbers: dict[object, int] = {}
     return tuple(numbers.setdefault(key, len(numbers)) for key in keys)
+
+
+def members_by_label(labels: Sequence[int], members: Iterable[int]) -> list[list[int]]:
+    """The members of each cluster, given one label per member."""
+    groups: list[list[int]] = [[] for _ in range(max(labels) + 1)]
+    for member, label in zip(members, labels, strict=True):
+        groups[label].append(member)
+    return groups
 
 
 def _product(left: Integers, right: Integers) -> Integers:

@@ -220,8 +220,7 @@ class FinalScorer:
             if scores.label_finding:
                 await trio.to_thread.run_sync(self._warn_of_labels, files, scores.label_finding)
             is_kept = await trio.to_thread.run_sync(keep_scores, self._store, files, outcome, scores, fitted)
-            verdict = scores.verdict and final_verdict(scores, scores.verdict.model, is_table=is_of_table(task.terms))
-            if is_kept and verdict:
+            if is_kept and (verdict := final_verdict(scores, files.default, is_table=is_of_table(task.terms))):
                 _log.info("task %d: %s", task.number, verdict_text(verdict))
             return is_kept
         finally:

@@ -43,6 +43,8 @@ from bflnode.node.api.errors import (
     InspectionError,
     ParameterError,
 )
+from bflnode.node.api.errors import INVALID_PARAMS as INVALID_PARAMS
+from bflnode.node.api.errors import METHOD_NOT_FOUND as METHOD_NOT_FOUND
 from bflnode.node.bft.rejection_text import refusal_message
 from bflnode.node.config.home import HomeError
 from bflnode.node.pages.forms import USER
@@ -82,7 +84,7 @@ MAX_CONNECTIONS = 64
 
 BACKLOG = 100
 
-PARSE_ERROR, INVALID_REQUEST, METHOD_NOT_FOUND, INVALID_PARAMS = -32700, -32600, -32601, -32602
+PARSE_ERROR, INVALID_REQUEST = -32700, -32600
 """JSON-RPC 2.0's own codes."""
 
 

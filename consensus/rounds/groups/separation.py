@@ -10,7 +10,7 @@ from itertools import combinations, combinations_with_replacement
 
 import numpy as np
 
-from bflnode.consensus.rounds.clustering import SIMILARITY_ONE, Integers, spectral_partitions
+from bflnode.consensus.rounds.clustering import SIMILARITY_ONE, Integers, members_by_label, spectral_partitions
 
 MIN_RATIO = 4
 """The separation that creates a further group, in standard deviations of the residual similarities."""
@@ -37,7 +37,7 @@ def find_groups(means: Integers, earlier_count: int, max_count: int) -> list[lis
     matrix = _without_levels(means) if count >= MIN_LEVELLED_SITES else means
     if pair_range(matrix) >= MIN_GAP:
         for labels in spectral_partitions(matrix, min(max_count, count // 2)):
-            groups = [[site for site in range(count) if labels[site] == label] for label in range(max(labels) + 1)]
+            groups = members_by_label(labels, range(count))
             gap = separation(matrix, groups)
             if gap >= MIN_GAP and (len(groups) <= earlier_count or _is_significant(matrix, groups, gap)):
                 return groups

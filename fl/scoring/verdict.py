@@ -28,7 +28,7 @@ NEGLIGIBLE = 0.01
 """The relative difference of two losses that counts where no test is possible."""
 
 Outcome = Literal["better", "worse", "cannot tell"]
-"""Of the federated model, by a two-sided test at the 5 % level."""
+"""The federated model's result against the local-only one, by a two-sided test at the 5 % level."""
 
 Obstacle = Literal["", "few samples", "no losses"]
 """Why no test was possible: fewer than `MIN_UNITS` samples or persons, or only the metrics of the whole split."""

@@ -78,7 +78,7 @@ class Comparison(TypedDict):
     best_alone: NotRequired[BestAlone | None]
     """The baseline that reports show. Rounds that an earlier version evaluated have none."""
     verdict: NotRequired[Verdict | None]
-    """Of this round and these rows, against `best_alone`. A task's verdict is in `SiteModels`."""
+    """This round's verdict on these rows, against `best_alone`. The task's verdict is in `SiteModels`."""
 
 
 class Measured(TypedDict):

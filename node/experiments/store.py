@@ -89,7 +89,7 @@ class RunState:
         device: that clients trained on.
         retained: hex ids of the models that contribution evaluation needs after the last round.
         bases: hex ids of other files that the next round reads: for screening, label checks and a server optimiser.
-        cluster_history: the encoded `ClusterHistory` in hex, if the data chooses the clusters without a ledger.
+        cluster_history: the encoded `ClusterHistory` in hex, if a run without a ledger keeps one.
     """
 
     round: Count

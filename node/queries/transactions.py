@@ -65,7 +65,7 @@ def account_transactions(
     *,
     payments: bool = False,
 ) -> chain_types.AccountTransactions:
-    """What an account sent, the transfers to it, and its balance's other changes. A page ends with a whole block.
+    """One page of an account's transactions and other balance changes. It ends with a whole block.
 
     Args:
         store: the chain.

@@ -97,10 +97,12 @@ class _PaddingSkippingConv2d(nn.Conv2d):
     """Correct in any memory layout, and fast with channels-last inputs and each tap's weights stored together."""
 
     def forward(self, inputs: torch.Tensor) -> torch.Tensor:
-        # A custom method's objective may use `torch.func` or autocast, which only torch's own kernel supports.
-        if torch._C._are_functorch_transforms_active() or torch.is_autocast_enabled("cpu"):
+        # A custom method's objective may use `torch.func`, which only torch's own kernel supports.
+        if torch._C._are_functorch_transforms_active():
             return super().forward(inputs)
-        result: torch.Tensor = _TapProducts.apply(inputs, self.weight, self)
+        # oneDNN's bfloat16 kernel leaves part of the weight gradient uninitialised for a strided one-pixel input.
+        with torch.autocast("cpu", enabled=False):
+            result: torch.Tensor = _TapProducts.apply(inputs.to(self.weight.dtype), self.weight, self)
         return result
 
 

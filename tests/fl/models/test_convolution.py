@@ -112,20 +112,28 @@ def test_a_failed_training_leaves_torchs_layers_with_the_same_tensors_and_modes(
         assert torch.equal(new, old)
 
 
-def test_an_objective_may_use_second_derivatives_function_transforms_and_autocast():
+def test_an_objective_may_use_second_derivatives_and_function_transforms():
     layer, inputs = convolution(), random((2, 32, 2, 2)).requires_grad_()
 
     def results():
         (slope,) = torch.autograd.grad(layer(inputs).square().sum(), inputs, create_graph=True)
         (second,) = torch.autograd.grad(slope.square().sum(), layer.weight)
         transformed = grad(lambda weight: functional_call(layer, {"weight": weight}, inputs).sum())(layer.weight)
-        with torch.autocast("cpu"):
-            return [second, transformed, layer(inputs).float()]
+        return [second, transformed]
 
     expected = results()
     with skipping_padding({layer: (2, 2)}):
         assert skipping(layer)
         assert_equal(results(), expected, 1e-5)
+
+
+def test_a_strided_convolution_of_one_pixel_has_float32_gradients_under_autocast():
+    layer, inputs = nn.Conv2d(128, 256, 3, 2, 1, bias=False), random((30, 128, 1, 1)).bfloat16()
+    expected = torch.autograd.grad(layer(inputs.float()).square().sum(), layer.weight)
+    with skipping_padding({layer: (1, 1)}):
+        with torch.autocast("cpu"):
+            loss = layer(inputs).square().sum()
+        assert_equal(torch.autograd.grad(loss, layer.weight), expected, 1e-5)
 
 
 @pytest.mark.parametrize("is_proximal", [False, True])

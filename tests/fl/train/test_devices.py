@@ -1,7 +1,7 @@
 """A site's round on the strict simulated GPU, which must give the results of the CPU."""
 
 import gc
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from types import ModuleType
 
 import numpy as np
@@ -186,8 +186,10 @@ def load_data(path, split):
 @pytest.mark.parametrize("name", ["linear", "mlp", "cnn", "convnet", pytest.param("resnet18", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("options", [{"personalises": True}, {"share": 0.5}], ids=["personalised", "interpolated"])
 def test_a_built_in_network_trains_on_the_gpu_and_in_mixed_precision(name, options, shard, tmp_path):
-    network = architecture(f"{name}/1x8x8/10")
+    # The simulated GPU uses oneDNN, whose bfloat16 gradient is wrong where a strided convolution gets a single pixel.
+    network = architecture(f"{name}/1x24x24/10")
     start = parse(network.initial_weights(0), network.table)
+    shard = Shard(*(replace(part, inputs=part.inputs.repeat(3, 2).repeat(3, 3)) for part in (shard.train, shard.test)))
 
     def loss(device, precision):
         config = TrainingConfig(epochs=1, device=device)

@@ -166,8 +166,11 @@ def _unit(found: Verdict) -> str:
 
 
 def verdict(comparison: Comparison, site: str = "This site") -> str:
-    """`verdict_text` for the rows of one comparison; empty without a local-only baseline."""
-    return verdict_text(found, site) if (found := comparison.get("verdict")) else ""
+    """`verdict_text` for one comparison, or its losses if an earlier release stored it. Empty without a baseline."""
+    if found := comparison.get("verdict"):
+        return verdict_text(found, site)
+    losses = ", ".join(f"{name} {metric_text(score, 'loss')}" for name, score in named_scores(comparison).items())
+    return f"Cannot tell which is better. Losses: {losses}. {_OBSTACLES['no losses']}" if baseline(comparison) else ""
 
 
 def worth(journal: Sequence[JournalEntry], found: Verdict | None = None) -> str:

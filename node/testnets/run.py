@@ -20,7 +20,7 @@ from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.api.named_metrics import has_baseline_metrics, stage_metrics
 from bflnode.node.api.site_scores import is_scoring
-from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.home import HomeError
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
 from bflnode.node.task_profile import TaskProfile, profile_of
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
@@ -101,8 +101,7 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
         _watch(testnet, view)
         timings.lap("learning")
         if _profile(testnet).has_baseline:
-            view.step("evaluating the last local-only baselines")
-            _wait_for_baselines(testnet)
+            _wait_for_baselines(testnet, view)
             _wait_for_measurements(testnet)
         if _profile(testnet).has_model:
             view.step("scoring the final models")
@@ -230,13 +229,20 @@ def _has_scored(found: NodeStatus) -> bool:
         return True
 
 
-def _wait_for_baselines(testnet: Testnet) -> None:
+def _wait_for_baselines(testnet: Testnet, view: View) -> None:
     """Wait without a deadline, because a large model's baseline begins only after the task."""
+    shown = 0
 
-    def is_training(home: Home) -> bool:
-        return bool(pending_rounds(home)) and running_pid(home.root) is not None
+    def have_ended() -> bool | None:
+        nonlocal shown
+        running = (home for home in testnet.homes if running_pid(home.root) is not None)
+        if (left := max((len(pending_rounds(home)) for home in running), default=0)) not in (0, shown):
+            shown = left
+            view.step(f"training the local-only baselines: {left} round{'s' * (left > 1)} left")
+        return not left or None
 
-    processes.poll(lambda: not any(map(is_training, testnet.homes)) or None, math.inf)
+    processes.poll(have_ended, math.inf)
+    view.step("evaluating the last local-only baselines")
 
 
 def _wait_for_measurements(testnet: Testnet) -> None:

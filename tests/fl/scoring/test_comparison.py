@@ -80,3 +80,11 @@ def test_a_small_steady_gain_is_significant_unlike_a_larger_erratic_loss():
         assert words in verdict(asdict(found))
         gaps.append(abs(found.global_model.loss - found.local_only.loss))
     assert gaps[0] < gaps[1]
+
+
+def test_a_comparison_of_an_earlier_release_shows_its_losses_without_a_verdict():
+    stored = asdict(compare(TEST, np.column_stack([0 * ODDS, ODDS]), None, TRUE))
+    del stored["verdict"]
+    assert verdict(stored).startswith("Cannot tell which is better")
+    assert f"local-only baseline {stored['local_only']['loss']:.3f}" in verdict(stored)
+    assert verdict(stored | {"local_only": None, "best_alone": None}) == ""

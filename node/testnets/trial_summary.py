@@ -19,9 +19,6 @@ from .folder import SampleCounts
 FEW_TESTS = 200
 """With fewer test samples in all, the 95 % confidence interval of an accuracy can be wider than 7 points each way."""
 
-MAX_LOSSES = 3
-"""Warnings about left-out data that the report repeats. All were printed when the data was read."""
-
 
 def is_trial(report: Json) -> bool:
     """Whether a report is of a model that was trained on the parts of a user's dataset."""
@@ -47,17 +44,9 @@ def counts_text(samples: SampleCounts, options: Json) -> str:
     return text + " Without --dataset, --data uses all." * (options["dataset"] in ("imagefolder", "npz"))
 
 
-def loss_lines(samples: SampleCounts, source: str) -> list[str]:
-    """The reader's warnings about rows, columns and files that it left out, and the number of its other warnings."""
-    notes, path = samples["notes"], source[source.find("/") :]
-    losses = [note for note in notes if "left out" in note.lower()]
-    losses.sort(key=lambda note: ("; left out:" not in note, "left out:" not in note))  # the totals, then columns
-    lines = [note.removeprefix(f"{path}: ") for note in losses[:MAX_LOSSES]]
-    if others := len(notes) - len(lines):
-        lines.append(
-            f"{others} {'more ' * bool(lines)}warning{'s' * (others > 1)} about the data, as printed at the start"
-        )
-    return lines
+def warning_lines(samples: SampleCounts, source: str) -> list[str]:
+    """All warnings of the reader, without the data's path. Any of them may invalidate the scores, as leakage does."""
+    return [note.removeprefix(f"{source[source.find('/') :]}: ") for note in samples["notes"]]
 
 
 def main_metric(report: Json) -> str:

@@ -62,7 +62,7 @@ def _print_trial(report: dict[str, Any]) -> None:
 
     options, chain = report["options"], report["chain"]
     paragraph(trial.counts_text(report["samples"], options))
-    for line in trial.loss_lines(report["samples"], options["data"]):
+    for line in trial.warning_lines(report["samples"], options["data"]):
         facts([("", line)])
     paragraph(trial.table_title(report))
     table(*trial.site_table(report))

@@ -85,10 +85,9 @@ def test_a_spreadsheet_is_read_below_its_title_and_its_losses_are_recorded(caplo
     ages = np.concatenate([all_records(shard).exact[:, EXACT_TARGET] for shard in shards()])
     assert sorted(ages) == sorted(row[2] for row in visits()[1:])
     assert testnet.samples["notes"] == caplog.messages
-    assert trial_summary.loss_lines(testnet.samples, testnet.options.data)[:2] == [
-        "120 rows; left out: 1 without age",
-        "left out: patient_id identifies a person",
-    ]
+    lines = trial_summary.warning_lines(testnet.samples, testnet.options.data)
+    assert len(lines) == len(caplog.messages)
+    assert {"120 rows; left out: 1 without age", "left out: patient_id identifies a person"} <= set(lines)
 
 
 def test_recorded_warnings_are_still_printed(monkeypatch, capsys):

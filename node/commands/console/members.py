@@ -71,8 +71,11 @@ def chosen_task(reader: "Questions", reference: str) -> tuple[str, str]:
 
 
 def task_labels(reader: "Questions") -> dict[str, str]:
-    """The label of each task, by id."""
-    return {task["id"]: task_label(task["name"], task["id"]) for task in reader.tasks()}
+    """The label of each task, by id. It says if the task was cancelled."""
+    return {
+        task["id"]: task_label(task["name"], task["id"]) + ", cancelled" * (task["status"] == "cancelled")
+        for task in reader.tasks()
+    }
 
 
 def member_names(home: "Home", chain: "Decisions") -> dict[str, str]:

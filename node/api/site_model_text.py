@@ -55,6 +55,11 @@ def classes_text(names: Sequence[str]) -> str:
     return f"class {named}" if len(names) == 1 else f"classes {named}"
 
 
+def is_result_suitable(site: SiteModels) -> bool:
+    """Whether advice may name the global model. A group's sites need their shared model instead."""
+    return bool(site["result"]) and not site.get("has_group_model")
+
+
 def global_model_options(*, assumes_equal_rates: bool) -> str:
     """The options that apply the global model without the site's class rates."""
     return f"--which {GLOBAL}" + " --class-rates equal" * assumes_equal_rates
@@ -74,7 +79,7 @@ def absent_classes_text(site: SiteModels) -> str:
     if not (absent := site.get("absent_classes")) or served is None or served["class_rates"] in (None, "equal"):
         return ""
     has_equal_rates = any(one["class_rates"] == "equal" for one in site["scores"])
-    options = global_model_options(assumes_equal_rates=has_equal_rates) if site["result"] else "--no-prior"
+    options = global_model_options(assumes_equal_rates=has_equal_rates) if is_result_suitable(site) else "--no-prior"
     return rare_classes_text(site["served"], absent, f"`{options}`")
 
 

@@ -106,6 +106,8 @@ class SiteModels(TypedDict):
     """A global model that assumes equal class rates comes twice: with the site's rates, then as its file is."""
     result: str
     """The id of the global model; empty if the task has none."""
+    has_group_model: NotRequired[bool]
+    """The site's shared model is that of its group, and the global model is another one."""
     default: str
     """The kind of model that is served unless another is clearly better."""
     best: str

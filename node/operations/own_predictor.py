@@ -293,6 +293,8 @@ def site_model_file(home: Home, task: str, which: str, notify: Notify) -> bytes:
     with open_predictor(home, found, None, None, notify, which=which) as predictor:
         rates = ', class_rates="equal"' if assumes_equal_rates(found) else ""
         remedy = f'load_model(HOME, which="{GLOBAL}"{rates})'
+        if "site" in found and found["site"].get("has_group_model"):
+            remedy = f"bflnode model get --task {found['task'][:12]} --described -o FILE"
         if which != GLOBAL and (warning := predictor.absent_classes_warning(remedy)):  # the caller may set other rates
             notify(warning)
         return predictor.personalised_file(content)

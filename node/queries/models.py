@@ -299,6 +299,8 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         "prefers_boosting": scores.prefers_boosting or (scores.is_boosted and best == LOCAL_ONLY),
         "verdict": None if has_new_split else final_verdict(scores, files.default, is_table=is_of_table(task.terms)),
     }
+    if task.terms is not None and has_group_models(task.terms) and part.has_trained and any(part.result):
+        site["has_group_model"] = part.received != part.result
     if scores.absent_classes:
         site["absent_classes"] = class_labels(scores.absent_classes, found["class_names"])
         site["untested_classes"] = class_labels(scores.untested_classes, found["class_names"])
@@ -319,6 +321,8 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         is_unpaid = part.last is not None and part.last.exclusion is Exclusion.LABELS
         effect = f", so its update was left out unpaid in round {part.round}" * is_unpaid
         site["label_warning"] = f"Check the labels: {finding}{effect}. Then {ways_out}."
+        if site.get("has_group_model"):
+            site["label_warning"] += " This site's group has its own model, so the other groups may just differ."
         site["warnings"].append(site["label_warning"])
     if has_new_split and scores.models:
         site["warnings"].append(NEW_SPLIT_WARNING)
@@ -395,6 +399,8 @@ def _warnings(site: SiteModels, task: Task) -> list[str]:
     warnings, best = [], site["best"]
     if site["is_uninformative"]:
         warnings.append("The task's result is no better than a constant prediction on this site's test data.")
+        if site.get("has_group_model"):
+            warnings[0] += " This site's group has its own model, which `bflnode model predict --no-prior` applies."
     if task.status is TaskStatus.CANCELLED and "baseline_rounds_left" in site:
         warnings.append(
             "The task was cancelled, so a deferred baseline trains only if you ask for it within an hour: "

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.api.site_model_text import global_model_options
+from bflnode.node.api.site_model_text import global_model_options, is_result_suitable
 from bflnode.node.api.site_model_types import CHOICES
 from bflnode.node.commands.console.options import CommandError, Function, command_errors
 from bflnode.node.commands.console.output import printable
@@ -60,11 +60,11 @@ def model_error(error: Exception) -> CommandError:
 def warn_of_absent_classes(predictor: "Predictor", options: str = "--no-prior") -> None:
     """Say so if the model makes classes rare or impossible because the site's training data lacks them.
 
-    `options` are the command's way to the shared model while the task has no result.
+    `options` are the command's way to the shared model, for a site with a group's model or without a result.
     """
     from bflnode.node.data.model_files import assumes_equal_rates
 
-    if (source := predictor.source) and "site" in source.found and source.found["site"]["result"]:
+    if (source := predictor.source) and "site" in source.found and is_result_suitable(source.found["site"]):
         options = global_model_options(assumes_equal_rates=assumes_equal_rates(source.found))
     elif predictor.rates is not None:
         options = "--class-rates equal"

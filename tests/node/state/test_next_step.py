@@ -216,6 +216,7 @@ def test_a_report_names_the_classes_that_a_site_can_neither_learn_nor_test(finis
     assert "only this site's own classes are tested" in report["next_step"]["reason"]
     assert "lacks classes a, b, c and 2 more, which the personalised model" in absent_classes_text(report)
     assert absent_classes_text(report).endswith("use `--which global`.")
+    assert absent_classes_text(report | {"has_group_model": True}).endswith("use `--no-prior`.")
 
 
 def test_a_baseline_that_stopped_early_is_named_as_such(finish):

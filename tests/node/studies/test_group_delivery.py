@@ -6,6 +6,7 @@ from html import unescape
 from pathlib import Path
 
 import httpx
+import numpy as np
 import pytest
 import trio
 
@@ -79,10 +80,15 @@ def check_stopped_homes(homes, monkeypatch):
     minority = next(one for one in groups if not one["is_result"])
     start = f'architecture = "{result["architecture"]}"\ninitial = "cluster{minority["cluster"]}.st"'
     Path("task.toml").write_text(f'name = "next"\nreward = 0.001\n{start}\n')
+    np.savez("new.npz", inputs=np.zeros((2, 1, 8, 8), np.float32))
     for home in homes:
         plan = read("task", "publish", "task.toml", "--dry-run", "--home", home.root)
         is_guarded = any("that comes from dataset" in note for note in plan["notes"])
         assert is_guarded == (home.root.name in minority["names"]), plan["notes"]
+        own = next(one for one in groups if home.root.name in one["names"])
+        assert read("model", "list", "--scores", "--home", home.root)["has_group_model"] is not own["is_result"]
+        advised = read("model", "predict", "new.npz", "--no-prior", "--home", home.root)
+        assert advised["applied"]["id"] == own["model"]
 
     home = next(one for one in homes if one.root.name in minority["names"])
     shutil.rmtree(home.own_models)  # as a withdrawal does, which needs identifiers that these images lack

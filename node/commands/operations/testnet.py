@@ -517,8 +517,8 @@ def run(keep: Path | None, as_json: bool, is_full: bool = False, **values: Any) 
     upright or rotated digits each. They train for 30 epochs per round, or 100 with --rule paa. Its report fits one
     screen.
 
-    With --data, the nodes found a network on random parts of your dataset; images train for 10 rounds. The report also
-    fits one screen, and ends with the command that exports the model.
+    With --data, the nodes found a network on random parts of your dataset; images train for 10 rounds. The report
+    repeats all warnings, and ends with the command that exports the model.
 
     Exit code 0 if every check passes, 4 if one fails. Ctrl-C stops all nodes.
     """

@@ -266,7 +266,7 @@ class Rules:
     """A task's clusters may keep their own models. Else every round pulls them back to the global one."""
 
     has_third_training_version: bool = False
-    """New tasks train the local-only baseline as long as a plain loop. Else it can flatter the gain of federating."""
+    """New tasks train the baseline as long as a plain loop, and check every base model. Else results can mislead."""
 
 
 _SECOND = Rules(

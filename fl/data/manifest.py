@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Self, TypeVar
 
 from bflnode.fl.support.characters import is_printable
+from bflnode.fl.tensors.sketch import FINGERPRINT_SUMS as FINGERPRINT_SUMS
 from bflnode.fl.tensors.weights import MAX_DIMENSIONS, MAX_FILE_SIZE, MAX_TENSORS, DType, TensorSpec, TensorTable
 
 from .recipe_settings import Values, setting_values
@@ -24,9 +25,6 @@ MAX_NAME = 200
 
 MAX_DIMENSION = 4096
 """Bound on an encoder's embedding size, image side and sequence length."""
-
-FINGERPRINT_SUMS = 8
-"""Numbers in the fingerprint of frozen tensors. One could agree by chance."""
 
 RECIPE_PREFIX = "recipe/"
 
@@ -107,7 +105,8 @@ class ModuleSpec:
         class_names: in label order; empty if the classes are only numbered.
         input_shape: the shape of one sample; empty if it is unknown or varies.
         loads_data: whether the recipe has its own `load_data`. Otherwise it trains on an imported dataset.
-        frozen: the fingerprint of the tensors that are not sent (`models.frozen`); empty if there are none.
+        frozen: the fingerprint of the tensors that are not sent (`tensors.sketch`); empty if there are none. With an
+            own loop it covers only frozen parameters, and an empty one is not checked.
         hooks: the parts of training that the user's code replaces, besides `loss`; see `models.own_hooks`.
         labels: with an own loss, the class names by which every site numbers its labels.
         scores: with an own loss, the number of classes that the outputs score; 0 if they are no class scores.

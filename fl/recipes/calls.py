@@ -88,7 +88,7 @@ _fallbacks: dict[tuple[str, str], _Fallback] = {}
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One call. `action` is `describe`, `declare`, `count`, `train` or `evaluate`; only the last can be optional.
+    """One call. `action` is `build`, `describe`, `declare`, `count`, `train` or `evaluate`, which can be optional.
 
     An evaluation `is_pooled` if it scores the model that `config.round` has produced, before the next round trains.
     With a `function` and its `arguments`, `action` only names the call in the log; see `own_model.run_on_module`.

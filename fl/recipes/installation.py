@@ -50,7 +50,7 @@ class Installation:
         data_version: identifies the dataset's content. Another version gets a new process and an empty state, because
             both can hold records, and a sandbox keeps a replaced file mounted. Empty for data that never changes.
         sandbox: None if the recipe runs with the rights of its caller.
-        frozen: the task's `ModuleSpec.frozen`, which every call checks; None without a task or such a module.
+        frozen: the task's `ModuleSpec.frozen`, which the model must have; None without a task or such a module.
         client: names a simulated client, which shares its process with no other. Its caller limits their number.
         module: the task's `ModuleSpec` as JSON, which the model follows; empty without a task or such a module.
     """

@@ -28,6 +28,7 @@ __all__ = [
     "RecipeConfig",
     "RecipeError",
     "RecipeLearner",
+    "build_model",
     "count_samples",
     "describe",
     "describe_recipe",
@@ -164,6 +165,14 @@ def describe(installation: Installation, config: RecipeConfig, data: Path | None
         return spec, finite_tensors(tensors)
 
     return call(installation, Request("describe", data, config), parse)
+
+
+def build_model(installation: Installation, data: Path | None, config: RecipeConfig) -> None:
+    """Have a recipe.py build its model, and compare the frozen tensors with those of the installation's task, if any.
+
+    `data` is not read, but lets a later call on it share the sandbox. Raises `RecipeError`.
+    """
+    call(installation, Request("build", data, config), lambda *_: None)
 
 
 def count_samples(installation: Installation, data: Path, config: RecipeConfig) -> int:

@@ -65,7 +65,7 @@ class RecipeProcess:
                     "restore them with `bflnode recipe add`"
                 )
             (work / _RUNNER).mkdir()
-            for source in (here / "runner").glob("*.py"):
+            for source in (*(here / "runner").glob("*.py"), here.parent / "tensors" / "sketch.py"):
                 shutil.copyfile(source, work / _RUNNER / source.name)
             if (work / "recipe" / "recipe.py").is_file():
                 (work / LIBRARY_FILE).write_bytes(packed_library())

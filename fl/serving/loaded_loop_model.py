@@ -1,6 +1,7 @@
 """A module that a recipe has trained in its own loop, with the interface of `LoadedModel`. This imports torch."""
 
 from collections.abc import Mapping
+from dataclasses import asdict
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, cast
@@ -8,13 +9,15 @@ from typing import Any, cast
 import torch
 from torch import nn
 
-from bflnode.fl.data.manifest import NO_PREPROCESSING, RecipeSpec
+from bflnode.fl.data.manifest import NO_PREPROCESSING, ModuleSpec, RecipeSpec
+from bflnode.fl.models.frozen import FrozenMismatchError
 from bflnode.fl.models.inference import finite
 from bflnode.fl.models.model_file import without_description
 from bflnode.fl.models.own_network import seeded
 from bflnode.fl.models.own_scores import as_logits, ends_in_probabilities, scores_in
 from bflnode.fl.recipes.in_process import imported_recipe, running
 from bflnode.fl.recipes.runner.adapter import Config
+from bflnode.fl.recipes.runner.channel import Failure, Fault, OwnedArrays
 from bflnode.fl.recipes.runner.local_tensors import LocalTensors
 from bflnode.fl.recipes.runner.native import NativeRecipe
 from bflnode.fl.recipes.settings import resolve_settings
@@ -33,14 +36,20 @@ class LoadedLoopModel(LoadedModel):
     """
 
     def __init__(self, folder: Path, spec: RecipeSpec, weights: bytes, identifier: str) -> None:
-        """Build the module as the sites do; raises `RecipeError` for a folder of other code, and `InvalidWeights`."""
+        """Build the module as the sites do.
+
+        Raises:
+            RecipeError: the folder has other code, or that fails.
+            FrozenMismatchError: it builds another base model than the task's.
+            InvalidWeights: the weights are not the task's tensors.
+        """
         assert spec.loop is not None, "the task describes the module"
         nn.Module.__init__(self)
         tensors = {name: one.copy() for name, one in parse(without_description(weights), spec.table).items()}
         with seeded(0), imported_recipe(folder, spec.digest) as code, TemporaryDirectory(prefix="bflnode-") as state:
             config = Config(1, 1, 1, 0, 0, "cpu", Path(state), {}, settings=resolve_settings(folder, spec.settings))
-            with running(code):
-                self.classifier = NativeRecipe(code).loaded_model(tensors, config)
+            with running(code, FrozenMismatchError):
+                self.classifier = _loaded(NativeRecipe(code), spec.loop, tensors, config)
             self.may_have_local_tensors = hasattr(code, "get_weights")
         self.input_shape, self.class_names = cast(Any, spec.loop.input_shape), spec.loop.predicted_classes
         self.id, self.schema, self.preprocessing = identifier, None, NO_PREPROCESSING
@@ -84,3 +93,13 @@ class LoadedLoopModel(LoadedModel):
         if isinstance(inputs, Mapping):
             return self(**inputs)
         return self(*inputs) if isinstance(inputs, tuple) else self(inputs)
+
+
+def _loaded(recipe: NativeRecipe, spec: ModuleSpec, tensors: OwnedArrays, config: Config) -> Any:
+    recipe.task_module = asdict(spec)
+    try:
+        return recipe.loaded_model(tensors, config)
+    except Failure as failure:
+        if failure.fault is Fault.FROZEN:
+            raise FrozenMismatchError(str(failure)) from None
+        raise

@@ -312,7 +312,9 @@ def founding_task(
                 "founding does not run a recipe, so initial must name a model file of exactly this recipe: its author "
                 "writes one with `bflnode found --draft --recipe FOLDER`"
             )
-        settings, spec = with_recipe(settings, for_edition(start[0], rules))
+        # Version 0.7.0 keeps the fingerprint of a base model in the genesis that it derives, so edition 8 has it too.
+        described = start[0] if rules.has_second_training_version else for_edition(start[0], rules)
+        settings, spec = with_recipe(settings, described)
         task = draft_recipe(resolve_settings(settings, venue, rules), spec, start[1], venue=venue)
         return replace(task, supplied=SuppliedFiles(supplied_models(settings, folder)))
     return draft_with_samples(settings, folder, _probe_set(network, folder), venue=venue)

@@ -64,6 +64,7 @@ from .recipe_task import (
     recipe_validation,
     start_recipe,
     try_samples,
+    unchecked_base_notes,
     with_recipe,
 )
 from .schema_file import with_inline_schema
@@ -162,6 +163,7 @@ def build_draft(
         start = start_recipe(order, folder, replace(site, tries_loop=tries_loop))
         order, spec = with_recipe(order, for_edition(start.spec, rules))
         spec, cautions = (spec, ()) if rules.describes_own_training else for_older_nodes(spec)
+        cautions += unchecked_base_notes(order, folder, start.spec, rules)
         declared = declared_settings(start.declaration, order)
         with explaining(declared):
             order = resolve_settings(order.model_copy(update=declared.settings), PUBLISHED, rules)

@@ -323,16 +323,31 @@ def _without_classes(settings: TaskSettings) -> TaskSettings:
 
 
 def for_edition(spec: RecipeSpec, rules: Rules) -> RecipeSpec:
-    """The description for a chain. Before edition 8, that of a recipe with its own loop is as in version 0.6.
+    """The description for a chain. A recipe with its own loop is described as by the edition's release.
 
     Raises:
         OrderError: nodes of that version could not run the recipe.
     """
-    if spec.loop is None or rules.has_second_training_version:
+    if spec.loop is None or rules.has_third_training_version:
         return spec
+    if rules.has_second_training_version:
+        return replace(spec, loop=replace(spec.loop, frozen=()))
     if not spec.loop.loads_data:
         raise OrderError(f"`train` without `load_data` {NEEDS_EIGHTH_EDITION}")
     return replace(spec, loop=None)
+
+
+def unchecked_base_notes(settings: TaskSettings, folder: Path, spec: RecipeSpec, rules: Rules) -> tuple[str, ...]:
+    """The warning that sites will not compare an own loop's base model; `spec` is the one before `for_edition`."""
+    if spec.loop is None:
+        return ()
+    if spec.loop.frozen:
+        cause = "" if rules.has_third_training_version else "that needs edition 9 (`bflnode chain upgrade status`)"
+    else:
+        may_have_base = bool(settings.initial) and "get_weights" in defined_names(folder / expanded(settings.recipe))
+        cause = "the initial model records none" if may_have_base and described_start(settings, folder) else ""
+    text = f"Warning: no base model is checked, because {cause}. Make sure that all sites have the same frozen weights."
+    return (text,) if cause else ()
 
 
 def for_older_nodes(spec: RecipeSpec) -> tuple[RecipeSpec, tuple[str, ...]]:

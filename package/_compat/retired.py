@@ -127,6 +127,12 @@ RETIRED = {
         "PROTOTYPES": "fl.methods.paa",
         "SIMILARITIES": "fl.methods.paa",
     },
+    "fl.models.frozen": {
+        "CHUNK_VALUES": "fl.tensors.sketch",
+        "SMALL_VALUE": "fl.tensors.sketch",
+        "TOLERANCE": "fl.tensors.sketch",
+        "UNIT": "fl.tensors.sketch",
+    },
     "fl.recipes.own_model": {
         "RoundOptions": "_compat.names.node.site_training",
         "train_round": "_compat.names.node.site_training",

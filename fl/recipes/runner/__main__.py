@@ -6,11 +6,13 @@ import gc
 import importlib
 import os
 import pkgutil
+import re
 import select
 import signal
 import socket
 import sys
 import traceback
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -18,7 +20,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from .adapter import Adapter, Config, exchanged, seed_all
 from .apps import is_nvflare
-from .channel import MAX_MODELS, Arrays, Channel, Failure, Fault, NoEvaluation, OnSteps, OwnedArrays
+from .channel import MAX_MODELS, MISSING_PREFIX, Arrays, Channel, Failure, Fault, NoEvaluation, OnSteps, OwnedArrays
 from .library import use_library
 from .local_tensors import size_in_memory
 from .native import NativeRecipe, NativeSite
@@ -37,6 +39,14 @@ _NEEDS_MODULE = "The task expects a recipe without its own training loop."
 
 _LOOP_MODULES = (".loop_calls", ".loop_trial")
 """The modules of bflnode whose functions take a `NativeSite`."""
+
+_SOUGHT_VARIABLES = ("pretrained_model_name_or_path", "repo_id", "cached_file")
+"""The names under which transformers, huggingface_hub and torch.hub hold a model that their errors do not name."""
+
+_OFFLINE_ERRORS = ("LocalEntryNotFoundError", "OfflineModeIsEnabled")
+
+MAX_CAUSES = 16
+"""Chained exceptions that are searched for a missing file."""
 
 _gpu_test = "untested"
 """The result of this process's GPU test: `passed`, `failed`, `absent` or `untested`."""
@@ -68,6 +78,8 @@ def main(idle_s: float) -> None:
             traceback.print_exc()
             if isinstance(error, ImportError) and (error.name or "").startswith("flwr.") and "flwr" in sys.modules:
                 print("The app imports a name that flwr 1.42 lacks: update the app's imports.", file=sys.stderr)
+            for name in dict.fromkeys(_missing_inputs(error)) if request["action"] == "build" else ():
+                print(f"{MISSING_PREFIX}{name}", file=sys.stderr)
             response = {"fault": _fault(error).name}, {}
         faulthandler.unregister(signal.SIGUSR1)
         _free_gpu_memory()
@@ -116,6 +128,9 @@ def _native_answer(
         function, site = pkgutil.resolve_name(request["function"]), NativeSite(recipe, data, _config(request))
         response, arrays = function(site, tensors, **request["arguments"])
         return cast(dict[str, Any], response), exchanged(arrays)
+    if request["action"] == "build":
+        recipe.build(_config(request))
+        return {}, {}
     response, arrays = _adapter_answer(recipe, request, tensors)
     if request["action"] == "describe":
         response["loop"] = recipe.description
@@ -233,6 +248,22 @@ def _wait_for_request(connection: socket.socket, idle_s: float) -> bool:
     with suppress(AttributeError):  # only glibc has it
         ctypes.CDLL(None).malloc_trim(ctypes.c_size_t(0))
     return bool(select.select([connection], [], [], idle_s - keep_s)[0])
+
+
+def _missing_inputs(error: BaseException) -> Iterator[str]:
+    """The absolute paths and the Hugging Face models that a failed call has looked for in vain."""
+    chain = [error]
+    while len(chain) < MAX_CAUSES and (cause := chain[-1].__cause__ or chain[-1].__context__) is not None:
+        chain.append(cause)
+    is_offline = any(type(one).__name__ in _OFFLINE_ERRORS for one in chain)
+    for one in chain:
+        frames = [frame for frame, _ in traceback.walk_tb(one.__traceback__)]
+        sought = [frame.f_locals.get(name) for frame in frames for name in _SOUGHT_VARIABLES]
+        if isinstance(one, FileNotFoundError):  # that of safetensors has the name only in its text
+            sought += [one.filename] if one.filename else re.findall(r'directory: "?(/[^"]+)', str(one))
+        for name in (str(value) for value in sought if isinstance(value, str | Path)):
+            if not os.path.exists(name) and (is_offline or name.startswith("/")):  # noqa: PTH110 - never raises
+                yield name
 
 
 def _fault(error: BaseException) -> Fault:

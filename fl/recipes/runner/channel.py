@@ -60,6 +60,9 @@ WARNING_PREFIX = "bflnode warning: "
 ALERT_PREFIX = f"! {WARNING_PREFIX}"
 """Marks the warnings that nodes, testnets and experiments show too."""
 
+MISSING_PREFIX = "The recipe did not find: "
+"""Begins a line of the log with the absolute path of a file, or the name of a Hugging Face model."""
+
 _DTYPES: Mapping[str, np.dtype[Any]] = {kind: np.dtype(kind) for kind in ("<f4", "<i8")}
 
 

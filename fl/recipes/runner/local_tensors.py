@@ -2,16 +2,18 @@
 
 They are part of the site's model: personal layers, or the batch statistics of a frozen backbone. Without them, a
 restarted node, `model eval` and an experiment would each score another model than the one that was trained.
+
+Frozen parameters that are not exchanged are the base model, which must start equal at all sites.
 """
 
 import io
 import sys
 import zipfile
 import zlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -19,6 +21,11 @@ from numpy.typing import NDArray
 from .adapter import exchanged
 from .apps import name_list, replace_file
 from .channel import Arrays, Failure, Fault, alert
+
+if TYPE_CHECKING or __name__.startswith("bflnode."):
+    from bflnode.fl.tensors import sketch
+else:
+    from . import sketch  # the copy in a recipe's process
 
 LOCAL_FILE = "bflnode-local.npz"
 
@@ -83,6 +90,30 @@ class LocalTensors:
         return names if sum(changed[name].size for name in names) > packed_size else []
 
 
+def base_fingerprint(model: Any, weights: Mapping[str, Any]) -> tuple[int, ...]:
+    """The fingerprint of a module's frozen parameters that are not among `weights`; empty if there are none.
+
+    Buffers and trainable parameters may differ between sites. Quantised parameters are left out, because devices round
+    them differently: the embeddings and norms beside them identify a base model too.
+    """
+    state = model.state_dict(keep_vars=True)
+    sent = [*weights.values(), *(state[name] for name in weights if name in state)]
+    places = {(one.data_ptr(), one.numel()) for one in sent if hasattr(one, "data_ptr") and is_dense(one)}
+    frozen = ((name, one) for name, one in model.named_parameters() if not one.requires_grad and is_dense(one))
+    return sketch.fingerprint((name, one) for name, one in frozen if (one.data_ptr(), one.numel()) not in places)
+
+
+def is_same_base(built: Sequence[int], expected: Sequence[int]) -> bool:
+    """Whether two results of `base_fingerprint` agree up to rounding."""
+    return sketch.is_same_fingerprint(built, expected)
+
+
+def require_same_base(built: Sequence[int], expected: Sequence[int]) -> None:
+    """Raise `Failure` unless `is_same_base`."""
+    if not is_same_base(built, expected):
+        raise Failure(Fault.FROZEN, sketch.OTHER_FROZEN_WEIGHTS)
+
+
 def is_dense(value: Any) -> bool:
     """Whether a value is an ordinary array or tensor of real numbers, as opposed to a sparse or quantised one."""
     if isinstance(value, np.ndarray | np.generic):
@@ -113,7 +144,10 @@ def _tensor_bytes(value: Any) -> int:
 
 def checksum(value: Any) -> int:
     """The CRC-32 of a dense array or tensor, which shows a change without keeping a copy."""
-    return zlib.crc32(np.ascontiguousarray(_array(value)).reshape(-1).view(np.uint8).data)
+    crc = 0
+    for part in value.detach().flatten().split(sketch.CHUNK_VALUES) if hasattr(value, "detach") else [value]:
+        crc = zlib.crc32(np.ascontiguousarray(_array(part)).reshape(-1).view(np.uint8).data, crc)
+    return crc
 
 
 def _array(value: Any) -> NDArray[Any]:

@@ -59,6 +59,10 @@ class ModuleRecipe:
 
     def answer(self, request: dict[str, Any], tensors: OwnedArrays, config: Config) -> tuple[dict[str, Any], Arrays]:
         """The response to any request; raises `Failure`, or whatever the recipe raises."""
+        if request["action"] == "build" and not request.get("module"):  # describing it may need samples
+            seed_all(0)
+            with_settings(self._code.build_model, config)
+            return {}, {}
         try:
             path = request["data"] and Path(request["data"])
             self._build(request, path, config)
@@ -146,7 +150,7 @@ class ModuleRecipe:
                 assert self._spec is not None, "the model is built first"
                 description = {"statistics": sorted(self.network.roles.statistics), "module": asdict(self._spec)}
                 return description, self.network.initial_tensors(self._call.seed)
-            case "declare":
+            case "declare" | "build":
                 return {}, {}
             case "count":
                 return {"samples": len(self.data("train"))}, {}

@@ -1,5 +1,6 @@
 """Runs a recipe.py: keeps one model and dataset for a site, and moves tensors into and out of the model."""
 
+import gc
 import inspect
 import sys
 from collections.abc import Iterator, Mapping
@@ -14,11 +15,19 @@ from .adapter import Config, check_exchange, exchanged, placeholders, seed_all, 
 from .channel import Arrays, Failure, Fault, OwnedArrays, require_like, warn
 from .generators import warn_of_reseeding
 from .library import use_library
-from .local_tensors import LocalTensors, size_in_memory
+from .local_tensors import LocalTensors, base_fingerprint, is_same_base, require_same_base, size_in_memory
 from .splits import Split, Splits
 from .subsets import sample_count, subset
 
 _FUNCTIONS = ("build_model", "train")
+
+LARGE_MODEL_BYTES = 2**24
+"""From this size on, a model or its optimiser is worth a full garbage collection, which takes about 0.2 s."""
+
+_UNREPEATABLE_BASE = (
+    "build_model gives other frozen weights in each call, so the task cannot check that all sites have the same: load "
+    "them from a file, or draw them from torch's global generator, which bflnode seeds"
+)
 
 _NEEDS_ONE_MODULE = (
     "build_model must return one torch.nn.Module, such as an nn.ModuleDict of several networks; for another kind of "
@@ -46,6 +55,8 @@ class NativeRecipe:
         self._site: object = None
         self._local: LocalTensors | None = None
         self._splits = Splits()
+        self._base: tuple[int, ...] | None = None
+        self._built_bytes = 0
         self.has_baseline = getattr(code, "BASELINE", False) is True
         missing = [name for name in _FUNCTIONS if not callable(getattr(self._code, name, None))]
         if missing:
@@ -61,7 +72,10 @@ class NativeRecipe:
         weights = self._weights()
         if self._is_module:
             check_exchange(self._model, weights)
-        tensors, self._model = exchanged(weights), None
+        tensors = exchanged(weights)
+        if self.description is not None:
+            self.description["frozen"] = self._base = self._base_at_sites(config)
+        self._model = None
         kept = [name for name in buffers if name.endswith("running_mean") and name not in tensors]
         if kept and data is None:  # with data, training shows whether they change
             warn(
@@ -69,6 +83,11 @@ class NativeRecipe:
                 "scores worse than the sites report: `bflnode recipe check` shows whether it does"
             )
         return tensors, buffers
+
+    def build(self, config: Config) -> None:
+        """Build the model as a site does, and compare its base with that of `task_module`; raises `Failure`."""
+        self._build_at_site(config)
+        self._model = None
 
     def declare(self, data: Path | None, config: Config) -> dict[str, Any]:  # noqa: ARG002 - see Adapter
         """Nothing: the task's settings decide."""
@@ -94,6 +113,7 @@ class NativeRecipe:
         trained = exchanged(self._weights())
         if self._is_module:
             self._model.zero_grad()  # frees a model's worth of memory before the next request arrives
+        self._collect_garbage()
         assert self._local is not None, "_load sets it"
         self._local.keep(trained)
         return trained, {} if result is self._model and self._is_module else _training_metrics(result)
@@ -153,9 +173,37 @@ class NativeRecipe:
 
     def _build(self, seed: int, config: Config) -> None:
         self._model = self._local = None  # frees their memory first
+        self._collect_garbage()
         seed_all(seed)
         self._model = with_settings(self._code.build_model, config)
         self._names = _exchanged_names(self._model) if self._is_module else []
+        self._built_bytes = size_in_memory(self._model)
+
+    def _build_at_site(self, config: Config) -> None:
+        """Only a process's first base is fingerprinted: later models may share tensors that training has changed."""
+        self._build(0, config)  # tensors that are not exchanged must start equal at all sites
+        if expected := (self.task_module or {}).get("frozen"):
+            if not self._base:
+                self._base = base_fingerprint(self._model, self._weights()) if self._is_module else ()
+            require_same_base(self._base, expected)
+
+    def _base_at_sites(self, config: Config) -> tuple[int, ...]:
+        """The fingerprint with the sites' seed, given a module that was built with the task's. This replaces it."""
+        found = base_fingerprint(self._model, self._weights())
+        if not found:
+            return ()
+        for _ in range(2):  # a base from a file is the same at once, and a random one once the seed is
+            self._build(0, config)
+            earlier, found = found, base_fingerprint(self._model, self._weights())
+            if is_same_base(found, earlier):
+                return found
+        warn(_UNREPEATABLE_BASE)
+        return ()
+
+    def _collect_garbage(self) -> None:
+        """Reference cycles, as in a `Trainer`, would keep an old model or optimiser in memory beside the next one."""
+        if self._built_bytes >= LARGE_MODEL_BYTES:
+            gc.collect()
 
     def _weights(self) -> Mapping[str, Any]:
         weights = self._model
@@ -170,7 +218,7 @@ class NativeRecipe:
 
     def _load(self, tensors: OwnedArrays, config: Config, *, is_training: bool) -> None:
         if self._model is None:
-            self._build(0, config)  # tensors that are not exchanged must start equal at all sites
+            self._build_at_site(config)
             self._local = LocalTensors(self._model, self._weights(), config.state)
             self._local.restore()
         if self._is_module:

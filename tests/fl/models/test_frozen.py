@@ -9,6 +9,7 @@ import torch
 from torch import nn
 
 import bflnode
+from bflnode.consensus.chain.edition import rules_of
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.models import inference
 from bflnode.fl.models.frozen import FrozenMismatchError, frozen_fingerprint, require_same_frozen
@@ -16,7 +17,7 @@ from bflnode.fl.models.own_network import own_network
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, describe, recipe_learner, stop_processes, trial
 from bflnode.fl.recipes.own_model import prototype
 from bflnode.fl.tensors.weights import serialize
-from bflnode.node.tasks.recipe_task import described_model
+from bflnode.node.tasks.recipe_task import described_model, for_edition
 from tests.fl.recipes.modules import module_recipe
 
 PRETRAINED = """
@@ -27,6 +28,13 @@ def build_model():
     backbone = nn.Linear(4, 8).requires_grad_(False)
     backbone.weight.copy_(torch.load(os.environ["RECIPE_WEIGHTS"]))
     return nn.Sequential(backbone, nn.Linear(8, 3))
+"""
+
+
+OWN_LOOP = f"""{PRETRAINED}
+def get_weights(model): return {{n: p for n, p in model.named_parameters() if p.requires_grad}}
+def load_data(path, split): return [0]
+def train(model, data, config): pass
 """
 
 
@@ -97,6 +105,27 @@ def test_a_recipes_process_and_load_model_refuse_other_pretrained_weights(tmp_pa
     with pytest.raises(ValueError, match="install the requester's pretrained weights"):
         bflnode.load_model(file, recipe=folder)
     assert b"frozen" not in TaskManifest(recipe=replace(spec, module=replace(spec.module, frozen=()))).to_bytes()
+
+
+@pytest.mark.slow
+def test_an_own_loop_is_described_and_checked_like_any_model(tmp_path, monkeypatch):
+    folder, weights, file = module_recipe(tmp_path / "own", OWN_LOOP), tmp_path / "weights", tmp_path / "model"
+    config = RecipeConfig(seed=7, device="cpu")
+    monkeypatch.setenv("RECIPE_WEIGHTS", str(weights))
+    torch.save(torch.eye(8, 4), weights)
+    with trial(folder) as installation:
+        spec, tensors = describe(installation, config)
+    file.write_bytes(described_model(spec, serialize(tensors)))
+    loaded = bflnode.load_model(file, recipe=folder).classifier
+    assert spec.loop.frozen == frozen_fingerprint(loaded, tensors) != ()
+
+    torch.save(-torch.eye(8, 4), weights)
+    with pytest.raises(FrozenMismatchError, match="Compare the base model's revision"):
+        bflnode.load_model(file, recipe=folder)
+    older = for_edition(spec, rules_of(8))
+    file.write_bytes(described_model(older, serialize(tensors)))
+    bflnode.load_model(file, recipe=folder)
+    assert (for_edition(spec, rules_of(9)), b"frozen" in TaskManifest(recipe=older).to_bytes()) == (spec, False)
 
 
 def test_a_layer_starts_equal_to_its_frozen_copy_and_other_layers_follow_the_seed():

@@ -17,6 +17,7 @@ NAME = "Simulated GPU"
 
 _PROPERTIES = {"device": torch.device("cuda", 0), "is_cuda": True, "is_cpu": False}
 _MAY_MIX = {"copy_", "__set__", "_has_compatible_shallow_copy_type", "view_as", "expand_as"}
+_TAKE_NO_CPU_SCALAR = {"stack", "hstack", "vstack"}
 _MAY_HAVE_CPU_INDICES = {"__getitem__", "__setitem__", "_pack_padded_sequence"}
 
 
@@ -79,7 +80,8 @@ class StrictGpu(TorchFunctionMode):
                 raise TypeError("can't convert cuda:0 device type tensor to numpy")
             return function(*args, **options).copy()
         may_mix = name in _MAY_MIX or (name in _MAY_HAVE_CPU_INDICES and _on_gpu(args[0]))
-        if uses_gpu and not may_mix and any(one.dim() and not _on_gpu(one) for one in operands):
+        on_cpu = [one for one in operands if not _on_gpu(one) and (one.dim() or name in _TAKE_NO_CPU_SCALAR)]
+        if uses_gpu and not may_mix and on_cpu:
             raise RuntimeError(f"Expected all tensors to be on the same device, but {name} got cuda:0 and cpu")
         self.counts["backward"] += uses_gpu and name == "backward"
         makes_gpu = uses_gpu if device is None else _is_gpu(device)

@@ -1,16 +1,14 @@
 """Reads all samples of a map-style dataset, such as a torch `Dataset`."""
 
 import logging
-import random
 import sys
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import numpy as np
 
 from bflnode.fl.data.sample_trees import decode_sample, encode_sample, is_graph
 from bflnode.fl.data.samples import MAX_ARRAY_SIZE, MAX_CLASS_NAME, DatasetError
+from bflnode.fl.support.seeding import seeded
 
 REPEATED_READS = 200
 """Reads that look for a random transform. One that changes a sample in twenty is missed once in 10^8 times."""
@@ -44,7 +42,7 @@ def read_dataset(dataset: Any, seed: int) -> list[Any]:
     if not len(dataset):
         raise DatasetError("the dataset is empty: give some samples")
     samples, size_bytes = [], 0
-    with _seeded(seed):
+    with seeded(seed):
         for index in range(len(dataset)):
             record = _record(dataset, index)
             if (size_bytes := size_bytes + len(record)) > MAX_ARRAY_SIZE:
@@ -80,17 +78,3 @@ def _record(dataset: Any, index: int) -> bytes:
         return encode_sample(sample)
     except ValueError as error:
         raise DatasetError(f"sample {index}: {error}") from error
-
-
-@contextmanager
-def _seeded(seed: int) -> Iterator[None]:
-    """Seed the global generators, and give the caller's program its own states back."""
-    with ExitStack() as restoring:
-        restoring.callback(random.setstate, random.getstate())
-        restoring.callback(np.random.set_state, np.random.get_state())
-        random.seed(seed)
-        np.random.seed(seed % 2**32)
-        if torch := sys.modules.get("torch"):
-            restoring.callback(torch.set_rng_state, torch.get_rng_state())
-            torch.default_generator.manual_seed(seed % 2**64)
-        yield

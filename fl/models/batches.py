@@ -75,13 +75,13 @@ class RepeatedPass:
     def batches(self, count: int | None = None) -> Iterator[Tree]:
         """All batches or the first `count`, on the device. They are copies, because a model may change its inputs."""
         for batch in self._kept[:count]:
-            yield to_device(map_tensors(torch.clone, batch), self._device)
+            yield to_device(cloned(batch), self._device)
         yield from load_batches(self._samples, self._order[len(self._kept) : count], self._device, self._keep)
 
     def _keep(self, batch: Tree) -> Tree:
         self._room_bytes -= _size_bytes(batch) or MAX_KEPT_BYTES
         if self._room_bytes > 0:
-            self._kept.append(map_tensors(torch.clone, batch))
+            self._kept.append(cloned(batch))
         return batch
 
 
@@ -106,6 +106,15 @@ def to_device(tree: Tree, device: torch.device) -> Tree:
 def map_tensors(function: Callable[[torch.Tensor], Any], tree: Tree) -> Tree:
     """A tree of the same types, with the function applied to each tensor. Other leaves stay."""
     return _mapped(function, tree, torch.is_tensor)
+
+
+def cloned(tree: Tree) -> Tree:
+    """A tree with copies of the tensors.
+
+    torchvision's images, boxes and masks keep their class, by which a transform recognises them, only in the methods
+    `clone`, `to`, `detach`, `requires_grad_` and `pin_memory`. `torch.clone`, `contiguous` and `float` lose it.
+    """
+    return map_tensors(lambda tensor: tensor.clone(), tree)
 
 
 def _is_movable(part: Any) -> bool:
@@ -184,4 +193,7 @@ def _as_targets(targets: Tree) -> Tree:
 
 
 def _pinned(tensor: torch.Tensor) -> torch.Tensor:
-    return tensor.contiguous().pin_memory() if tensor.is_cpu and tensor.layout == torch.strided else tensor
+    """An expanded tensor cannot be pinned as it is. A subclass stays; see `cloned`."""
+    if not tensor.is_cpu or tensor.layout != torch.strided:
+        return tensor
+    return (tensor if tensor.is_contiguous() else tensor.clone(memory_format=torch.contiguous_format)).pin_memory()

@@ -123,7 +123,7 @@ def with_needed_gradients(owner: object, run: Callable[[Tree], Tree], inputs: Tr
             return run(inputs)
         with torch.enable_grad():
             result = run(map_tensors(_differentiable, inputs) if need == _INPUT_GRADIENTS else inputs)
-        return result if keeps_graph else map_tensors(torch.detach, result)
+        return result if keeps_graph else map_tensors(lambda tensor: tensor.detach(), result)
     except (RuntimeError, OwnModelError) as error:
         if need == _INPUT_GRADIENTS or "does not require grad" not in str(error):
             raise

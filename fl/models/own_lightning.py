@@ -6,13 +6,14 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial, wraps
+from numbers import Real
 from types import SimpleNamespace
 from typing import Any
 
 import torch
 from torch import nn
 
-from .batches import Tree, map_tensors
+from .batches import Tree, cloned
 from .own_batches import Parameters
 from .own_head import OwnModelError
 from .own_optimiser import LightningRules, OwnOptimiser, needs_metric
@@ -102,8 +103,8 @@ class TrainerStandIn:
         return self._replayed[0] if self._replayed else self.optimiser.steps
 
     def logged_means(self) -> dict[str, float]:
-        """The mean of each logged number in the last epoch."""
-        return {name: torch.stack(values).mean().item() for name, values in self._logged.items()}
+        """The mean of each logged number in the last epoch. One name may have values on several devices."""
+        return {name: torch.stack([one.cpu() for one in values]).mean().item() for name, values in self._logged.items()}
 
     def configure_optimizers(self, model: Any) -> object:
         """The result of the model's method. The schedulers of a `LightningModule` then follow Lightning's rules."""
@@ -130,7 +131,7 @@ class TrainerStandIn:
             raise OwnModelError("training_step optimises manually, but has no loss: call self.manual_backward(loss)")
         if records_calls:
             self._compare_with_usual(calls)
-        return torch.stack(losses).sum().requires_grad_()
+        return torch.stack([loss.to(losses[0].device) for loss in losses]).sum().requires_grad_()
 
     def _run_step(self, model: Any, batch: Tree, methods: dict[str, Any]) -> object:
         with self._attached(model, methods):
@@ -200,7 +201,7 @@ class TrainerStandIn:
                         for call in self._usual_calls[place]:
                             call.repeat()
                     else:
-                        given = map_tensors(torch.clone, batch)
+                        given = cloned(batch)
                         _, self._usual_calls[place] = self._run_manual_step(model, given, trains=False, schedules=True)
                 self.optimiser.advance_schedules(number + 1)
                 if not (self.optimiser.schedulers or self._is_step_read):
@@ -234,7 +235,7 @@ class TrainerStandIn:
 
         def log(name: str, value: Any, *_: object, **__: object) -> None:
             number = getattr(value, "_forward_cache", value)  # a torchmetrics object's value for this batch
-            if model.training and isinstance(number, torch.Tensor | int | float):
+            if model.training and isinstance(number, torch.Tensor | Real):
                 self._logged.setdefault(name, []).append(torch.as_tensor(number).detach().float().mean())
 
         def log_dict(dictionary: Mapping[str, Any], *_: object, **__: object) -> None:

@@ -6,9 +6,8 @@ Importing this imports torch.
 """
 
 import inspect
-import random
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Self, cast
@@ -19,10 +18,11 @@ from torch import nn
 from torch.nn.modules.batchnorm import _NormBase
 
 from bflnode.fl.data.manifest import ModuleSpec
+from bflnode.fl.support.seeding import seeded
 from bflnode.fl.tensors.weights import Tensors, expected_size, serialize, table_of
 
 from .architectures import OWN, Architecture
-from .batches import Tree, map_tensors, to_device
+from .batches import Tree, cloned, to_device
 from .frozen import frozen_fingerprint, names_with_frozen_copy
 from .frozen_guard import FrozenGuard, declared_entries, declared_tensors
 from .inference import allow_nondeterministic_kernels, as_tensor
@@ -321,7 +321,7 @@ class OwnNetwork(Architecture):
         runs_step = not is_array and (self.hooks.form.is_whole or MODEL_LOSS in self.hooks.names)
 
         def run(module: OwnClassifier, *, with_loss: bool = has_loss) -> object:
-            copies = map_tensors(torch.clone, (batch, targets))
+            copies = cloned((batch, targets))
             return self.hooks.objective(module, *copies) if with_loss else module(copies[0])
 
         classifier, failure = replace(self, is_channels_last=False).build().to(device).eval(), self.test_loss_failure
@@ -346,7 +346,7 @@ class OwnNetwork(Architecture):
                     "step(model, batch)"
                 ) from error
             if self.head is not None:
-                verify_head(classifier.model, self.head, classifier.shaped(map_tensors(torch.clone, batch)))
+                verify_head(classifier.model, self.head, classifier.shaped(cloned(batch)))
         del classifier
         is_allowed = self._allows_channels_last(run, device)
         return replace(self, input_shape=cast(Any, shape), is_channels_last=is_allowed, test_loss_failure=failure)
@@ -513,22 +513,6 @@ def _class_names(code: Any, classes: int | None) -> tuple[str, ...]:
     if names and classes not in (None, len(names)):
         raise OwnModelError(f"CLASSES has {len(names)} names, but the head has {classes} outputs: make them agree")
     return names
-
-
-@contextmanager
-def seeded(seed: int) -> Iterator[None]:
-    """Seed the global generators, and afterwards restore their state, which may be secret."""
-    with ExitStack() as restore:
-        restore.callback(random.setstate, random.getstate())
-        restore.callback(np.random.set_state, np.random.get_state())
-        restore.callback(torch.set_rng_state, torch.get_rng_state())
-        random.seed(seed)
-        np.random.seed(seed % 2**32)
-        torch.default_generator.manual_seed(seed % 2**64)
-        for generator in torch.cuda.default_generators:  # none until CUDA is initialised
-            restore.callback(generator.set_state, generator.get_state())
-            generator.manual_seed(seed % 2**64)
-        yield
 
 
 def _built(builder: Callable[[], object], seed: int) -> nn.Module:

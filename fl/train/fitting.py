@@ -487,7 +487,7 @@ def _step(
         with mixed_precision(device):
             loss = objective(batch)
         loss.backward()  # type: ignore[no-untyped-call]  # torch leaves Tensor.backward unannotated
-        return loss.detach()
+        return loss.detach().to(device)  # a user's step may return a constant on the CPU for some batches
 
     if isinstance(optimiser, OwnOptimiser) and optimiser.needs_closure:
         return optimiser.step_with(backward)

@@ -254,7 +254,7 @@ class _Singles:
 
 def _batch_tensor(tensor: torch.Tensor) -> torch.Tensor:
     """Without float64, and without a graph into the dataset, which a loader worker could not send."""
-    tensor = tensor.float() if tensor.dtype == torch.float64 else tensor
+    tensor = tensor.to(torch.float32) if tensor.dtype == torch.float64 else tensor  # `float` loses a subclass
     return tensor.detach().requires_grad_() if tensor.requires_grad else tensor
 
 

@@ -26,10 +26,11 @@ from bflnode.fl.data.stored_samples import read_samples
 from bflnode.fl.models.batches import Tree, load_batches
 from bflnode.fl.models.own_batches import Arguments, BatchForm
 from bflnode.fl.models.own_hooks import FLOAT_TARGETS, MODEL_LOSS, USER_ERRORS, unused_hooks
-from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwork, own_network, seeded
+from bflnode.fl.models.own_network import OwnClassifier, OwnModelError, OwnNetwork, own_network
 from bflnode.fl.models.own_optimiser import TaskProgress
 from bflnode.fl.models.own_scores import ends_in_probabilities, find_scores, scores_in
 from bflnode.fl.support.devices import current_batching
+from bflnode.fl.support.seeding import seeded
 from bflnode.fl.tensors.weights import Tensors
 
 from .fitting import cross_entropy, fit
@@ -227,22 +228,31 @@ class Trial:
         return chosen
 
 
+def live_device() -> str:
+    """The device of `batch_loss`."""
+    return "cuda" if torch.cuda.is_available() else "cpu"
+
+
 def batch_loss(
     code: Any, path: Path, tensors: Tensors | None = None, settings: Mapping[str, object] | None = None
 ) -> tuple[float, Tensors]:
     """The seeded training loss of a recipe or of live code on one batch, and the weights; raises `OwnModelError`."""
     trial = Trial(code, settings, path, lambda _: None)
-    device = "cuda" if torch.cuda.is_available() else "cpu"
-    trial.describe(device)
+    trial.describe(device := live_device())
     tensors = tensors or trial.network.initial_tensors(0)
-    return _loss(trial.network.with_tensors(tensors).train(), trial.data(), device), tensors
+    return _training_loss(trial.network, tensors, trial.data(), device), tensors
 
 
 def site_batch_loss(site: OwnSite, tensors: Tensors) -> Response:
-    """`batch_loss` in a recipe's process."""
-    data = site.data("train")
-    module = site.network.with_tensors(tensors or site.network.initial_tensors(0))
-    return {"loss": _loss(module.train(), data, site.config.device)}, {}
+    """`batch_loss` in a recipe's process, and the device on which it ran."""
+    data, device = site.data("train"), site.config.device
+    loss = _training_loss(site.network, tensors or site.network.initial_tensors(0), data, device)
+    return {"loss": loss, "device": device}, {}
+
+
+def _training_loss(network: OwnNetwork, tensors: Tensors, data: LabelledData, device: str) -> float:
+    """In the user's own memory layout: random layers such as dropout draw their values in the order of memory."""
+    return _loss(replace(network, is_channels_last=False).with_tensors(tensors).train(), data, device)
 
 
 def _trial_batch(data: LabelledData, device: str, size: int = 0) -> tuple[Tree, Tree]:

@@ -10,7 +10,7 @@ from pathlib import Path
 from bflnode.fl.recipes import RecipeConfig, RecipeError
 from bflnode.fl.recipes.own_model import run_on_module
 from bflnode.fl.recipes.trial_steps import trial_device
-from bflnode.fl.train.own_trial import batch_loss, site_batch_loss
+from bflnode.fl.train.own_trial import batch_loss, live_device, site_batch_loss
 from bflnode.node.config.home import Home
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.operations.waiting import long_step
@@ -62,13 +62,16 @@ def compare_with_live(
         trial_device(installation) as device,
     ):
         try:
-            found = run_on_module(installation, site_batch_loss, RecipeConfig(device=device), data, tensors)[0]["loss"]
+            response, _ = run_on_module(installation, site_batch_loss, RecipeConfig(device=device), data, tensors)
         except RecipeError as error:
             raise SettingsError(f"your code runs here, but {file} fails ({recipe_cause(error)}). {_REMEDY}") from None
+    found = response["loss"]
     if not math.isfinite(expected):
         report(f"{_NOT_COMPARED} your loss on one batch is {expected}: check the data for missing values.")
     elif _is_close(found, expected):
         return
+    elif response["device"] != live_device():  # each has its own random generator and its own rounding
+        report(f"{_NOT_COMPARED} your code ran on {live_device()}, and the recipe on {response['device']}.")
     elif not _is_close(batch_loss(live, data, tensors)[0], expected):
         report(f"{_NOT_COMPARED} your loss changes between two calls with the same seed.")
     else:

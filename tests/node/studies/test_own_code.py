@@ -14,6 +14,7 @@ from bflnode.node.api.errors import UnreachableError
 from bflnode.node.config.settings import change_settings
 from bflnode.node.daemon import _started, _write_address_file
 from bflnode.node.rpc import server as rpc
+from bflnode.node.studies import recipe_check
 from bflnode.node.studies.own_code import own_code
 from bflnode.node.studies.training_request import training_settings
 from bflnode.node.testnets.folder import free_ports
@@ -38,6 +39,13 @@ class Net(nn.Sequential):
     def forward(self, x):
         getattr(math, "seen", []).append(x.max().item())
         return super().forward(x.flatten(1) * math.tau)
+"""
+
+FEATURE_DROPOUT = """
+from torch import nn
+def build():
+    features = nn.Conv2d(1, 8, 3), nn.ReLU(), nn.Conv2d(8, 16, 3), nn.MaxPool2d(2), nn.Dropout(0.25)
+    return nn.Sequential(*features, nn.Flatten(), nn.Linear(64, 2))
 """
 
 STEPPING = """
@@ -80,6 +88,26 @@ def test_a_recipe_with_another_loss_than_the_live_code_is_refused(node, monkeypa
     monkeypatch.setattr("math.tau", 1.0)
     with pytest.raises(SettingsError, match="the losses on one batch differ"):
         node.train(notebook(NET)["Net"])
+
+
+@pytest.mark.slow
+def test_dropout_on_a_feature_map_passes_the_comparison(node):
+    np.savez("images.npz", x=np.random.default_rng(0).random((60, 1, 8, 8), "f"), y=np.arange(60) % 2)
+    read("data", "add", "images", "images.npz")
+    lines = []
+    training_settings(node.home, notebook(FEATURE_DROPOUT)["build"], "", {}, lines.append)
+    assert any("comparing the recipe" in line for line in lines)
+    assert not any("not compared" in line for line in lines)
+
+
+@pytest.mark.slow
+def test_losses_from_two_devices_are_not_compared(node, monkeypatch):
+    read("data", "add", "rows", "rows.npz")
+    monkeypatch.setattr("math.tau", 1.0)
+    monkeypatch.setattr(recipe_check, "live_device", lambda: "cuda")
+    lines = []
+    training_settings(node.home, notebook(NET)["Net"], "", {}, lines.append)
+    assert lines[-1].endswith("because your code ran on cuda, and the recipe on cpu.")
 
 
 @pytest.mark.slow

@@ -154,7 +154,7 @@ class _Writer:
         self._imports: list[str] = []
         self._blocks: list[str] = []
         self._copied: list[str] = []
-        self._warnings: list[str] = []
+        self.warnings: list[str] = []
         self._scopes: list[Scope] = []
         self._assigned = assigned
         self._places: dict[tuple[str, str], object] = {}
@@ -184,7 +184,7 @@ class _Writer:
         return {name: self._values[name] for name in ("CLASSES", "INPUT_SHAPE", "HEAD") if name in self._values}
 
     def notes(self) -> tuple[str, ...]:
-        notes = [f"Warning: {text}." for text in dict.fromkeys(self._warnings)]
+        notes = [f"Warning: {text}." for text in dict.fromkeys(self.warnings)]
         if names := ", ".join(f"`{name}`" for name in dict.fromkeys(self._copied)):
             notes.append(f"The recipe contains the values of {names}. Every site can read them.")
         return tuple(notes)
@@ -235,7 +235,7 @@ class _Writer:
     @contextmanager
     def _attempt(self) -> Iterator[None]:
         """Take back everything that a refused value has added."""
-        lists = (self._imports, self._blocks, self._copied, self._warnings)
+        lists = (self._imports, self._blocks, self._copied, self.warnings)
         values, lengths = dict(self._values), [len(one) for one in lists]
         try:
             yield
@@ -281,7 +281,7 @@ class _Writer:
             if expression is None or isinstance(error, RecordsError) or is_for_other_model:
                 raise
             self._assign(name, expression, scope)
-            self._warnings.append(
+            self.warnings.append(
                 f"each site runs `{variable} = {ast.unparse(expression)}`, without your later changes or training"
             )
 
@@ -434,12 +434,12 @@ class _Writer:
                     is_optional = isinstance(root, ast.ClassDef) and method and not _CALLED_METHODS.fullmatch(method)
                     if not is_optional or self.is_mentioned(method):
                         raise
-                    self._warnings.append(f"`{name}` is not copied, so {owner}.{method} cannot run in the recipe")
+                    self.warnings.append(f"`{name}` is not copied, so {owner}.{method} cannot run in the recipe")
             elif not hasattr(builtins, name) and isinstance(use.node.ctx, ast.Load):
                 problem = f"{owner} uses `{name}`, which is not defined"
                 if not any(isinstance(one, ast.ClassDef | ast.If | ast.IfExp | ast.Try) for one in use.parents):
                     raise SettingsError(f"{problem}: define or import it first")
-                self._warnings.append(problem)
+                self.warnings.append(problem)
 
     def _without_assigned(self, uses: list[Use], scope: Scope) -> list[Use]:
         """Resolve the globals that functions assign, and return the other uses.

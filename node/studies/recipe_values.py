@@ -40,6 +40,9 @@ MAX_VALUES = 1000
 MAX_DEPTH = 24
 """Levels of nesting; an object that contains itself reaches it."""
 
+AMP_CLASSES = ("GradScaler", "autocast")
+"""The objects of `torch.amp`, whose attributes depend on the machine that made them."""
+
 _DEVICE_TEXT = re.compile(r"cpu|mps|cuda(:\d+)?")
 
 _GPU_FLAG = re.compile(r"(use_|is_|has_|train_on_)?(cuda|gpu)(_available)?", re.IGNORECASE)
@@ -53,6 +56,12 @@ _DATA_TYPES = (
     *("pandas.DataFrame", "pandas.Series", "polars.DataFrame", "datasets.Dataset", "datasets.DatasetDict"),
     *("torch.utils.data.Dataset", "torch.utils.data.DataLoader"),
 )
+
+_AMP_PARAMETERS = {
+    f"_{name}": name
+    for name in ("init_scale", "growth_factor", "backoff_factor", "growth_interval", "cache_enabled", "enabled")
+} | {"fast_dtype": "dtype"}
+"""The attributes in which `GradScaler` and `autocast` keep their arguments. A disabled scaler has only `_enabled`."""
 
 _SCALARS = (type(None), bool, int, float, complex, str, bytes, range, slice, type(...))
 
@@ -130,9 +139,10 @@ def _remedies(variables: Sequence[RefusedVariable], included: Collection[str]) -
 
 
 class Names(Protocol):
-    """The recipe in which an expression will stand. `objects` collects all written values."""
+    """The recipe in which an expression will stand. `objects` collects all written values, `warnings` any doubts."""
 
     objects: list[object]
+    warnings: list[str]
 
     def reference(self, value: Any) -> str:
         """An expression for a library's module, a class or a function, which is imported or defined for it."""
@@ -263,7 +273,21 @@ class ValueWriter:
             return self.call(
                 kind, (), {key: settings[key] for key in sorted(settings.keys() - {"transformers_version"})}
             )
-        return self._standard_object(value) or self._instance(value)
+        return self._amp_object(value) or self._standard_object(value) or self._instance(value)
+
+    def _amp_object(self, value: Any) -> str:
+        """A constructor's call, so that each site's hardware decides whether mixed precision is on."""
+        if (found := amp_call(value)) is None:
+            return ""
+        kind, device, arguments = found
+        if device == "cuda" and not arguments["enabled"] and not sys.modules["torch"].cuda.is_available():
+            self._names.warnings.append(
+                f"torch disables {kind.__name__} on this machine, and sites with a GPU will enable it: to choose its "
+                "arguments, create it inside your function"
+            )
+            arguments["enabled"] = True
+        place = repr(device) if device == "cuda" else self.text(device, "device")  # torch disables "cuda" where it must
+        return f"{self.text(kind)}({place}, {self._arguments((), arguments)})"
 
     def _standard_object(self, value: Any) -> str:
         match value:
@@ -342,6 +366,16 @@ def is_device(value: object, name: str) -> bool:
         return bool(_GPU_FLAG.fullmatch(name)) and value == sys.modules["torch"].cuda.is_available()
     is_named = isinstance(value, str) and ("dev" in name.lower() or value.startswith("cuda"))
     return (is_named or is_a(value, "torch.device")) and bool(_DEVICE_TEXT.fullmatch(str(value)))
+
+
+def amp_call(value: object) -> tuple[type, str, dict[str, Any]] | None:
+    """The class, device and keyword arguments that make this `GradScaler` or `autocast` anew; otherwise None."""
+    name = type(value).__name__
+    if name not in AMP_CLASSES or not is_a(value, f"torch.amp.{name}") or not library_path(type(value)):
+        return None
+    state = vars(value)
+    arguments = {parameter: state[attribute] for attribute, parameter in _AMP_PARAMETERS.items() if attribute in state}
+    return getattr(sys.modules["torch.amp"], name), state.get("_device") or state["device"], arguments
 
 
 def is_equal(first: Any, second: Any, depth: int = 0) -> bool:

@@ -3,11 +3,14 @@
 import ast
 import inspect
 import re
-from contextlib import suppress
+import warnings
+from contextlib import nullcontext, suppress
 from types import ModuleType
 from typing import Any
 
-from .recipe_values import MAX_DEPTH, is_a, is_array, is_device, is_equal
+from bflnode.fl.support.seeding import seeded
+
+from .recipe_values import AMP_CLASSES, MAX_DEPTH, amp_call, is_a, is_array, is_device, is_equal
 from .source_lookup import Scope, assigned_expression
 from .source_names import Use, free_names
 
@@ -24,9 +27,9 @@ _HARDWARE_QUERY = re.compile(r"\b(cuda|mps|accelerator)\.(is_\w+|device_count|cu
 
 
 def evaluates_to(expression: ast.expr, value: object, scope: Scope) -> bool:
-    """Whether an expression still gives this value. One with a call is not run, and counts as changed."""
+    """Whether an expression still gives this value. One with a call counts as changed, except `torch.amp`'s."""
     if any(isinstance(one, ast.Call) for one in ast.walk(expression)):
-        return False
+        return is_amp_expression(expression, value, scope)
     with suppress(Exception):  # the user's expression may raise anything
         return is_equal(_evaluated(expression, scope), value)
     return False
@@ -63,18 +66,33 @@ def find_member(use: Use, value: Any) -> tuple[ast.expr, Any] | None:
 def site_expression(name: str, value: object, scope: Scope, depth: int = 0) -> ast.expr | None:
     """A variable's defining expression, if it depends on the hardware, or computes an array from constants alone."""
     is_setting = isinstance(value, bool | int | str | type) or is_a(value, "torch.dtype")
-    if is_device(value, name) or not (is_setting or is_array(value)):
+    if is_device(value, name) or not (is_setting or is_array(value) or _may_be_amp(value)):
         return None
     expression = assigned_expression(name, scope)
     if expression is None:
         return None
+    if _may_be_amp(value):
+        return expression if is_amp_expression(expression, value, scope) else None
     if not (_asks_hardware(expression, scope) if is_setting else _is_formula(expression, scope, depth)):
         return None
-    from bflnode.fl.models.own_network import seeded  # imports torch
-
     with suppress(Exception), seeded(2**32 - 1):  # a random array must differ, whatever the user's seed was
         return expression if is_equal(_evaluated(expression, scope), value) else None
     return None
+
+
+def is_amp_expression(expression: ast.expr, value: object, scope: Scope) -> bool:
+    """Whether the value comes from this call of `GradScaler` or `autocast`, or from a choice that has one.
+
+    These objects disable themselves without CUDA, so the value describes only this machine.
+    """
+    choices = (expression.body, expression.orelse) if isinstance(expression, ast.IfExp) else (expression,)
+    called = [ast.unparse(one.func) for one in choices if isinstance(one, ast.Call)]
+    if not _may_be_amp(value) or not any(name.endswith(AMP_CLASSES) for name in called):
+        return False
+    with suppress(Exception), warnings.catch_warnings(action="ignore"):  # torch has warned already
+        made = _evaluated(expression, scope)
+        return type(made) is type(value) and amp_call(made) == amp_call(value)
+    return False
 
 
 def is_on_device(name: str, value: Any, scope: Scope) -> bool:
@@ -84,6 +102,11 @@ def is_on_device(name: str, value: Any, scope: Scope) -> bool:
     expression = assigned_expression(name, scope)
     is_moved = expression and re.search(r"\.to\([\w.]*dev|device=|\.cuda\(", ast.unparse(expression), re.IGNORECASE)
     return bool(is_moved or getattr(value, "is_cuda", False))
+
+
+def _may_be_amp(value: object) -> bool:
+    """Scripts put None or a `nullcontext` in the place of a `GradScaler` or an `autocast` where they have no GPU."""
+    return value is None or isinstance(value, nullcontext) or amp_call(value) is not None
 
 
 def _evaluated(expression: ast.expr, scope: Scope) -> Any:

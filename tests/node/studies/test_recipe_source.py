@@ -159,6 +159,55 @@ build = lambda place=device: (has_card, place.type, args.device, args.cuda, Conf
     assert notebook(text)["build_model"]() == (True, "cuda", "cuda", True, "cuda", torch.float16)
 
 
+def written_and_run(monkeypatch, cell, *, author_has_gpu, site_has_gpu):
+    """The result of the cell's `build` at a site, and the notes for its author."""
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: author_has_gpu)
+    written = write_recipe({"build_model": notebook(IMPORTS, cell)["build"]}, {})
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: site_has_gpu)
+    return notebook(written.text)["build_model"](), written.notes
+
+
+AMP_CELLS = {
+    "scaler": "amp = torch.amp.GradScaler(init_scale=8.0)",
+    "older scaler": "from torch.cuda.amp import GradScaler\namp = GradScaler(8.0)",
+    "disabled scaler": "amp = torch.amp.GradScaler(enabled=False)",
+    "scaler with a flag": "use_amp = torch.cuda.is_available()\namp = torch.amp.GradScaler(enabled=use_amp)",
+    "scaler or none": "amp = torch.amp.GradScaler() if torch.cuda.is_available() else None",
+    "used autocast": "amp = torch.autocast('cuda', torch.float16)\nwith amp: pass",
+    "autocast or nothing": "from contextlib import nullcontext\n"
+    "device = 'cuda' if torch.cuda.is_available() else 'cpu'\n"
+    "amp = nullcontext() if device == 'cpu' else torch.autocast(device)",
+    "class attribute": "class Kit:\n    amp = torch.amp.GradScaler(init_scale=8.0)\nbuild = lambda: Kit.amp",
+    "default argument": "def build(amp=torch.amp.GradScaler(init_scale=8.0)):\n    return amp",
+}
+
+
+def amp_state(value):
+    names = ("_enabled", "_init_scale", "_device", "device", "fast_dtype")
+    return type(value), [getattr(value, name, None) for name in names]
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("site_has_gpu", [False, True])
+@pytest.mark.parametrize("case", AMP_CELLS)
+def test_a_site_has_the_mixed_precision_that_the_script_would_have_there(monkeypatch, case, site_has_gpu):
+    cell = AMP_CELLS[case] + ("" if "build" in AMP_CELLS[case] else "\nbuild = lambda: amp")
+    found, notes = written_and_run(monkeypatch, cell, author_has_gpu=not site_has_gpu, site_has_gpu=site_has_gpu)
+
+    assert (amp_state(found), notes) == (amp_state(notebook(IMPORTS, cell)["build"]()), ())
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("site_has_gpu", [False, True])
+@pytest.mark.parametrize("author_has_gpu", [False, True])
+def test_a_scaler_inside_another_value_follows_the_site_and_a_doubt_is_named(monkeypatch, author_has_gpu, site_has_gpu):
+    cell = "kit = [torch.amp.GradScaler(), torch.autocast('cuda', torch.float16)]\nbuild = lambda: kit"
+    found, notes = written_and_run(monkeypatch, cell, author_has_gpu=author_has_gpu, site_has_gpu=site_has_gpu)
+
+    assert list(map(amp_state, found)) == list(map(amp_state, notebook(IMPORTS, cell)["kit"]))
+    assert sum("sites with a GPU will enable it" in note for note in notes) == (0 if author_has_gpu else 2)
+
+
 def test_copied_values_are_named_and_large_ones_need_consent():
     functions = {"build_model": notebook(IMPORTS, "row, n = X[0], 3\nbuild = lambda: (row, y, n)")["build"]}
     with pytest.raises(SettingsError, match=r"give include=\['y'\]"):

@@ -291,6 +291,11 @@ def recipe_training(recipe: RecipeSpec | None) -> RecipeTraining:
     return RecipeTraining.MODULE if recipe.module.loads_data else RecipeTraining.MODULE_ON_IMPORTS
 
 
+def describes_module(terms: Terms | None) -> bool:
+    """Whether a task's manifest describes a recipe's torch module, whoever trains it."""
+    return terms is not None and (terms.has_loop_module or trains_module(terms))
+
+
 def has_loop_module(recipe: RecipeSpec | None) -> bool:
     """The term of this name that a task with this recipe must state."""
     return recipe is not None and recipe.loop is not None

@@ -34,8 +34,8 @@ def with_elapsed(text: str, elapsed_s: float) -> str:
 
 
 @contextmanager
-def long_step(notify: Notify, step: str, detail: Callable[[], str] = str) -> Iterator[None]:
-    """Report a blocking step from a thread, once it has lasted `NOTICE_S` and then at growing intervals.
+def long_step(notify: Notify, step: str, detail: Callable[[], str] = str, *, every_s: float = 0) -> Iterator[None]:
+    """Report a blocking step from a thread, once it has lasted `NOTICE_S`, then `every_s` or at growing intervals.
 
     `detail` continues the line with the present cause. It runs in that thread, so it must not query a node.
     """
@@ -46,7 +46,7 @@ def long_step(notify: Notify, step: str, detail: Callable[[], str] = str) -> Ite
         while not ended.wait(pause_s):
             elapsed_s = time.monotonic() - began_s
             notify(with_elapsed(step + detail(), elapsed_s))
-            pause_s = interval_s(elapsed_s)
+            pause_s = every_s or interval_s(elapsed_s)
 
     reporter = Thread(target=report, daemon=True)
     reporter.start()

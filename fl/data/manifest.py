@@ -35,7 +35,7 @@ ANY_VERSION, FIRST_VERSION, LATEST_VERSION = 0, 1, 2
 """Values of `Preprocessing.version`. The second version corrects DICOM polarity, padding and lookup tables."""
 
 _SHA256 = re.compile(r"[0-9a-f]{64}")
-_REPOSITORY = re.compile(r"\w[\w.-]{0,95}(/\w[\w.-]{0,95})?", re.ASCII)
+REPOSITORY = re.compile(r"\w[\w.-]{0,95}(/\w[\w.-]{0,95})?", re.ASCII)
 _WORD = re.compile(r"\w[\w.-]{0,63}", re.ASCII)
 
 HOOKS = (
@@ -85,7 +85,7 @@ class EncoderSpec:
     norm: int = 8
 
     def __post_init__(self) -> None:
-        _require(_REPOSITORY.fullmatch(self.name), "the encoder's name is not a repository name")
+        _require(REPOSITORY.fullmatch(self.name), "the encoder's name is not a repository name")
         _require(_SHA256.fullmatch(self.digest), "the encoder's hash is not a SHA-256")
         _require(self.modality in ("image", "text"), "the encoder is neither for images nor for text")
         _require(_WORD.fullmatch(self.pooling), "the encoder's pooling is not a name")

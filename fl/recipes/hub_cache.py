@@ -21,6 +21,11 @@ def model_paths(readable: Sequence[Path]) -> Iterator[Path]:
         yield from (one for one in targets if one.is_relative_to(model.parent / "blobs") and one.is_file())
 
 
+def cached_model(repository: str, variables: Mapping[str, str]) -> Path:
+    """The folder that a model has in the user's cache once it is downloaded."""
+    return _cache(variables) / f"models--{repository.replace('/', '--')}"
+
+
 def token_paths(readable: Sequence[Path], variables: Mapping[str, str]) -> list[Path]:
     """The files that may hold a token: the node user's, and those of a readable folder that is an `HF_HOME`."""
     homes = [_home(variables), *(path for path in readable if os.path.isdir(path / "hub"))]  # noqa: PTH112 - never raises
@@ -32,7 +37,7 @@ def token_paths(readable: Sequence[Path], variables: Mapping[str, str]) -> list[
 def hub_variables(readable: Sequence[Path], variables: Mapping[str, str]) -> dict[str, str]:
     """Offline mode, and the cache of the first named model: a service's own cache is not that of its administrator."""
     offline = {"HF_HUB_OFFLINE": "1", "HF_TOKEN_PATH": os.devnull}
-    own = Path(os.path.realpath(variables.get("HF_HUB_CACHE") or _home(variables) / "hub"))
+    own = _cache(variables)
     caches = [model.parent for model in _models(readable)]
     if own in caches or any(own.is_relative_to(os.path.realpath(path)) for path in readable):
         return offline | {"HF_HUB_CACHE": str(own)}
@@ -44,6 +49,10 @@ def _models(readable: Sequence[Path]) -> Iterator[Path]:
         model = path.parent.parent if path.parent.name == "snapshots" else path
         if model.name.startswith("models--"):
             yield model
+
+
+def _cache(variables: Mapping[str, str]) -> Path:
+    return Path(os.path.realpath(variables.get("HF_HUB_CACHE") or _home(variables) / "hub"))
 
 
 def _home(variables: Mapping[str, str]) -> Path:

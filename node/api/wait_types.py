@@ -66,6 +66,9 @@ _JOBS = {
 _COUNT = re.compile(r"(\w+) \d+ of \d+")
 """In a job's note, as in "step 12 of 80"."""
 
+_ELAPSED = re.compile(r"; ([\d.]+ \w+ so far)$")
+"""Ends the note of a long job that has no steps."""
+
 
 class DownloadProgress(TypedDict):
     """The state of a download; `remaining_s` is None while nothing arrives."""
@@ -156,12 +159,14 @@ def duty_text(duty: str) -> str:
 
 
 def job_text(job: str, fraction: float, note: str) -> str:
-    """A job in words, with its steps or epochs. Other counts, such as the parts of a model, become a percentage."""
+    """A job in words, with its steps, epochs or time. Other counts, such as a model's parts, become a percentage."""
     counts = list(_COUNT.finditer(note))
     steps = [one[0] for one in counts if one[1] in ("epoch", "step")]
     done = ", ".join(steps) or (f"{int(100 * fraction)} %" if counts else "")
     if note.startswith("loading "):
         done = "loading the model"
+    elif elapsed := _ELAPSED.search(note):
+        done = elapsed[1]
     return _JOBS.get(job, job) + (f" ({done})" if done else "")
 
 

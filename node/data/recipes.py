@@ -10,12 +10,13 @@ import json
 import re
 import shutil
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import replace
 from pathlib import Path
 from time import monotonic
+from typing import TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
@@ -27,12 +28,14 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.fl.recipes.folder import is_flower, recipe_digest, recipe_name
 from bflnode.fl.recipes.installation import Installation, RecipeConfig, RecipeError, Sandbox
-from bflnode.fl.recipes.learner import count_samples, stop_processes, trial
+from bflnode.fl.recipes.learner import build_model, count_samples, stop_processes, trial
 from bflnode.fl.recipes.own_model import class_counts
 from bflnode.fl.recipes.process import interpreter
+from bflnode.fl.recipes.runner.channel import Fault
 from bflnode.fl.recipes.sandbox import require_sandbox
 from bflnode.fl.recipes.settings import declared_settings, resolve_settings
 from bflnode.fl.recipes.state import recorded_model_size
+from bflnode.fl.tensors.sketch import OTHER_FROZEN_WEIGHTS
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration, shard_path
@@ -41,7 +44,7 @@ from bflnode.storage.durable import sync_folder, sync_tree, write_durably
 from bflnode.storage.errors import disk_errors
 
 from .datasets import SUFFIX, recipe_input, summary
-from .recipe_sandbox import home_sandbox
+from .recipe_sandbox import ModelBuildError, home_sandbox
 
 NodeConfig = Mapping[str, bool | int | float | str]
 
@@ -49,12 +52,19 @@ _idle_trials: ContextVar[dict[object, tuple[ExitStack, Installation]] | None] = 
 """Within `shared_trials`: each installation that awaits its next trial, and the stack that removes it."""
 
 RECOUNT_S = 120.0
-"""A node reconsiders a task every few seconds, but repeats a failed count only so often, or after a repair."""
+"""A node reconsiders a task every few seconds, but repeats a recipe's failed call only so often, or after a repair."""
 
 _failed_counts: dict[tuple[Installation, int], tuple[float, str]] = {}
 
 _APPROVAL = "approval.json"
 _ARCHITECTURE = re.compile(rf"{RECIPE_PREFIX}([0-9a-f]{{{ID_DIGITS}}})")
+
+
+Result = TypeVar("Result")
+
+
+class RecipeFailedError(DatasetError):
+    """An approved recipe fails at this site before the site has registered."""
 
 
 class Approval(BaseModel):
@@ -119,6 +129,7 @@ class RecipeStore:
         expected: str = "",
         sandbox: bool | None = None,
         readable: Sequence[Path] = (),
+        builds: bool = False,
     ) -> Approval:
         """Copy a recipe into the home and approve it.
 
@@ -138,8 +149,10 @@ class RecipeStore:
             expected: the start of the hash that the files must have.
             sandbox: see `Approval`; by default as earlier approvals and `training.sandbox` say.
             readable: see `Approval`. These replace the earlier paths, and imply the sandbox.
+            builds: whether the recipe, which is a recipe.py, must build its model first, with the default settings.
 
         Raises:
+            ModelBuildError: it cannot.
             RecipeError: the folder is not the expected recipe, the sandbox is not available, or counting failed.
         """
         python = interpreter(python) if python else ""
@@ -156,7 +169,14 @@ class RecipeStore:
                 python, node_config = python or earlier.python, {**earlier.node_config, **(node_config or {})}
                 accounts = earlier.requesters if requesters is None else map(account_text, requesters)
                 confined = self.sandbox(earlier)
-                counts = {name: samples or self._count(code, python, node_config, confined, name) for name in inputs}
+                counts: dict[str, int | None] = {}
+                for name in list(inputs) or [""]:
+                    with trial(code, python, node_config) as plain:
+                        installation = replace(plain, sandbox=confined)
+                        if builds and not counts:
+                            self._build(installation, inputs.get(name))
+                        if name:
+                            counts[name] = samples or self._count(installation, name)
                 approval = Approval(
                     name=recipe_name(folder),
                     digest=digest,
@@ -283,16 +303,26 @@ class RecipeStore:
 
     def class_counts(self, installation: Installation, dataset: str) -> tuple[int, ...]:
         """Run an approved recipe's `load_data`, and count the training samples of each class."""
+        data = recipe_input(self.dataset_file(dataset))
+        return self._run_once(installation, lambda: class_counts(installation, data, RecipeConfig(device="cpu")))
+
+    def check_base_model(self, installation: Installation) -> None:
+        """Build an approved recipe's model; raises `RecipeFailedError` unless it has the task's frozen tensors."""
+        self._run_once(installation, lambda: build_model(installation, None, self._config()))
+
+    def _run_once(self, installation: Installation, run: Callable[[], Result]) -> Result:
+        """Make a call whose process is not kept. Raises `RecipeFailedError`, also for a recent failure."""
         with disk_errors(self._root, "reading a recipe's approval"):
             attempt = installation, Path(installation.folder).with_name(_APPROVAL).stat().st_mtime_ns
         retry_s, reason = _failed_counts.get(attempt, (0.0, ""))
         if monotonic() < retry_s:
-            raise DatasetError(reason)
+            raise RecipeFailedError(reason)
         try:
-            return class_counts(installation, recipe_input(self.dataset_file(dataset)), RecipeConfig(device="cpu"))
+            return run()
         except RecipeError as error:
-            _failed_counts[attempt] = monotonic() + RECOUNT_S, str(error)
-            raise DatasetError(str(error)) from error
+            reason = OTHER_FROZEN_WEIGHTS if str(error).startswith(f"the recipe {Fault.FROZEN.value}") else str(error)
+            _failed_counts[attempt] = monotonic() + RECOUNT_S, reason
+            raise RecipeFailedError(reason) from error
         finally:
             stop_processes(installation.log)
 
@@ -334,15 +364,20 @@ class RecipeStore:
             readable=versions[0].readable if versions else (),
         )
 
-    def _count(
-        self, code: Path, python: str, node_config: NodeConfig, sandbox: Sandbox | None, dataset: str
-    ) -> int | None:
+    def _build(self, installation: Installation, data: Path | None) -> None:
+        try:
+            build_model(installation, data, self._config())
+        except RecipeError as error:
+            raise ModelBuildError(error, installation.sandbox) from error
+
+    def _config(self) -> RecipeConfig:
+        return RecipeConfig(device=load_configuration(self._home).training.device)
+
+    def _count(self, installation: Installation, dataset: str) -> int | None:
         file = self.dataset_file(dataset)
-        if (path := recipe_input(file)) == file and not is_flower(code):
+        if (path := recipe_input(file)) == file and not is_flower(Path(installation.folder)):
             return None
-        config = RecipeConfig(device=load_configuration(self._home).training.device)
-        with trial(code, python, node_config) as plain:
-            return count_samples(replace(plain, sandbox=sandbox), path, config)
+        return count_samples(installation, path, self._config())
 
     def _install(self, code: Path, approval: Approval) -> None:
         place = self.place(approval.architecture_id)

@@ -54,7 +54,7 @@ from bflnode.node.privacy.owner.enrolment import register_by_node, registered_da
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.model_sources import may_have_trained
 from bflnode.node.state.privacy_ledger import Event
-from bflnode.node.task_profile import Personalisation, UpdateFormat, site_training, task_profile
+from bflnode.node.task_profile import Personalisation, UpdateFormat, describes_module, site_training, task_profile
 from bflnode.node.workers.aggregation_jobs import stored_memory
 from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.worker_protocol import LookAhead, Memory, PersonalFiles, StatisticJob, TrainJob
@@ -112,9 +112,8 @@ class ClientWork(Work):
         if obstacle := training_obstacle(duty.specification, duty.terms):
             raise CannotFulfilError(f"cannot join task {duty.specification.name!r}: {obstacle}")
         await self._fetch_schema(duty.terms)
-        profile = task_profile(duty.specification, duty.terms)
-        runs_recipe = profile.trains_module and not profile.takes_imported_data
-        if runs_recipe:  # counting its classes needs its settings
+        runs_recipe = describes_module(duty.terms)
+        if runs_recipe:  # checking its base model and counting its classes need its manifest
             with trio.move_on_after(SCHEMA_PATIENCE_S), suppress(UnknownArchitecture):
                 await fetch_task_model(self._tools, duty.specification, duty.terms)
         context, task = self._task(duty.task, duty.specification, duty.terms)

@@ -23,6 +23,7 @@ from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import DataSets, data_salt
+from bflnode.node.data.recipes import RecipeFailedError
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.p2p.peers import Peers
 from bflnode.node.privacy.context import Context, TaskView
@@ -35,7 +36,7 @@ from bflnode.storage.blob_files import stage
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import disk_errors, from_os_error
 
-from .errors import DatasetUnusableError
+from .errors import DatasetUnusableError, RecipeUnusableError
 
 Seen = TypeVar("Seen")
 
@@ -119,7 +120,8 @@ async def look_at_data(specification: TaskSpecification, look: Callable[[], Seen
     try:
         return await trio.to_thread.run_sync(look, abandon_on_cancel=may_hang)
     except (UnknownArchitecture, DatasetError, HomeError) as error:
-        raise DatasetUnusableError(f"cannot take part in task {specification.name!r}: {error}") from error
+        kind = RecipeUnusableError if isinstance(error, RecipeFailedError) else DatasetUnusableError
+        raise kind(f"cannot take part in task {specification.name!r}: {error}") from error
 
 
 class Work:

@@ -7,3 +7,7 @@ class CannotFulfilError(Exception):
 
 class DatasetUnusableError(CannotFulfilError):
     """No dataset may be used for a duty now. That can change with the data, the policies or the privacy budget."""
+
+
+class RecipeUnusableError(DatasetUnusableError):
+    """A recipe that the owner has approved fails before registration, for example with another base model."""

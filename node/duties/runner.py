@@ -77,7 +77,7 @@ from bflnode.storage.errors import StorageError
 
 from .acceptance import Acceptance, missing_files
 from .context import Tools
-from .errors import CannotFulfilError, DatasetUnusableError
+from .errors import CannotFulfilError, DatasetUnusableError, RecipeUnusableError
 from .failures import FailureLog, is_disk_failure, is_enrolled, is_learning, task_of
 from .handlers import DutyWork
 from .local_baseline import Controls, Trained
@@ -431,12 +431,13 @@ class DutyRunner:
 
     async def _wait_out(self, duty: Duty, reason: CannotFulfilError) -> None:
         """Record why a duty cannot be done, and return when that may have changed."""
+        is_fault = isinstance(reason, RecipeUnusableError)
         if self._obstacles.get(duty) != str(reason):
-            level = logging.INFO if isinstance(duty, Register) else logging.WARNING  # few fit every task
+            level = logging.INFO if isinstance(duty, Register) and not is_fault else logging.WARNING  # few fit all
             _log.log(level, "%s: %s", type(duty).__name__, reason)
         self._obstacles[duty] = str(reason)
         is_abandoned = not isinstance(duty, Register) and not isinstance(reason, DatasetUnusableError)
-        if self._may_decline(duty):
+        if not is_fault and self._may_decline(duty):
             self.failures.clear(duty)
         else:
             self.failures.record(duty, reason, is_abandoned=is_abandoned)

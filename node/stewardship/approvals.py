@@ -5,9 +5,11 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
 from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING
+from bflnode.consensus.chain.terms import THIRD_TRAINING_VERSION, training_version
 from bflnode.consensus.chain.transaction import TaskAbstain
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.frozen_names import consent_text, declared_names
+from bflnode.fl.recipes.in_process import defined_names
 from bflnode.node.api.chain_types import PendingTask
 from bflnode.node.api.methods import Questions
 from bflnode.node.config.home import Home
@@ -44,6 +46,11 @@ from bflnode.node.state.privacy_ledger import Entry, bound_dataset
 
 from .descriptions import ABSTAINED, MAX_REASON, NEXT_ROUND
 from .model_origins import model_origins, split_sources
+
+_UNCHECKED_BASE = (
+    "a task from before edition 9 does not check the tensors that get_weights omits: if they include a base model, "
+    "compare its revision or file hashes with the requester's"
+)
 
 _OTHER_DATASET = ", or name another dataset with --data"
 
@@ -161,18 +168,19 @@ def task_warnings(gate: Gate, context: Context, task: TaskView, name: str) -> li
     """The warnings about using a dataset for a task that has no query."""
     sources = context.split_sources.get(task.key, ())
     about_data = (split_warning(gate.store, task, sources, name), shape_warning(gate.store, task, name))
-    return list(filter(None, (*about_data, _frozen_warning(gate.store.home, task))))
+    return list(filter(None, (*about_data, *_recipe_warnings(gate.store.home, task))))
 
 
-def _frozen_warning(home: Home, task: TaskView) -> str:
+def _recipe_warnings(home: Home, task: TaskView) -> Iterator[str]:
     """Read from the site's own copy of the recipe, and so not from anything that the requester declares."""
     if not task.profile.needs_code_approval:
-        return ""
+        return
     with suppress(DatasetError):  # the gate refuses a malformed id
         code = RecipeStore(home).place(task.specification.architecture) / "code"
         if entries := declared_names(code / "recipe.py"):
-            return consent_text(entries)
-    return ""
+            yield consent_text(entries)
+        if "get_weights" in defined_names(code) and training_version(task.terms) < THIRD_TRAINING_VERSION:
+            yield _UNCHECKED_BASE
 
 
 def reject_task(

@@ -17,6 +17,9 @@ from .processes import LOG_TAIL_LINES, NodeStatus, TestnetError
 
 _log = logging.getLogger(__name__)
 
+_RECIPE_ERRORS = ("JobError", "RecipeUnusableError")
+"""The `error_type` of a duty whose recipe has failed in training, or before registration."""
+
 
 class RecipeFailures:
     """Watches the nodes of a testnet whose task has a recipe."""
@@ -75,7 +78,7 @@ def training_failure(home: Home, task: str) -> str:
             duties, found = reader.health().get("duties", ()), reader.task(reference=task)
     except (UnreachableError, RpcError):
         return ""
-    failing = {(one["duty"], one["task"], one["round"]) for one in duties if one["error_type"] == "JobError"}
+    failing = {(one["duty"], one["task"], one["round"]) for one in duties if one["error_type"] in _RECIPE_ERRORS}
     if failing.isdisjoint({("Train", task, found["round"]), ("Register", task, 0)}):
         return ""
     lines = [found["obstacle"] or f"see {home.log_file}"]
@@ -89,12 +92,12 @@ def _last_lines(logs: Sequence[Path]) -> list[str]:
 
 
 def _training_obstacle(node: NodeStatus) -> str:
-    if node.rpc is None or node.status is None or node.status["phase"] != "commit":
+    if node.rpc is None or node.status is None or node.status["phase"] not in ("commit", "idle"):
         return ""
     try:
         with RpcClient(node.rpc) as client:
             failing = {(one["duty"], one["round"], one["error_type"]) for one in client.health().get("duties", ())}
-            has_failed = ("Train", node.status["round"], "JobError") in failing
+            has_failed = failing & {("Train", node.status["round"], "JobError"), ("Register", 0, "RecipeUnusableError")}
             return client.tasks()[0]["obstacle"] if has_failed else ""
     except (UnreachableError, RpcError):
         return ""

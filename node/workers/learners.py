@@ -10,6 +10,7 @@ import secrets
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, Literal, Protocol, cast
@@ -34,6 +35,7 @@ from bflnode.fl.sums.private.predictions import held_out_predictions
 from bflnode.fl.support.devices import FIXED_BATCHING, Batching, batching, cpu_fallback
 from bflnode.fl.tensors.parts import ComputedModel, Part, part_of
 from bflnode.fl.tensors.weights import Tensors, parse, tensor_views
+from bflnode.node.wait_notices import long_step
 
 from .job_files import (
     combined_model,
@@ -74,6 +76,9 @@ _ZIP_MAGIC = b"PK\x03\x04"
 
 SEED_BITS = 63
 """The length of a recipe's secret `config.seed`: too long to search, and still a signed 64-bit integer."""
+
+ELAPSED_INTERVAL_S = 1.0
+"""A recipe's own `train` reports no steps, so its job's note has the elapsed time, which is renewed this often."""
 
 _SEED_TOO_LARGE = re.compile(r"2 ?\*\* ?32|4294967295")
 """How NumPy's `RandomState`, scikit-learn and Lightning state their limit for a seed."""
@@ -317,9 +322,10 @@ class ExternalLearner:
         base = self.starting_point(job.base_path, None)
         evaluate = learner.evaluate if self.run.needs_loss else learner.measure
         received = evaluate(base, data, config)
-        report(0.1, f"training with {self.model.label}")
+        report(0.1, note := f"training with {self.model.label}")
         start = base if job.ahead is None else self.starting_point(job.base_path, job.ahead)
-        tensors, training = self._train_secretly(start, data, config)
+        with long_step(partial(report, 0.1), note, every_s=ELAPSED_INTERVAL_S):
+            tensors, training = self._train_secretly(start, data, config)
         if not received:
             received, training = split_received(training)
         report(0.9, "evaluating")

@@ -17,13 +17,14 @@ from bflnode.node.commands.console.options import (
     reading_options,
     rpc_url,
 )
-from bflnode.node.commands.console.output import emit, facts, printable
+from bflnode.node.commands.console.output import emit, facts, notify, printable
 from bflnode.node.commands.console.spellings import dataset_name
 from bflnode.node.formatting import short
 from bflnode.node.stewardship.descriptions import MAX_REASON
 from bflnode.node.stewardship.descriptions import NEXT_ROUND as NEXT_ROUND
 from bflnode.node.stewardship.descriptions import next_step as next_step
 from bflnode.node.stewardship.query_report import queries_of, query_facts, risk_facts
+from bflnode.node.wait_notices import long_step
 
 from .data_inheritance import has_terminal
 
@@ -122,13 +123,15 @@ def task_approve(
     """Let a task use one dataset, and reserve its privacy cost.
 
     The node registers as soon as it runs and the task is open. Approval never overrides a dataset's policy or budget.
-    `task show` shows the query and the risks of a task on tables beforehand.
+    `task show` shows the query and the risks of a task on tables beforehand. A recipe with frozen weights runs once,
+    and must build the same ones as the requester's.
     """
     from bflnode.node.privacy.disclosure.consent import FEW_TEST_SAMPLES, METRICS_CONSENTS, needed_consents
     from bflnode.node.privacy.disclosure.on_chain import chain_facts
     from bflnode.node.privacy.disclosure.risks import CHANGED_DATA, REPEATED_QUERY, SMALL_FILTER
-    from bflnode.node.privacy.owner.enrolment import Consent
+    from bflnode.node.privacy.owner.enrolment import Consent, check_base_model
     from bflnode.node.privacy.owner.query import risk_json
+    from bflnode.node.privacy.preparation import manifest_model
     from bflnode.node.stewardship.approvals import Choices, prepare_approval
     from bflnode.node.stewardship.descriptions import few_rounds_warning
 
@@ -151,6 +154,10 @@ def task_approve(
     with refusals(f"cannot approve task {task.specification.name}"):
         prepared = prepare_approval(gate, context, task, Choices(dataset_name(home, name), consent, allow))
         answer = prepared.offer
+        if task.profile.needs_code_approval and not task.takes_part and manifest_model(home, task) is not None:
+            prepared.check()
+            with long_step(notify, "building the model to compare its frozen weights with the task's"):
+                check_base_model(gate, task, prepared.entry.dataset)
         query, kept = answer.get("query"), chain_facts(answer.get("on_chain"))
         warnings = [("warning", one) for one in answer.get("warnings", ())]
         if (warnings or (query and query["warnings"])) and has_terminal() and not (yes or as_json):

@@ -31,6 +31,7 @@ from bflnode.node.operations.waiting import long_step
 
 from .approval import open_gate
 from .data_policy import changed_policy
+from .recipe_advice import build_advice
 
 if TYPE_CHECKING:
     from bflnode.fl.data.manifest import ModuleSpec
@@ -212,7 +213,8 @@ def recipe_check(
 @click.option(
     "--samples",
     type=click.IntRange(1, 2**31 - 1),
-    help="The dataset's number of training samples; by default the recipe runs once to count them.",
+    help="The dataset's number of training samples. With it, the recipe is approved without running; by default it "
+    "runs once to build its model and count them.",
 )
 @_site_options
 @local_options
@@ -229,13 +231,14 @@ def recipe_add(
     """Install a copy of a recipe, and approve it for datasets or for validation.
 
     Review the code first: it can hide records in the weights. Without the sandbox it can also read the node's keys and
-    other datasets, and use the network.
+    other datasets, and use the network. A recipe.py must be able to build its model here, in its sandbox.
 
     Adding the same files again extends their approval, and keeps the settings that you do not repeat. A new version
     with the same name keeps the interpreter, the requesters and the sandbox. A running node needs no restart.
     """
     from bflnode.consensus.codec.keys import parse_account
     from bflnode.fl.recipes.settings import declared_settings, settings_summary
+    from bflnode.node.data.recipe_sandbox import ModelBuildError
     from bflnode.node.data.recipes import RecipeStore
 
     if not datasets and not options["validates"]:
@@ -252,8 +255,16 @@ def recipe_add(
         for name in datasets:
             store.dataset_file(name)
             _require_no_privacy(home, name)
-        with long_step(notify, "installing the recipe, and running it to count the samples"):
-            approval = store.add(folder, datasets, accounts, expected=(expected or "").lower(), **options)
+        is_native = (folder / "recipe.py").is_file()
+        unset = [name for name, one in declared_settings(folder).items() if one.default is None]
+        builds = is_native and not (unset or options["samples"])
+        try:
+            with long_step(notify, "installing the recipe, and running it to count the samples"):
+                digits = (expected or "").lower()
+                approval = store.add(folder, datasets, accounts, expected=digits, builds=builds, **options)
+        except ModelBuildError as error:
+            _show_output(error.output)
+            raise CommandError(printable(build_advice(error, click.get_current_context().params))) from error
         answer = _approval_json(store, approval)
         allowed = settings_summary(declared_settings(Path(answer["folder"])))
         earlier = [one.digest[:12] for one in store.earlier_versions(approval.name, approval.digest)[:1]]
@@ -266,6 +277,7 @@ def recipe_add(
             ("changes", f"`bflnode recipe diff {shlex.quote(str(folder))} {one}` compares it with the earlier version")
             for one in earlier
         ),
+        *([("model", _built_text(unset, is_built=builds))] if is_native else []),
         ("logs", answer["logs"]),
         *([("python", approval.python)] if approval.python else []),
         ("access", f"the recipe {approval.reach}" + ("" if approval.sandbox else "; --sandbox prevents that")),
@@ -352,6 +364,11 @@ def recipe_diff(folder: Path, reference: str | None, home: "Home", as_json: bool
         )
 
     emit({"approved": found[0].digest, "digest": digest, "files": list(map(asdict, changes))}, as_json, render)
+
+
+def _built_text(unset: list[str], *, is_built: bool) -> str:
+    reason = f"the setting {unset[0]} has no default" if unset else "of --samples"
+    return "built here" if is_built else f"not built, because {reason}: try it with `bflnode recipe check`"
 
 
 def _find_approval(store: "RecipeStore", reference: str) -> "Approval":

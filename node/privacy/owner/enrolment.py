@@ -13,6 +13,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
 from bflnode.consensus.chain.transaction import TaskRegister
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.recipes.learner import with_module
 from bflnode.fl.tables.views.derivation import NotOfferedError
 from bflnode.node.config.dataset_names import FIRST
@@ -33,6 +34,7 @@ from bflnode.node.privacy.policy import PolicyError, load_policies
 from bflnode.node.privacy.preparation import manifest_model, missing_dataset_text
 from bflnode.node.state.actors import current_actor
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+from bflnode.node.task_profile import describes_module
 
 
 class Consent(IntEnum):
@@ -224,25 +226,33 @@ def _recipe_histogram(gate: Gate, task: TaskView, name: str) -> tuple[int, ...]:
     """Only a recipe's own `load_data` knows its labels, so it runs here, after the gate has checked its approval."""
     recipes, specification = RecipeStore(gate.store.home), task.specification
     samples = recipes.samples(specification.architecture, name)
+    if task.profile.takes_imported_data or not task.profile.publishes_class_counts:  # counting classes checks it too
+        check_base_model(gate, task, name)
     if not task.profile.publishes_class_counts:
         return uniform_histogram(samples, specification.classes)
     if task.profile.takes_imported_data:
         counts = summary(gate.task_data(Event.COUNT, task, name).path).histogram
     else:
-        counts = _loaded_class_counts(gate, task, name)
+        counts = recipes.class_counts(_installation(gate, task, name), name)
     if any(counts[specification.classes :]):
         raise DatasetError(f"dataset {name} has more classes than the task's {specification.classes}")
     return _levelled((counts + (0,) * specification.classes)[: specification.classes])
 
 
-def _loaded_class_counts(gate: Gate, task: TaskView, name: str) -> tuple[int, ...]:
+def check_base_model(gate: Gate, task: TaskView, name: str) -> None:
+    """If a task records frozen tensors, build its model with the recipe that is approved for a dataset, and compare."""
+    if describes_module(task.terms) and (installation := _installation(gate, task, name)).frozen:
+        RecipeStore(gate.store.home).check_base_model(installation)
+
+
+def _installation(gate: Gate, task: TaskView, name: str) -> Installation:
     recipes, model = RecipeStore(gate.store.home), manifest_model(gate.store.home, task)
     if model is None:
         raise DatasetError("its manifest has not arrived yet: keep the node running, and try again")
     requester = None if task.is_founding else task.requester
     approved = recipes.installation(model.id, task.id, requester, name, model.manifest.recipe_settings)
-    approved = with_module(approved, model.manifest.module)
-    return recipes.class_counts(replace(approved, data_version=gate.store.recipe_version(name)), name)
+    approved = with_module(approved, model.manifest.module or model.manifest.loop)
+    return replace(approved, data_version=gate.store.recipe_version(name))
 
 
 def _levelled(histogram: tuple[int, ...]) -> tuple[int, ...]:

@@ -1,7 +1,8 @@
 """Decides whether a request repeats the one that published an earlier task, or that left an unconfirmed attempt.
 
 The `RequestLog` decides for the tasks of version 0.8.0 and later, and `OlderTasks` for the others. A recipe may read a
-checkpoint that no argument names, so other initial weights make a new request, unless an update may have caused them.
+checkpoint that no argument names, so other initial or frozen weights make a new request, unless an update may have
+caused them.
 """
 
 from dataclasses import replace
@@ -54,7 +55,7 @@ class Repetition:
                 continue
             task = reader.task(reference=line["id"])
             specification, terms = task_records(task)
-            if terms is None or is_cancelled(task):
+            if terms is None or is_cancelled(task) or self._has_changed_base(task["id"], terms):
                 continue
             if self._answers(task["id"], specification, terms):
                 if self._has_weights(task["id"], specification):
@@ -75,6 +76,8 @@ class Repetition:
         if not isinstance(body := transaction.body, TaskPublish):
             return False
         task = transaction.id.hex()
+        if self._has_changed_base(task, body.terms):
+            return False
         if task not in self._logged_tasks:
             is_same = publishes_draft(self._draft, transaction) or self._older.is_attempt(body)
         else:
@@ -136,6 +139,11 @@ class Repetition:
         if not self._settings.needs_code_approval or specification.initial_model.hex() == self._entry.weights:
             return True
         return any(one.task == task and one.weights == self._entry.weights for one in self._earlier)
+
+    def _has_changed_base(self, task: str, terms: Terms) -> bool:
+        """Whether this version published the task for the call, and the recipe now builds other frozen tensors."""
+        is_own = any(one.task == task and one.is_new and one.version == self._entry.version for one in self._earlier)
+        return is_own and self._older.has_other_base(terms)
 
     @property
     def _is_first_in_version(self) -> bool:

@@ -27,6 +27,7 @@ from bflnode.fl.models.forest import TREES
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.views.roles import with_indicators
+from bflnode.fl.tensors.sketch import is_same_fingerprint
 from bflnode.node.api.learning_types import Task
 from bflnode.node.config.home import Home
 from bflnode.node.task_profile import profile_of, task_profile
@@ -91,6 +92,13 @@ class OlderTasks:
     def first_recipe(self, task: Task) -> str:
         """The task's recipe.py, if version 0.5.0 wrote it for this call's code; otherwise empty."""
         return self._first_recipe[1] if task["architecture"] == self._first_recipe[0] else ""
+
+    def has_other_base(self, terms: Terms) -> bool:
+        """Whether a task and the draft both record frozen tensors, and these differ."""
+        content = self._file(terms.manifest) if self._settings.needs_code_approval else b""
+        manifests = (TaskManifest.from_bytes(content), self._draft.model.manifest) if content else ()
+        bases = [module.frozen for one in manifests if (module := one.module or one.loop) and module.frozen]
+        return len(bases) == 2 and not is_same_fingerprint(bases[0], bases[1])
 
     def is_attempt(self, body: TaskPublish) -> bool:
         """Whether an attempt of a version up to 0.7.0 has all that the request gives. The rest may be its defaults."""

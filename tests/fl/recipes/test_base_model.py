@@ -8,10 +8,16 @@ import pytest
 import torch
 from torch import nn
 
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.fl.data.manifest import ModuleSpec
 from bflnode.fl.recipes.runner import native
 from bflnode.fl.recipes.runner.channel import Failure, Fault
 from bflnode.fl.recipes.runner.local_tensors import base_fingerprint, checksum
+from bflnode.fl.tensors.weights import serialize
+from bflnode.node.tasks.recipe_task import described_model, unchecked_base_notes
+from bflnode.node.tasks.task_file import TaskSettings
 from tests.fl.recipes.test_native import CONFIG, copied, recipe_of
+from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
 
 
 class Adapted(nn.Module):
@@ -98,6 +104,21 @@ def test_the_fingerprints_of_stored_manifests_stay_valid():
     model.base.weight.copy_(torch.linspace(-1, 1, 16).view(4, 4))
     model.base.bias.fill_(0.5)
     assert base_fingerprint(model, {}) == pytest.approx((-29783, -26691, 56, -23655, -23310, 22970, 22112, 6756), abs=1)
+
+
+@pytest.mark.parametrize(
+    ("edition", "frozen", "cause"), [(9, (1,) * 8, ""), (8, (1,) * 8, "edition 9"), (9, (), "initial model")]
+)
+def test_a_requester_learns_why_a_base_model_is_not_checked(tmp_path, edition, frozen, cause):
+    folder = tiny_recipe(tmp_path / "own")
+    with (folder / "recipe.py").open("a") as file:
+        file.write("get_weights = dict")
+    spec = replace(tiny_spec(folder), loop=ModuleSpec(loads_data=True, frozen=frozen))
+    zeros = serialize({one.name: torch.zeros(one.shape).numpy() for one in spec.tensors})
+    (tmp_path / "start").write_bytes(described_model(spec, zeros))
+    settings = TaskSettings(name="own", recipe="own", reward=1, initial="start")
+    notes = unchecked_base_notes(settings, tmp_path, spec, rules_of(edition))
+    assert [cause in note for note in notes] == [True] * bool(cause)
 
 
 def test_a_short_float_has_the_checksum_of_its_exchanged_form():

@@ -127,6 +127,7 @@ def test_loading_a_large_own_model_says_that_the_trained_weights_replace_the_bui
         ("TrainJob", "epoch 1 of 2, loss 0.3100", "training (epoch 1 of 2)"),
         ("TrainJob", "starting", "training"),
         ("TrainJob", "loading recipe pets", "training (loading the model)"),
+        ("TrainJob", "training with recipe pets (5d41402abc4b); 2.5 min so far", "training (2.5 min so far)"),
         ("AggregateJob", "part 4 of 20", "aggregating (15 %)"),
     ],
 )

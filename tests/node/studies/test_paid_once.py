@@ -186,6 +186,26 @@ def test_other_initial_weights_publish_anew_unless_the_version_has_changed(node,
     assert [first, train("abc")] == paid()
 
 
+BASE = """
+import os, torch
+
+def build():
+    base = torch.nn.Linear(64, 64).requires_grad_(False)
+    base.bias.fill_(os.path.getsize({path!r}))
+    return torch.nn.Sequential(torch.nn.Flatten(), base, torch.nn.Linear(64, 10))
+"""
+
+
+@pytest.mark.slow
+def test_another_base_model_publishes_anew(node, paid, tmp_path):
+    checkpoint = tmp_path / "checkpoint"
+    build, tasks = notebook(BASE.format(path=str(checkpoint)))["build"], []
+    for content in ("a", "ab"):
+        checkpoint.write_text(content)
+        tasks.append(node.train(build, name="own", sandbox_read=checkpoint).id)
+    assert tasks == paid()
+
+
 def test_an_identity_is_the_same_in_every_version(tmp_path):
     (tmp_path / "images/cat").mkdir(parents=True)
     for name in ("images/cat/1.png", "images/.DS_Store", "model.safetensors"):

@@ -12,6 +12,7 @@ from bflnode.fl.recipes.check import check_recipe
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, trial
 from bflnode.fl.recipes.runner.generators import MT_WORDS, TORCH_STATE_OFFSET, seed_secretly
 from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.node.api.wait_types import job_text
 from bflnode.node.workers.learners import ExternalLearner
 from bflnode.node.workers.worker_protocol import RecipeRun, TrainJob
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
@@ -26,7 +27,7 @@ def data(tmp_path):
     return tmp_path / "data.npz"
 
 
-def biases_on_a_node(data, in_train, runs):
+def biases_on_a_node(data, in_train, runs, report=lambda *_: None):
     """The recipe's trained bias for each run of one and the same job."""
     folder, base, output = (data.with_name(name) for name in ("own", "base", "output"))
     spec = tiny_spec(tiny_recipe(folder, in_train=in_train))
@@ -35,8 +36,23 @@ def biases_on_a_node(data, in_train, runs):
     with trial(folder) as installation:
         learner = ExternalLearner(RecipeModel(spec, spec.table), spec, RecipeRun(installation))
         for _ in range(runs):
-            learner.train(job, lambda *_: None, 1)
+            learner.train(job, report, 1)
             yield parse(output.read_bytes(), spec.table)["bias"]
+
+
+def test_a_long_train_shows_its_elapsed_time(data, monkeypatch):
+    monkeypatch.setattr("bflnode.node.wait_notices.NOTICE_S", 0.01)
+    monkeypatch.setattr("bflnode.node.workers.learners.ELAPSED_INTERVAL_S", 0.01)
+    seen, texts = data.with_name("seen"), set()
+
+    def report(fraction, note):
+        texts.add(job_text("TrainJob", fraction, note))
+        if sum(text.endswith(" s so far)") for text in texts) == 2:
+            seen.touch()
+
+    waiting = f"for _ in range(1000):\n    os.path.exists({str(seen)!r}) or time.sleep(0.01)"
+    list(biases_on_a_node(data, waiting, 1, report))
+    assert seen.exists()
 
 
 def test_no_generator_repeats_when_a_node_repeats_a_job(data):

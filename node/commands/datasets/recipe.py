@@ -259,7 +259,7 @@ def recipe_add(
         unset = [name for name, one in declared_settings(folder).items() if one.default is None]
         builds = is_native and not (unset or options["samples"])
         try:
-            with long_step(notify, "installing the recipe, and running it to count the samples"):
+            with long_step(notify, "installing the recipe, building its model, and running it to count the samples"):
                 digits = (expected or "").lower()
                 approval = store.add(folder, datasets, accounts, expected=digits, builds=builds, **options)
         except ModelBuildError as error:

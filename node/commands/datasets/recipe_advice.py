@@ -2,7 +2,7 @@
 
 import json
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ def build_advice(error: "ModelBuildError", given: Mapping[str, Any]) -> str:
 def _add_command(given: Mapping[str, Any], readable: Sequence[str]) -> str:
     """The same command with other readable paths. Every error gets `--home` when it is printed."""
     settings = (f"{key}={json.dumps(value, ensure_ascii=False)}" for key, value in given["node_config"].items())
-    values = {
+    values: dict[str, Iterable[object]] = {
         "--data": given["datasets"],
         "--requesters": [given["requesters"]],
         "--hash": [given["expected"]],

@@ -147,3 +147,13 @@ def _own_log() -> Iterator[None]:
         root.setLevel(level)
     for handler in set(root.handlers).difference(handlers):
         root.removeHandler(handler)
+
+
+@pytest.fixture
+def offline_hub(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Hugging Face's libraries stay offline, in this process and its children, and those get an empty cache."""
+    monkeypatch.setenv("HF_HOME", str(tmp_path / "huggingface"))
+    for name in ("HF_HUB_OFFLINE", "HF_DATASETS_OFFLINE"):
+        monkeypatch.setenv(name, "1")
+        for settings_module in filter(None, map(sys.modules.get, ("datasets.config", "huggingface_hub.constants"))):
+            monkeypatch.setattr(settings_module, name, True, raising=False)

@@ -70,9 +70,9 @@ def test_every_import_of_the_source_is_declared():
 
     # The runner is executed by a recipe's own interpreter, which brings Flower, NVFlare or the recipe module.
     of_runner = {(ROOT / "fl/recipes/runner", name) for name in ("flwr", "nvflare", "recipe")}
-    # Stored graphs are rebuilt only for a user's model, which needs their library itself.
-    of_users_model = {(ROOT / "fl/recipes", "recipe"), (ROOT / "fl/data", "torch_geometric")}
-    assert undeclared == of_runner | of_users_model
+    # Stored graphs and Hugging Face datasets are rebuilt only for a user who has given one, and so has their library.
+    of_users_data = {(ROOT / "fl/data", name) for name in ("torch_geometric", "datasets")}
+    assert undeclared == of_runner | of_users_data | {(ROOT / "fl/recipes", "recipe")}
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import cache
 from importlib import import_module
-from itertools import pairwise
+from itertools import chain, pairwise
 from typing import Any, Self, cast
 
 import numpy as np
@@ -33,6 +33,9 @@ _OBJECT_ADVICE = (
 
 _JSON_LEAVES = (bool, int, float, str, type(None))
 
+_MAX_LIST_DEPTH = 5
+"""Enough for a video as nested lists. Deeper lists are stored too, but item by item."""
+
 
 @dataclass(frozen=True, slots=True)
 class LoaderForm:
@@ -47,6 +50,25 @@ class LoaderForm:
 
 
 @dataclass(frozen=True, slots=True)
+class HuggingFaceForm:
+    """A Hugging Face `Dataset` without its rows, whose records are those of `arrow_rows`.
+
+    Attributes:
+        features: the result of `Features.to_dict`, as JSON.
+        format: the arguments of `set_format`, as JSON.
+        target: the column that has one of the `TARGET_NAMES`; empty if there is none.
+    """
+
+    features: str
+    format: str
+    target: str
+
+    def record_columns(self, names: Sequence[str]) -> list[str]:
+        """The columns in the order of a record, which ends with the target."""
+        return sorted(names, key=lambda name: (name == self.target, name))
+
+
+@dataclass(frozen=True, slots=True)
 class ArrayForm:
     """The form in which a program gave its data. The values of such data are never rescaled.
 
@@ -57,6 +79,7 @@ class ArrayForm:
         has_classes: whether each target is one class. Otherwise all labels are 0.
         train_loader: None unless the training data came in a `DataLoader`.
         test_loader: likewise for the test data.
+        hugging_face: None unless the samples are the rows of such a `Dataset`.
     """
 
     sample_shape: tuple[int, ...] = ()
@@ -65,6 +88,7 @@ class ArrayForm:
     has_classes: bool = True
     train_loader: LoaderForm | None = None
     test_loader: LoaderForm | None = None
+    hugging_face: HuggingFaceForm | None = None
 
     def to_bytes(self) -> bytes:
         """As JSON."""
@@ -76,6 +100,8 @@ class ArrayForm:
         try:
             fields = json.loads(content)
             loaders = {name: LoaderForm(**fields[name]) for name in ("train_loader", "test_loader") if name in fields}
+            if "hugging_face" in fields:
+                fields["hugging_face"] = HuggingFaceForm(**fields["hugging_face"])
             return cls(**fields | loaders | {"sample_shape": tuple(map(int, fields["sample_shape"]))})
         except (TypeError, KeyError, OverflowError, RecursionError) as error:
             raise ValueError("the form of the arrays is malformed") from error
@@ -130,7 +156,19 @@ def encode_sample(sample: Any) -> bytes:
     return json.dumps(_encode(sample, content), separators=(",", ":")).encode() + b"\n" + content
 
 
+def _is_plain_list(value: list[Any]) -> bool:
+    """Whether a list, such as token ids, is its own JSON form. This runs no Python code for each number."""
+    level = value
+    for _ in range(_MAX_LIST_DEPTH):
+        if (types := set(map(type, level))) != {list}:
+            return types.issubset(_JSON_LEAVES)
+        level = list(chain.from_iterable(level))
+    return False
+
+
 def _encode(value: Any, content: bytearray) -> Any:
+    if type(value) is list and _is_plain_list(value):
+        return value
     if isinstance(value, ClassSlot):
         return {"class": _encode(value.zero, content)}
     if isinstance(value, Row) or is_tensor(value):
@@ -170,7 +208,7 @@ def decode_sample(record: bytes, label: int) -> Any:
 def _decode(node: Any, content: bytes, label: int) -> Any:
     match node:
         case list():
-            return [_decode(inner, content, label) for inner in node]
+            return node if _is_plain_list(node) else [_decode(inner, content, label) for inner in node]
         case {"tensor": place}:
             import torch
 

@@ -115,7 +115,7 @@ class LabelledData:
         person_keys: (samples,) uint64, each row's person in a registered table or a view; see `tables.views.keys`.
         row_keys: (samples,) uint64, likewise for the row itself. Both are None for other data.
         trees: (samples,) bytes, the `sample_trees` records of data that only an own model takes. `inputs` has the
-            width 0 then. Otherwise None.
+            width 0 then. Otherwise None. The rows of a Hugging Face `Dataset` have the records of `arrow_rows`.
         sampling_weights: (samples,) float64, those of a program's `WeightedRandomSampler`; otherwise None.
         form: how a program gave the data; None for data from files.
     """
@@ -474,7 +474,10 @@ def split_by_class(labels: Labels, share: float, generator: np.random.Generator)
 
 
 def save_shard(path: Path, shard: Shard) -> None:
-    """Write a shard as an .npz at exactly this path; registered tables and views uncompressed, to be mapped."""
+    """Write a shard as an .npz at exactly this path; registered tables and views uncompressed, to be mapped.
+
+    A program's samples are not compressed either, which would take most of the time of their import.
+    """
     arrays: dict[str, Any] = {
         "x_train": shard.train.inputs,
         "y_train": shard.train.labels,
@@ -499,7 +502,7 @@ def save_shard(path: Path, shard: Shard) -> None:
     if shard.is_view:
         arrays["is_view"] = np.array(True)
     with path.open("wb") as file:
-        if shard.is_table or shard.is_view:
+        if shard.is_table or shard.is_view or shard.train.trees is not None:
             save_mappable(file, arrays)
         else:
             np.savez_compressed(file, **arrays)

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +11,7 @@ from .samples import DatasetError, LabelledData, load_shard, stored_form
 from .splitting import held_out
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class SampleSplit:
     """A map-style dataset. Each read returns a new copy, which the user's code may change."""
 
@@ -25,10 +26,18 @@ class SampleSplit:
     def __getitem__(self, index: int) -> Any:
         if self.data.trees is None:
             return self._with_label_axis(index)
+        if self.data.form is not None and self.data.form.hugging_face is not None:
+            return self._hugging_face_rows[int(index)]
         try:
             return decode_sample(self.data.trees[index], int(self.data.labels[index]))
         except ValueError as error:
             raise DatasetError(f"sample {index} is damaged: add the dataset again") from error
+
+    @cached_property
+    def _hugging_face_rows(self) -> Any:
+        from .hugging_face import restored_dataset  # imports pyarrow
+
+        return restored_dataset(self.data, has_class_numbers=True)
 
     def _with_label_axis(self, index: int) -> Any:
         import torch

@@ -135,7 +135,7 @@ def as_array(values: Any) -> NDArray[Any]:
 
 
 def _from_cells(cells: list[Any]) -> NDArray[Any]:
-    if all(type(cell) in (int, float) for cell in cells):
+    if set(map(type, cells)) <= {int, float}:
         return np.array(cells)
     rows = [as_array(cell) if isinstance(cell, list | tuple) or is_tensor(cell) else cell for cell in cells]
     objects = np.fromiter(rows, dtype=object, count=len(rows))

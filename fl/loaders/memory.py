@@ -24,9 +24,11 @@ from bflnode.fl.data.sample_trees import (
     is_tensor,
     record_array,
 )
-from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, content_digest, numbered_classes
+from bflnode.fl.data.samples import MAX_CLASS_NAME, DatasetError, LabelledData, Shard, content_digest, numbered_classes
+from bflnode.fl.models.architectures import MAX_CLASSES
 
 from .arrays import Classes, as_array, classification_data, fits_built_in, input_array, is_pandas, read_classes
+from .hugging_face import HuggingFaceRows, plain_dataset, read_rows, warn_of_other_classes
 from .memory_units import Units, columns_without_unit, samples_without_unit
 from .options import split_off_tests
 from .own_split import SPLIT_FORM, explicit_shard, own_split
@@ -53,6 +55,7 @@ class MemoryData:
         train_loader: the settings of the `DataLoader` in which the training data came, if any.
         test_loader: likewise for the test data.
         sampling_weights: each sample's weight in the training loader's sampler, if it has any.
+        rows: None unless the samples are those of a Hugging Face `Dataset`, and are stored as one.
     """
 
     count: int
@@ -68,6 +71,7 @@ class MemoryData:
     train_loader: LoaderForm | None = None
     test_loader: LoaderForm | None = None
     sampling_weights: NDArray[np.float64] | None = None
+    rows: HuggingFaceRows | None = None
 
     def to_shard(self, seed: int) -> Shard:
         """With the program's own train/test split, or else a seeded one; raises `DatasetError`."""
@@ -101,7 +105,7 @@ def read_memory(data: Any, seed: int, unit: str = "") -> MemoryData:
         found = _joined(_read_part(halves[0], seed, unit), _read_part(halves[1], seed, unit, "test"))
     else:
         found = _read_part(data, seed, unit)
-    classes = _classes(found.targets)
+    classes = _classes(found.targets) if found.rows is None else _row_classes(found.targets)
     if classes is None:
         return found
     if classes.names == numbered_classes(len(classes.names)) and len(found.declared) >= len(classes.names):
@@ -141,11 +145,23 @@ def _read_part(data: Any, seed: int, unit: str, split: str = "train") -> MemoryD
 
 
 def _read_dataset(dataset: Any, seed: int, unit: str) -> MemoryData:
+    if (plain := plain_dataset(dataset)) is not None:
+        return _read_hugging_face(plain, unit)
     samples, units = read_dataset(dataset, seed), None
     if unit:
         samples, units = samples_without_unit(samples, unit)
     part = _read_samples(samples)
     return replace(part, declared=() if part.targets is None else declared_classes(dataset), unit=unit, units=units)
+
+
+def _read_hugging_face(dataset: Any, unit: str) -> MemoryData:
+    rows, units = read_rows(dataset, unit)
+
+    def sample(index: int) -> Any:
+        row = dataset[index]
+        return {name: one for name, one in row.items() if name != unit} if isinstance(row, Mapping) else row
+
+    return MemoryData(len(dataset), sample, None, rows.targets(), None, unit=unit, units=units, rows=rows)
 
 
 def _read_samples(samples: Sequence[Any]) -> MemoryData:
@@ -177,7 +193,8 @@ def _joined(train: MemoryData, test: MemoryData) -> MemoryData:
     def sample(index: int) -> Any:
         return train.sample(index) if index < train.count else test.sample(index - train.count)
 
-    joined = replace(train, count=train.count + test.count, sample=sample, inputs=inputs, targets=targets)
+    rows = train.rows.followed_by(test.rows) if train.rows and test.rows else None
+    joined = replace(train, count=train.count + test.count, sample=sample, inputs=inputs, targets=targets, rows=rows)
     if (weights := train.sampling_weights) is not None:
         joined = replace(joined, sampling_weights=np.concatenate([weights, np.ones(test.count)]))
     return replace(joined, test_loader=test.test_loader, declared=declared, units=units, train_count=train.count)
@@ -217,6 +234,7 @@ def in_common_form(sites: Mapping[str, MemoryData]) -> dict[str, MemoryData]:
         first_site, columns = next(iter(named.items()))
         for name in (name for name in named if named[name] != columns):
             _log.warning("sites %s and %s differ in their columns, which are matched by position", first_site, name)
+    warn_of_other_classes({name: part.rows for name, part in sites.items() if part.rows})
     if any(part.classes is None for part in parts):
         parts = [replace(part, classes=None) for part in parts]
     elif any(part.inputs is None for part in parts):
@@ -280,7 +298,7 @@ def _row(columns: Any, index: int) -> Any:
 def _is_record(sample: Any) -> bool:
     """Whether a sample has positional fields. A list of plain values, such as token ids, is one field."""
     if isinstance(sample, list):
-        return any(hasattr(item, "shape") or type(item) is not type(sample[0]) for item in sample)
+        return len(set(map(type, sample))) > 1 or any(hasattr(item, "shape") for item in sample[:1])
     return isinstance(sample, tuple)
 
 
@@ -312,7 +330,37 @@ def _classes(targets: NDArray[Any] | None) -> Classes | None:
     return None if classes is None or len(np.unique(classes.labels)) == len(classes.labels) > 0 else classes
 
 
+def _row_classes(targets: NDArray[Any] | None) -> Classes | None:
+    """The rows keep their values. So texts that cannot all name a class, such as answers, are no classes."""
+    if targets is not None and targets.dtype.kind not in "iuf":
+        distinct = set(targets.ravel().tolist()) - {None}
+        if len(distinct) > MAX_CLASSES or any(len(str(one)) > MAX_CLASS_NAME for one in distinct):
+            return None
+    try:
+        return _classes(targets)
+    except DatasetError:
+        return None
+
+
 def _as_trees(data: MemoryData, classes: Classes) -> LabelledData:
+    has_classes = data.classes is not None
+    if data.rows is None:
+        records = _tree_records(data, classes)
+        digests = np.array([content_digest(record) for record in records], np.uint64)
+    else:
+        records, digests = data.rows.records(has_classes=has_classes)
+        records, digests = records[classes.is_labelled], digests[classes.is_labelled]
+    return LabelledData(
+        np.empty((len(records), 1, 1, 0), np.float32),
+        classes.labels,
+        classes.names,
+        digests=digests,
+        trees=records,
+        form=ArrayForm(has_classes=has_classes, hugging_face=None if data.rows is None else data.rows.form),
+    )
+
+
+def _tree_records(data: MemoryData, classes: Classes) -> NDArray[np.object_]:
     records: list[bytes] = []
     for index in np.flatnonzero(classes.is_labelled).tolist():
         sample = data.sample(index)
@@ -320,14 +368,7 @@ def _as_trees(data: MemoryData, classes: Classes) -> LabelledData:
             records.append(encode_sample(sample if data.classes is None else _with_class_slot(sample)))
         except ValueError as error:
             raise DatasetError(f"sample {index}: {error}") from error
-    return LabelledData(
-        np.empty((len(records), 1, 1, 0), np.float32),
-        classes.labels,
-        classes.names,
-        digests=np.array([content_digest(record) for record in records], np.uint64),
-        trees=record_array(records),
-        form=ArrayForm(has_classes=data.classes is not None),
-    )
+    return record_array(records)
 
 
 def _one_class(data: MemoryData) -> Classes:

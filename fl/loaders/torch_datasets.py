@@ -41,15 +41,18 @@ def read_dataset(dataset: Any, seed: int) -> list[Any]:
         )
     if not len(dataset):
         raise DatasetError("the dataset is empty: give some samples")
-    samples, size_bytes = [], 0
+    samples, size_bytes, first_reads = [], 0, dict[int, bytes]()
+    repeated = [] if type(dataset) is list else np.linspace(0, len(dataset) - 1, REPEATED_READS).astype(int).tolist()
+    compared = set(repeated)
     with seeded(seed):
         for index in range(len(dataset)):
             record = _record(dataset, index)
             if (size_bytes := size_bytes + len(record)) > MAX_ARRAY_SIZE:
                 raise DatasetError('the dataset is too large to copy: give each site "folder:PATH", and use load_data')
             samples.append(decode_sample(record, 0))
-        repeated = np.linspace(0, len(samples) - 1, REPEATED_READS).astype(int).tolist()
-        if any(_record(dataset, index) != encode_sample(samples[index]) for index in repeated):
+            if index in compared:
+                first_reads[index] = record
+        if any(_record(dataset, index) != first_reads[index] for index in repeated):
             _log.warning(
                 "the Dataset has a random transform, but the sites store one draw of each sample, for training and "
                 'testing. To augment in every epoch, move the transform into `step`, or use "folder:PATH" and load_data'

@@ -18,6 +18,7 @@ from bflnode.fl.data.samples import (
     load_shard,
     numbered_classes,
     read_npz,
+    stored_form,
 )
 from bflnode.fl.data.stored_samples import SampleSplit
 from bflnode.fl.data.user_loaders import Collate, as_given
@@ -25,11 +26,14 @@ from bflnode.fl.data.user_loaders import Collate, as_given
 AS_GIVEN = "as_given_test"
 """An array of this name marks a validation set from a program, whose uint8 inputs are not scaled."""
 
+_NAME_TYPES = ("string", "large_string", "string_view", "bool")
+
 
 def stored_split(path: Path, split: str, class_names: tuple[str, ...], collate: Collate | None = None) -> Any:
     """A `Dataset` of the "train" or "test" samples, whose labels index any `class_names`; raises `DatasetError`.
 
     A program's samples keep their shapes and values, and any `DataLoader`, which batches them with `collate`.
+    A Hugging Face `Dataset` stays one, in which only `class_names` turn names or booleans into numbers.
     Imported images have pixels from 0 to 1.
     """
     if path.is_dir():
@@ -38,10 +42,31 @@ def stored_split(path: Path, split: str, class_names: tuple[str, ...], collate: 
             "`bflnode data add NAME PATH`, or define load_data(path, split)"
         )
     data = _with_class_names(getattr(load_shard(path, exact=False), split), class_names)
-    return as_given(_as_dataset(data), data, split, collate)
+    return as_given(_as_dataset(data, has_class_names=bool(class_names)), data, split, collate)
 
 
-def _as_dataset(data: LabelledData) -> Any:
+def copy_note(path: Path, samples: Any) -> str:
+    """Advice for code that has failed on a split of `stored_split`; empty unless it replaces a program's object."""
+    if path.is_dir() or (form := stored_form(path)) is None:
+        return ""
+    if form.hugging_face is not None:
+        target = form.hugging_face.target
+        feature = getattr(samples, "dataset", samples).features.get(target)
+        if not form.has_classes or getattr(feature, "dtype", "") not in _NAME_TYPES:
+            return ""
+        return f"The column {target!r} keeps its values. If your code needs class numbers, give classes=[NAME, ...]."
+    kind = type(samples).__name__ + (f" over a {type(samples.dataset).__name__}" if hasattr(samples, "dataset") else "")
+    return (
+        f"`data` is a {kind} with copies of your samples, not the object that you gave. If your code needs that "
+        'object\'s class or attributes, build it in load_data(path, split), and give each site "folder:PATH".'
+    )
+
+
+def _as_dataset(data: LabelledData, *, has_class_names: bool) -> Any:
+    if data.form is not None and data.form.hugging_face is not None:
+        from bflnode.fl.data.hugging_face import restored_dataset  # imports pyarrow
+
+        return restored_dataset(data, has_class_numbers=has_class_names)
     if data.trees is not None:
         return SampleSplit(data)
     if (form := data.form) is None:
@@ -53,8 +78,11 @@ def _as_dataset(data: LabelledData) -> Any:
 
 
 def named_classes(path: Path) -> tuple[str, ...]:
-    """The class names of a stored dataset; empty for a folder, or if the classes are only numbered."""
-    if path.is_dir():
+    """The class names of a stored dataset; empty for a folder, or if the classes are only numbered.
+
+    A Hugging Face `Dataset` has none either, so that it keeps the values of its target.
+    """
+    if path.is_dir() or ((form := stored_form(path)) is not None and form.hugging_face is not None):
         return ()
     train = load_shard(path, exact=False).train
     return (

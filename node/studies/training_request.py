@@ -12,6 +12,7 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.fl.data.samples import load_shard, numbered_classes, save_shard
 from bflnode.fl.loaders.arrays import as_array, input_array, labelled_arrays
 from bflnode.fl.loaders.options import split_off_tests
+from bflnode.fl.loaders.torch_datasets import is_dataset
 from bflnode.fl.models.architectures import ALL_NAMES
 from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.api.learning_types import Task
@@ -137,6 +138,10 @@ def training_settings(
     table = with_inline_schema({"reward": DEFAULT_REWARD, **given}, Path())
     if training := {key: table.pop(key) for key in SHORTHANDS if key in table}:
         table = merge_settings(table, {"training": training})
+    for key in (key for key in SAMPLE_KEYS if is_dataset(table.get(key))):
+        raise SettingsError(
+            f"`{key}` cannot be a {type(table[key]).__name__}: give a path, or a pair (inputs, targets)"
+        )
     pairs = {key: table[key] for key in SAMPLE_KEYS if isinstance(table.get(key), tuple | list)}
     write = _write_arrays if "train" in table else _write_samples
     table |= {key: str(write(scratch or home.drafts, key, pair)) for key, pair in pairs.items()}

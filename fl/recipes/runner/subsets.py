@@ -18,7 +18,7 @@ def sample_count(samples: Any) -> int:
 def subset(samples: Any, indices: Sequence[int]) -> Any:
     """These samples of a torch recipe's split. Raises any exception if its form does not allow that.
 
-    A `DataLoader` keeps its batch size and `collate_fn`, and reads them in order.
+    A `DataLoader` keeps its batch size and `collate_fn`, and reads them in order. A Hugging Face `Dataset` stays one.
     """
     data = sys.modules["torch"].utils.data
     if isinstance(samples, data.DataLoader):
@@ -34,6 +34,8 @@ def subset(samples: Any, indices: Sequence[int]) -> Any:
         return tuple(subset(column, indices) for column in samples)
     if isinstance(samples, list):
         return [samples[index] for index in indices]
+    if hasattr(samples, "select") and hasattr(samples, "column_names"):
+        return samples.select(list(indices))
     if hasattr(samples, "dtype"):
         return samples[list(indices)]
     return data.Subset(samples, list(indices))

@@ -100,7 +100,7 @@ def _try(home: Home, draft: Draft, site: RecipeSite, report: Report) -> LoopTria
             place = f"{file}, line {lines[-1]}" if lines else file
             raise SettingsError(f"a trial round of {place} failed: {recipe_cause(error)}\n{_CONTRACT}.") from None
         warnings = [one for one in logged_warnings(installation) if one not in drafted]
-        reseedings = [one for one in warnings if "secret seed" in one]  # a library's `set_seed` causes three
+        reseedings = [one for one in warnings if "secret seed" in one]  # a script's `set_seed` causes three
         for warning in (one for one in warnings if one not in reseedings[:-1]):
             report(f"Warning: {warning}.")
     return trial

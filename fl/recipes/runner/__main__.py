@@ -24,7 +24,7 @@ from .channel import MAX_MODELS, MISSING_PREFIX, Arrays, Channel, Failure, Fault
 from .library import use_library
 from .local_tensors import size_in_memory
 from .native import NativeRecipe, NativeSite
-from .splits import reseed_generators
+from .splits import reseed_generators, use_dataset_cache
 
 if TYPE_CHECKING:
     from .module import ModuleRecipe
@@ -59,6 +59,8 @@ def main(idle_s: float) -> None:
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.chdir("recipe")
     sys.path[:0] = [str(Path.cwd()), str(Path.cwd() / "src")]
+    if Path("recipe.py").is_file():
+        use_dataset_cache(Path.cwd().with_name("dataset-cache"))
     faulthandler.enable()
     signal.signal(signal.SIGUSR1, signal.SIG_DFL)
     thresholds = gc.get_threshold()

@@ -1,12 +1,13 @@
 """Seeds the global random generators of Python, NumPy and PyTorch in a recipe's process."""
 
 import hashlib
-import importlib.util
 import random
+import re
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from importlib.machinery import ModuleSpec
+from pathlib import Path
+from types import FrameType
 from typing import Any
 from unittest.mock import patch
 
@@ -14,6 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .channel import Failure, Fault, warn
+from .library import AfterImport
 
 MT_WORDS = 624
 """The state of a Mersenne Twister, which all three libraries use on the CPU, in 32-bit words."""
@@ -21,38 +23,11 @@ MT_WORDS = 624
 TORCH_STATE_OFFSET = 24
 """Bytes before these words in `torch.get_rng_state()`, which stores each as 64 bits."""
 
+_torch = AfterImport("torch")
+"""Seeds PyTorch, also if the recipe imports it only inside a function: its own seed has 32 bits."""
 
-class _TorchSeeder:
-    """Seeds PyTorch, also if the recipe imports it only inside a function: its own seed has 32 bits."""
-
-    def __init__(self) -> None:
-        self._seed: Callable[[Any], object] = lambda _: None
-
-    def set(self, seed: Callable[[Any], object]) -> None:
-        self._seed = seed
-        if "torch" in sys.modules:
-            seed(sys.modules["torch"])
-        elif self not in sys.meta_path:
-            sys.meta_path.insert(0, self)
-
-    def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
-        if name != "torch":
-            return None
-        with patch.object(sys, "meta_path", [finder for finder in sys.meta_path if finder is not self]):
-            spec = importlib.util.find_spec(name)
-        if spec is not None and spec.loader is not None:
-            execute = spec.loader.exec_module
-
-            def execute_and_seed(module: Any) -> None:
-                execute(module)
-                if module.__name__ == name:
-                    self._seed(module)
-
-            vars(spec.loader)["exec_module"] = execute_and_seed
-        return spec
-
-
-_torch = _TorchSeeder()
+_SEEDING = re.compile("seed|determinism")
+"""In the names of the functions with which libraries seed all generators, such as `set_seed`."""
 
 
 def seed_fixed(seed: int) -> None:
@@ -71,30 +46,54 @@ def seed_secretly(entropy: str) -> None:
 
 @contextmanager
 def warn_of_reseeding() -> Iterator[None]:
-    """Warn if the enclosed training code gives a global generator its own seed, which discards the secret one."""
+    """Warn if the enclosed training code gives a global generator its own seed, which discards the secret one.
+
+    The user cannot remove a call that a library makes by itself, as a `Trainer` does. That is only logged.
+    """
     functions = {"random.seed": (random, "seed"), "numpy.random.seed": (np.random, "seed")}
     if "torch" in sys.modules:
         functions["torch.manual_seed"] = (sys.modules["torch"], "manual_seed")
+    reported: set[str] = set()
     with ExitStack() as stack:
         for label, (module, name) in functions.items():
-            stack.enter_context(patch.object(module, name, _warning_of(label, getattr(module, name))))
+            stack.enter_context(patch.object(module, name, _reporting(label, getattr(module, name), reported)))
         yield
 
 
-def _warning_of(label: str, function: Callable[..., Any]) -> Callable[..., Any]:
+def _reporting(label: str, function: Callable[..., Any], reported: set[str]) -> Callable[..., Any]:
     def seed(*arguments: Any, **options: Any) -> Any:
-        # A DataLoader seeds its workers from the main process's generator, and leaves that one as it is.
-        caller = sys._getframe(1).f_globals.get("__name__", "")
-        if not caller.startswith("torch.utils.data.") and any(
-            value is not None for value in (*arguments, *options.values())
-        ):
-            warn(
-                f"training calls {label}, which replaces the node's secret seed: if the recipe adds noise for "
-                "privacy, remove that call, or other members can subtract the noise"
-            )
+        if any(value is not None for value in (*arguments, *options.values())):
+            _report(label, sys._getframe(1), reported)
         return function(*arguments, **options)
 
     return seed
+
+
+def _report(label: str, caller: FrameType, reported: set[str]) -> None:
+    # A DataLoader seeds its workers from the main process's generator, and leaves that one as it is.
+    if caller.f_globals.get("__name__", "").startswith("torch.utils.data."):
+        return
+    while _is_library(caller) and _SEEDING.search(caller.f_code.co_name) and caller.f_back is not None:
+        label, caller = f"{caller.f_code.co_name} of {_package(caller)}", caller.f_back
+    source = _package(caller) if _is_library(caller) else label
+    if source in reported:
+        return
+    reported.add(source)
+    if _is_library(caller):
+        print(f"bflnode: {source} replaces the node's secret seed, so later draws are not secret", file=sys.stderr)
+    else:
+        warn(
+            f"training calls {label}, which replaces the node's secret seed: if the recipe adds noise for "
+            "privacy, remove that call, or other members can subtract the noise"
+        )
+
+
+def _is_library(frame: FrameType) -> bool:
+    return not {"site-packages", "dist-packages"}.isdisjoint(Path(frame.f_code.co_filename).parts)
+
+
+def _package(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__", "a library")).partition(".")[0]
 
 
 def _words(entropy: str, purpose: str) -> NDArray[np.uint32]:

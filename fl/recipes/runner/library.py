@@ -1,10 +1,18 @@
-"""Brings the node's own `bflnode.fl` into a recipe's interpreter, which may have no bflnode or another version."""
+"""Imports in a recipe's interpreter: hooks on its packages, and the node's own `bflnode.fl`.
 
+The interpreter may have no bflnode, or another version.
+"""
+
+import importlib.util
 import io
 import sys
 import zipfile
+from collections.abc import Callable
 from functools import cache
+from importlib.machinery import ModuleSpec
 from pathlib import Path
+from typing import Any
+from unittest.mock import patch
 
 from .channel import Failure, Fault
 
@@ -15,6 +23,39 @@ MIN_TORCH = (2, 4)
 """The first version with fused Adam on the CPU."""
 
 _PREFIX = "bflnode/fl/"
+
+
+class AfterImport:
+    """Calls a function with a package: at once if that is imported, and otherwise when the recipe imports it."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._function: Callable[[Any], object] = lambda _: None
+
+    def set(self, function: Callable[[Any], object]) -> None:
+        """Replace any earlier function."""
+        self._function = function
+        if self._name in sys.modules:
+            function(sys.modules[self._name])
+        elif self not in sys.meta_path:
+            sys.meta_path.insert(0, self)
+
+    def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
+        """As a finder in `sys.meta_path`."""
+        if name != self._name:
+            return None
+        with patch.object(sys, "meta_path", [finder for finder in sys.meta_path if finder is not self]):
+            spec = importlib.util.find_spec(name)
+        if spec is not None and spec.loader is not None:
+            execute = spec.loader.exec_module
+
+            def execute_and_call(module: Any) -> None:
+                execute(module)
+                if module.__name__ == name:
+                    self._function(module)
+
+            vars(spec.loader)["exec_module"] = execute_and_call
+        return spec
 
 
 @cache

@@ -6,21 +6,23 @@ restarted node, `model eval` and an experiment would each score another model th
 Frozen parameters that are not exchanged are the base model, which must start equal at all sites.
 """
 
+import gc
 import io
 import sys
 import zipfile
 import zlib
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from weakref import WeakSet
 
 import numpy as np
 from numpy.typing import NDArray
 
 from .adapter import exchanged
 from .apps import name_list, replace_file
-from .channel import Arrays, Failure, Fault, alert
+from .channel import Arrays, Failure, Fault, alert, warn
 
 if TYPE_CHECKING or __name__.startswith("bflnode."):
     from bflnode.fl.tensors import sketch
@@ -28,6 +30,9 @@ else:
     from . import sketch  # the copy in a recipe's process
 
 LOCAL_FILE = "bflnode-local.npz"
+
+MAX_WATCHED_OPTIMISERS = 8
+"""In one round. Meta-learning makes one for each of many copies of the model, which must not all stay in memory."""
 
 
 class LocalTensors:
@@ -65,6 +70,9 @@ class LocalTensors:
             return
         renamed = [one for name, one in trained.items() if name not in self._exchanged]
         if names := self._unexchanged(changed, renamed):
+            if not renamed:  # only the first are shown; trainable ones may otherwise be packed into a sent tensor
+                tensors = _tensors(self._model)
+                names.sort(key=lambda name: not getattr(tensors[name], "requires_grad", False))
             alert(
                 f"training changes tensors that are not exchanged: {name_list(names)}. Each site keeps its own, and "
                 "its metrics use them, but the task's model file lacks them, and may score far worse: "
@@ -88,6 +96,66 @@ class LocalTensors:
         names = [name for name in changed if own[name] not in sent_values]
         packed_size = sum(size for value, size in sent if value not in known)
         return names if sum(changed[name].size for name in names) > packed_size else []
+
+
+def warn_of_omitted_parameters(module: Any, weights: Mapping[str, Any]) -> None:
+    """Name the trainable parameters that are not among `weights`, unless other names there may stand for them."""
+    state = module.state_dict(keep_vars=True)
+    if not weights.keys() <= state.keys():
+        return
+    sent = {id(state[name]) for name in weights}
+    if names := [name for name, one in module.named_parameters() if one.requires_grad and id(one) not in sent]:
+        warn(
+            f"get_weights omits trainable parameters: {name_list(names)}. Each site keeps its own, and the task's "
+            "model file lacks them: unless they are personal, return them too, or freeze them"
+        )
+
+
+@contextmanager
+def warn_of_outside_parameters(module: Any) -> Iterator[None]:
+    """Name the parameters that the enclosed code optimises besides the module's, such as a loss's class centres."""
+    from torch.optim.optimizer import register_optimizer_step_post_hook
+
+    torch, outside = sys.modules["torch"], dict[int, Any]()
+    optimisers: WeakSet[Any] = WeakSet()
+    watched = 0
+
+    def note(optimiser: Any, *_: object) -> None:
+        nonlocal watched
+        if watched < MAX_WATCHED_OPTIMISERS and optimiser not in optimisers:
+            optimisers.add(optimiser)
+            watched, own = watched + 1, set(map(id, module.parameters()))
+            for one in (one for group in optimiser.param_groups for one in group["params"]):
+                if isinstance(one, torch.nn.Parameter) and one.requires_grad and id(one) not in own:
+                    outside[id(one)] = one
+
+    with register_optimizer_step_post_hook(note):
+        yield
+    # A loop may train a copy, or float32 master weights, and write the result back.
+    unsent = [one for one in outside.values() if not any(_is_copy(own, one) for own in module.parameters())]
+    if unsent:
+        alert(
+            f"training changes parameters outside the model: {name_list(_parameter_names(unsent))}. They stay at each "
+            "site, and are neither averaged nor saved: to share them, make them part of the module that build_model "
+            "returns"
+        )
+
+
+def _is_copy(own: Any, other: Any) -> bool:
+    is_comparable = is_dense(own) and is_dense(other) and own.shape == other.shape
+    return is_comparable and bool(own.detach().equal(other.detach().to(own)))
+
+
+def _parameter_names(parameters: Sequence[Any]) -> list[str]:
+    """A parameter does not know its module, so all live ones are searched."""
+    base = sys.modules["torch"].nn.Module
+    names = {
+        id(one): f"{type(module).__name__}.{name}"
+        for module in gc.get_objects()
+        if issubclass(type(module), base)
+        for name, one in vars(module).get("_parameters", {}).items()
+    }
+    return [names.get(id(one), f"one of shape {tuple(one.shape)}") for one in parameters]
 
 
 def base_fingerprint(model: Any, weights: Mapping[str, Any]) -> tuple[int, ...]:

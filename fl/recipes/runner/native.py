@@ -15,7 +15,15 @@ from .adapter import Config, check_exchange, exchanged, placeholders, seed_all, 
 from .channel import Arrays, Failure, Fault, OwnedArrays, require_like, warn
 from .generators import warn_of_reseeding
 from .library import use_library
-from .local_tensors import LocalTensors, base_fingerprint, is_same_base, require_same_base, size_in_memory
+from .local_tensors import (
+    LocalTensors,
+    base_fingerprint,
+    is_same_base,
+    require_same_base,
+    size_in_memory,
+    warn_of_omitted_parameters,
+    warn_of_outside_parameters,
+)
 from .splits import Split, Splits
 from .subsets import sample_count, subset
 
@@ -72,6 +80,8 @@ class NativeRecipe:
         weights = self._weights()
         if self._is_module:
             check_exchange(self._model, weights)
+        if self._is_module and data is None:  # with data, training shows which of them change
+            warn_of_omitted_parameters(self._model, weights)
         tensors = exchanged(weights)
         if self.description is not None:
             self.description["frozen"] = self._base = self._base_at_sites(config)
@@ -108,7 +118,12 @@ class NativeRecipe:
         """Call the recipe's `train`. A trial gives it the config `shown`, and at most `limit` samples."""
         self._enter_site(data, config)
         self._load(tensors, config, is_training=True)
-        with self._split(data, "train", config).training(config.state) as samples, warn_of_reseeding():
+        with (
+            self._split(data, "train", config).training(config.state) as samples,
+            self._noting_copy(data, samples),
+            warn_of_reseeding(),
+            warn_of_outside_parameters(self._model) if self._is_module else nullcontext(),
+        ):
             result = self._code.train(self._model, _limited(samples, limit), shown or config)
         trained = exchanged(self._weights())
         if self._is_module:
@@ -126,7 +141,7 @@ class NativeRecipe:
             raise Failure(Fault.INTERFACE, "recipe.py must define evaluate: see `bflnode recipe new`.")
         self._enter_site(data, config)
         self._load(tensors, config, is_training=False)
-        with self._test_split(data, config) as samples:
+        with self._test_split(data, config) as samples, self._noting_copy(data, samples):
             self.test_samples = 0
             with suppress(TypeError):  # a stream has no length
                 self.test_samples = sample_count(samples)
@@ -148,6 +163,17 @@ class NativeRecipe:
             self._split(data, "test", config).evaluation() as samples,
         ):
             yield samples
+
+    @contextmanager
+    def _noting_copy(self, data: Path, samples: Any) -> Iterator[None]:
+        """The user's code may fail because it gets stored samples in the place of the object that was given."""
+        try:
+            yield
+        except Exception as error:
+            with suppress(Exception):  # a note must not replace the error
+                if not self._loads_data and (note := _stored_data().copy_note(data, samples)):
+                    error.add_note(note)
+            raise
 
     def _description(self, data: Path | None) -> dict[str, Any]:
         """The outputs count as class scores only if the recipe names its classes."""

@@ -6,6 +6,8 @@ generators are therefore saved, and continue after a restart and in an experimen
 
 import hashlib
 import json
+import os
+import pkgutil
 import random
 import sys
 from collections import deque
@@ -21,6 +23,7 @@ from weakref import WeakKeyDictionary
 import numpy as np
 
 from .apps import replace_file
+from .library import AfterImport
 from .local_tensors import checksum, is_dense
 
 GENERATORS_FILE = "bflnode-generators.json"
@@ -116,6 +119,35 @@ def reseed_generators(recipe: ModuleType) -> None:
             generator.seed(seed)
         elif generator.device.type == "cpu":
             generator.manual_seed(seed)
+
+
+def use_dataset_cache(folder: Path) -> None:
+    """Let Hugging Face's `datasets` write its caches into a new folder, which is deleted with this process.
+
+    Its own places are beside the data, which a sandbox mounts read-only, and in the user's cache. Copies there would
+    outlast a withdrawal, and `from_generator` would return them again, since it does not look at the files.
+    """
+    AfterImport("datasets").set(partial(_move_dataset_cache, folder))
+
+
+def _move_dataset_cache(folder: Path, datasets: Any) -> None:
+    if "datasets.arrow_dataset" not in sys.modules:  # the recipe's own module of that name
+        return
+    folder.mkdir(exist_ok=True)
+    local = {"downloads", *(one.name for one in pkgutil.iter_modules(datasets.packaged_modules.__path__))}
+    with suppress(OSError):  # datasets from the hub stay available offline
+        for cached in Path(datasets.config.HF_DATASETS_CACHE).absolute().iterdir():
+            if cached.is_dir() and cached.name not in local:
+                (folder / cached.name).symlink_to(cached)
+    datasets.config.HF_DATASETS_CACHE = folder
+    datasets.config.DOWNLOADED_DATASETS_PATH = folder / "downloads"
+    datasets.config.EXTRACTED_DATASETS_PATH = folder / "downloads" / "extracted"
+    beside_data = datasets.Dataset._get_cache_file_path
+
+    def in_folder(dataset: Any, fingerprint: str) -> str:
+        return str(folder / f"cache-{hashlib.sha256(os.fsencode(beside_data(dataset, fingerprint))).hexdigest()}.arrow")
+
+    datasets.Dataset._get_cache_file_path = in_folder
 
 
 def _parts(samples: Any) -> Iterator[Any]:

@@ -11,6 +11,7 @@ import sys
 from collections import namedtuple
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
+from enum import Enum
 from functools import cache
 from importlib import import_module
 from itertools import chain, pairwise
@@ -26,6 +27,15 @@ TARGET_NAMES = ("labels", "label", "targets", "target", "y")
 
 _GRAPH_CLASSES = ("Data", "HeteroData")
 """A subclass has its own rules for batching, which are code."""
+
+_VISION_CLASSES: dict[str, tuple[str, ...]] = {
+    "Image": (),
+    "Video": (),
+    "Mask": (),
+    "BoundingBoxes": ("format", "canvas_size", "clamping_mode"),
+    "KeyPoints": ("canvas_size",),
+}
+"""torchvision's tensors and their attributes. Its transforms skip boxes and masks that are plain tensors."""
 
 _OBJECT_ADVICE = (
     'give its tensors, and build it in `collate`; or save the data, give each site "folder:PATH", and use load_data'
@@ -171,6 +181,11 @@ def _encode(value: Any, content: bytearray) -> Any:
         return value
     if isinstance(value, ClassSlot):
         return {"class": _encode(value.zero, content)}
+    if (kind := type(value)).__module__.startswith("torchvision.") and kind.__name__ in _VISION_CLASSES:
+        attributes = {name: getattr(value, name) for name in _VISION_CLASSES[kind.__name__]}
+        options = {name: one.name if isinstance(one, Enum) else one for name, one in attributes.items()}
+        place = _append(tensor_values(value), content)
+        return {"tensor": place, "type": kind.__name__, "options": _encode(options, content)}
     if isinstance(value, Row) or is_tensor(value):
         return {"tensor": _append(value.values if isinstance(value, Row) else tensor_values(value), content)}
     if isinstance(value, np.ndarray | np.number | np.bool_):
@@ -209,6 +224,9 @@ def _decode(node: Any, content: bytes, label: int) -> Any:
     match node:
         case list():
             return node if _is_plain_list(node) else [_decode(inner, content, label) for inner in node]
+        case {"tensor": place, "type": name, "options": options} if name in _VISION_CLASSES:
+            kind = getattr(import_module("torchvision.tv_tensors"), name)
+            return kind(_decode({"tensor": place}, content, label), **_decode(options, content, label))
         case {"tensor": place}:
             import torch
 

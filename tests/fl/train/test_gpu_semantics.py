@@ -7,6 +7,9 @@ import pytest
 import torch
 from torch import nn
 
+from bflnode.fl.data.samples import save_shard
+from bflnode.fl.data.stored_samples import read_samples
+from bflnode.fl.loaders.memory import load_memory
 from bflnode.fl.models import inference
 from bflnode.fl.models.batches import RepeatedPass, in_order, load_batches
 from bflnode.fl.models.own_network import own_network
@@ -73,6 +76,24 @@ def test_kept_and_pinned_batches_keep_their_classes(tmp_path):
         (batch,) = load_batches(Batches(), in_order(2, 2), torch.device("cuda"))
         require_flipped_targets(batch)
     assert gpu.counts["pinned uploads"] == 3
+
+
+@pytest.mark.slow
+def test_a_notebooks_stored_samples_keep_torchvisions_classes(tmp_path):
+    from torchvision import tv_tensors
+
+    given = detection_batch([X[0]]) | {
+        "points": tv_tensors.KeyPoints([[0.0, 1]], canvas_size=(2, 2)),
+        "none": tv_tensors.BoundingBoxes(torch.zeros(0, 4), format="CXCYWH", canvas_size=(2, 3), clamping_mode=None),
+    }
+    given["video"] = tv_tensors.Video(given["image"])
+    save_shard(tmp_path / "data.npz", load_memory([given] * 10))
+    found = read_samples(tmp_path / "data.npz").train[0]
+
+    def described(sample):
+        return {name: (type(one), vars(one), one.tolist()) for name, one in sample.items()}
+
+    assert described(found) == described(given)
 
 
 @pytest.mark.slow

@@ -27,6 +27,7 @@ import torch
 from numpy.typing import NDArray
 from torch.nn.functional import cross_entropy
 
+from bflnode._compat.names.fl.train_local import train
 from bflnode.fl.data.partition import subset
 from bflnode.fl.data.samples import LabelledData, Shard, split_by_class
 from bflnode.fl.dp.accounting import CLIP, cost_at, delta_for, right_picks
@@ -41,7 +42,7 @@ from bflnode.fl.tables.values.table import Reading
 from bflnode.fl.tensors import arithmetic as aggregation
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import evaluate, train
+from bflnode.fl.train.local import evaluate
 from bflnode.fl.train.optimisers import EPSILON, FIRST_DECAY, SECOND_DECAY
 
 HOSPITALS = {"cleveland": 303, "hungarian": 294, "switzerland": 45, "va": 200}

@@ -15,13 +15,14 @@ from pathlib import Path
 from statistics import mean as average
 from tempfile import TemporaryDirectory
 
+from bflnode._compat.names.fl.train_local import train_tensors
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS, ServerOptimiser
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.simulation.population import Population, PopulationOptions, load_data, make_population
 from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.fl.train.fitting import TrainingConfig
-from bflnode.fl.train.local import evaluate, train_tensors
+from bflnode.fl.train.local import evaluate
 from bflnode.node.workers.optimiser_jobs import take_step
 from bflnode.node.workers.worker_protocol import OptimiserStep
 

@@ -1,8 +1,7 @@
-"""Local training of one learning round, and measuring a model: accuracy, loss, predictions.
+"""A site's training round with its evaluation before and after, and a model's accuracy, loss and predictions.
 
-A node measures a `site_round` here, before and after. The optimiser loop is in `fitting`. What is trained
-(architectures), on what (samples) and what happens to the result (aggregation, prototypes) do not. Importing this
-imports torch.
+A node's worker calls `measured_round`. The round's steps are in `site_round`, and the optimiser loop is in `fitting`.
+Importing this module imports torch.
 """
 
 import logging
@@ -18,7 +17,7 @@ import numpy as np
 import torch
 from torch import nn
 
-from bflnode.fl.data.samples import Inputs, LabelledData, Shard, as_float
+from bflnode.fl.data.samples import Inputs, LabelledData, as_float
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.inference import INFERENCE_BATCH, finite, logits, repeatable_torch
 from bflnode.fl.models.networks import Classifier, get_tensors, is_finite, load_classifier, set_tensors
@@ -41,7 +40,6 @@ from .fitting import (
 )
 from .personal import MovingAverage
 from .prior import WithPrior, with_site_rates
-from .settings import SiteTraining
 from .site_round import SiteRound
 from .site_round import learning as learning
 from .stacked import Stack, dense_parameters
@@ -56,17 +54,17 @@ _last_fault: str | None = _NO_GPU
 
 @dataclass(frozen=True, slots=True)
 class TrainingResult:
-    """What one learning round of a client gave.
+    """The result of a client's training round.
 
     Attributes:
         model: canonical weights after training.
-        received_accuracy: of what predicts before training, on the client's test data.
-        post_accuracy: after training, before aggregation, on the client's test data.
+        received_accuracy: accuracy on the client's test data before training.
+        post_accuracy: accuracy on the client's test data after training, before aggregation.
         losses: mean training loss of each epoch in nats.
         samples: number of training samples.
         seconds: wall time, evaluations included.
-        received: all that was measured on the client's test data before training.
-        post: the same after it.
+        received: all metrics on the client's test data before training.
+        post: the same metrics after training.
         personal: canonical weights of the personalised model that `post` measures, if one was requested.
         average: canonical weights of its moving average.
     """
@@ -83,61 +81,6 @@ class TrainingResult:
     average: bytes = b""
 
 
-def train(
-    architecture: Architecture,
-    base: bytes,
-    shard: Shard,
-    config: TrainingConfig,
-    on_progress: ProgressCallback | None = None,
-    *,
-    before: bytes | None = None,
-    has_prior: bool = False,
-    share: float = 1.0,
-) -> TrainingResult:
-    """Train a model on a client's own data: the same bytes for the same arguments on one machine.
-
-    Args:
-        architecture: of the base model.
-        base: canonical weights to start from, hostile ones too: they are `trainable` before anything else.
-        shard: the client's data.
-        config: optimiser, epochs, seed, device.
-        on_progress: called after each epoch; what it raises ends the training.
-        before: canonical weights that predict before training; None for the base.
-        has_prior: train and measure with the client's label prior, which stays out of the model; see `prior`.
-        share: of the way from the base to the trained model, at which the client predicts after training; see
-            `interpolation`. The model that is returned is the trained one.
-
-    Raises:
-        InvalidWeights: the base isn't canonical weights of the architecture.
-        TrainingError: the data doesn't fit the architecture, there is no such device, or training diverged.
-    """
-    start, other = parse(base, architecture.table), None if before is None else parse(before, architecture.table)
-    return train_tensors(
-        architecture, start, shard, config, on_progress, before=other, has_prior=has_prior, share=share
-    )
-
-
-def train_tensors(
-    architecture: Architecture,
-    base: Tensors,
-    shard: Shard,
-    config: TrainingConfig,
-    on_progress: ProgressCallback | None = None,
-    *,
-    before: Tensors | None = None,
-    has_prior: bool = False,
-    share: float = 1.0,
-    personalises: bool = False,
-    average: MovingAverage | None = None,
-) -> TrainingResult:
-    """`train` for models that are parsed already.
-
-    With `personalises`, which needs the prior, `personal.personalise` continues `average` and replaces `share`.
-    """
-    site = SiteRound(architecture, shard.train, config, SiteTraining(has_prior=has_prior, personalises=personalises))
-    return measured_round(site, base, shard.test, on_progress, before=before, share=share, average=average)
-
-
 def measured_round(
     site: SiteRound,
     base: Tensors,
@@ -148,7 +91,21 @@ def measured_round(
     share: float = 1.0,
     average: MovingAverage | None = None,
 ) -> TrainingResult:
-    """A classifier's round from untrusted weights, measured on `test`; other arguments and errors as in `train`."""
+    """Train a classifier for one round, and evaluate it before and after; deterministic on one machine.
+
+    Args:
+        site: the site's architecture, training data and settings.
+        base: the starting weights. They are untrusted, and are clipped first.
+        test: the site's test data.
+        on_progress: called after each epoch; an exception from it ends the training.
+        before: the weights to evaluate before training; None for `base`.
+        share: the model evaluated after training lies this fraction of the way from `base` to the trained model. The
+            returned model is the trained one.
+        average: the moving average that personalisation continues. Personalisation ignores `share`.
+
+    Raises:
+        TrainingError: the data does not fit the architecture, the device is unavailable, or training diverged.
+    """
     started, start = perf_counter(), bounded(site.architecture, base)
     classifier, received = measured_start(site, start, before, test)
     models, losses, post = measured_training(site, classifier, start, test, on_progress, share=share, average=average)

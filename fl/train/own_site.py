@@ -99,7 +99,7 @@ def run_round(
 ) -> Response:
     """One round, from the bundled models `start`, `before` and `average` to `trained`, `personal` and `average`.
 
-    `settings` has the fields of `SiteTraining`; `share` is as in `local.train`, and `age` is the moving average's.
+    `settings` has the fields of `SiteTraining`; `share` is as in `measured_round`; `age` is the moving average's.
     With `is_consumed`, `tensors` is a dict that is emptied, so that `before` takes no memory during training.
     """
     test, train, models = site.data("test"), site.data("train"), unbundled(tensors)

@@ -199,6 +199,8 @@ RETIRED = {
         "cross_entropy": "fl.train.fitting",
         "fit": "fl.train.fitting",
         "regularised": "_compat.names.node.site_training",
+        "train": "_compat.names.fl.train_local",
+        "train_tensors": "_compat.names.fl.train_local",
     },
     "node.api.comparison_text": {
         "Accuracies": "_compat.names.node.api_comparison_text",

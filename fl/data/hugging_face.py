@@ -19,12 +19,10 @@ BATCH_BYTES = 2**24
 """Rows are converted in batches of about this size, far below the 2 GiB that one Arrow array of texts can hold."""
 
 
-def restored_dataset(data: LabelledData, *, has_class_numbers: bool = False) -> Any:
+def restored_dataset(data: LabelledData) -> Any:
     """A `datasets.Dataset` with the given features and format; raises `DatasetError`.
 
-    Args:
-        data: samples whose form is that of such a dataset.
-        has_class_numbers: whether a target of class names or booleans becomes a `ClassLabel` with `data.labels`.
+    A target of class names or booleans becomes a `ClassLabel` with `data.labels`, as other samples get class numbers.
     """
     assert data.form and data.form.hugging_face and data.trees is not None, "callers check the form"  # noqa: PT018
     datasets, form = import_module("datasets"), data.form.hugging_face
@@ -36,7 +34,7 @@ def restored_dataset(data: LabelledData, *, has_class_numbers: bool = False) -> 
             f"the stored rows are damaged, or datasets {datasets.__version__} lacks one of their features: add the "
             "dataset again, with the version that the recipe uses"
         ) from error
-    if has_class_numbers and data.form.has_classes and has_named_classes(table[form.target].type):
+    if data.form.has_classes and has_named_classes(table[form.target].type):
         features[form.target] = datasets.ClassLabel(names=list(data.class_names))
         table = table.set_column(table.column_names.index(form.target), form.target, pa.array(data.labels))
     # The library would otherwise pickle all rows for a fingerprint.

@@ -37,7 +37,7 @@ class SampleSplit:
     def _hugging_face_rows(self) -> Any:
         from .hugging_face import restored_dataset  # imports pyarrow
 
-        return restored_dataset(self.data, has_class_numbers=True)
+        return restored_dataset(self.data)
 
     def _with_label_axis(self, index: int) -> Any:
         import torch

@@ -1,6 +1,7 @@
 """The samples that a recipe with its own `train` gets if it has no `load_data`. Importing this imports torch."""
 
 import io
+import json
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -33,8 +34,7 @@ def stored_split(path: Path, split: str, class_names: tuple[str, ...], collate: 
     """A `Dataset` of the "train" or "test" samples, whose labels index any `class_names`; raises `DatasetError`.
 
     A program's samples keep their shapes and values, and any `DataLoader`, which batches them with `collate`.
-    A Hugging Face `Dataset` stays one, in which only `class_names` turn names or booleans into numbers.
-    Imported images have pixels from 0 to 1.
+    A Hugging Face `Dataset` stays one. Imported images have pixels from 0 to 1.
     """
     if path.is_dir():
         raise DatasetError(
@@ -42,7 +42,7 @@ def stored_split(path: Path, split: str, class_names: tuple[str, ...], collate: 
             "`bflnode data add NAME PATH`, or define load_data(path, split)"
         )
     data = _with_class_names(getattr(load_shard(path, exact=False), split), class_names)
-    return as_given(_as_dataset(data, has_class_names=bool(class_names)), data, split, collate)
+    return as_given(_as_dataset(data), data, split, collate)
 
 
 def copy_note(path: Path, samples: Any) -> str:
@@ -50,11 +50,7 @@ def copy_note(path: Path, samples: Any) -> str:
     if path.is_dir() or (form := stored_form(path)) is None:
         return ""
     if form.hugging_face is not None:
-        target = form.hugging_face.target
-        feature = getattr(samples, "dataset", samples).features.get(target)
-        if not form.has_classes or getattr(feature, "dtype", "") not in _NAME_TYPES:
-            return ""
-        return f"The column {target!r} keeps its values. If your code needs class numbers, give classes=[NAME, ...]."
+        return numbering_note(path)
     kind = type(samples).__name__ + (f" over a {type(samples.dataset).__name__}" if hasattr(samples, "dataset") else "")
     return (
         f"`data` is a {kind} with copies of your samples, not the object that you gave. If your code needs that "
@@ -62,11 +58,24 @@ def copy_note(path: Path, samples: Any) -> str:
     )
 
 
-def _as_dataset(data: LabelledData, *, has_class_names: bool) -> Any:
+def numbering_note(path: Path) -> str:
+    """Names the column of a Hugging Face `Dataset` whose values `stored_split` replaces by class numbers, if any."""
+    if path.is_dir() or (form := stored_form(path)) is None or form.hugging_face is None or not form.has_classes:
+        return ""
+    target = form.hugging_face.target
+    if json.loads(form.hugging_face.features)[target].get("dtype") not in _NAME_TYPES:
+        return ""
+    return (
+        f"your code gets the column {target!r} as class numbers, with the names in its ClassLabel: if it needs the "
+        "values as they are, rename that column"
+    )
+
+
+def _as_dataset(data: LabelledData) -> Any:
     if data.form is not None and data.form.hugging_face is not None:
         from bflnode.fl.data.hugging_face import restored_dataset  # imports pyarrow
 
-        return restored_dataset(data, has_class_numbers=has_class_names)
+        return restored_dataset(data)
     if data.trees is not None:
         return SampleSplit(data)
     if (form := data.form) is None:
@@ -78,11 +87,8 @@ def _as_dataset(data: LabelledData, *, has_class_names: bool) -> Any:
 
 
 def named_classes(path: Path) -> tuple[str, ...]:
-    """The class names of a stored dataset; empty for a folder, or if the classes are only numbered.
-
-    A Hugging Face `Dataset` has none either, so that it keeps the values of its target.
-    """
-    if path.is_dir() or ((form := stored_form(path)) is not None and form.hugging_face is not None):
+    """The class names of a stored dataset; empty for a folder, or if the classes are only numbered."""
+    if path.is_dir():
         return ()
     train = load_shard(path, exact=False).train
     return (

@@ -179,6 +179,8 @@ class NativeRecipe:
         """The outputs count as class scores only if the recipe names its classes."""
         classes = _declared(self._code, "CLASSES", str)
         labels = classes or ([] if self._loads_data or data is None else list(_stored_data().named_classes(data)))
+        if not self._loads_data and data is not None and (note := _stored_data().numbering_note(data)):
+            warn(note)
         return {
             "loads_data": self._loads_data,
             "input_shape": _declared(self._code, "INPUT_SHAPE", int),

@@ -125,17 +125,21 @@ def test_images_are_copied_from_their_files(received, tmp_path):
         load_memory(given)
 
 
-@pytest.mark.parametrize(("labels", "classes"), [(["dog", "cat"], ("dog", "cat")), ([False, True], ("False", "True"))])
-def test_a_loop_gets_class_numbers_only_if_it_names_its_classes(labels, classes, received, tmp_path):
-    given, path = Dataset.from_dict({"x": [0, 1] * 10, "label": labels * 10}), tmp_path / "data.npz"
+@pytest.mark.parametrize("classes", [("cat", "dog"), (False, True), ("0", "1")])
+def test_names_and_booleans_become_class_numbers_in_sorted_order(classes, received, tmp_path):
+    given, path = Dataset.from_dict({"x": [1, 0] * 10, "label": list(classes[::-1]) * 10}), tmp_path / "data.npz"
+    classes = tuple(map(str, classes))
 
-    plain, numbered = received(given)[0], received(given, classes)[0]
+    numbered = received(given)[0]
 
-    assert (plain.features, set(zip(plain["x"], plain["label"], strict=True))) == (given.features, {*enumerate(labels)})
     assert (numbered.features["label"].names, numbered["label"][:]) == (list(classes), numbered["x"][:])
-    assert (named_classes(path), "classes=" in copy_note(path, plain), copy_note(path, numbered)) == ((), True, "")
+    assert named_classes(path) == (() if "0" in classes else classes)
+    assert "rename that column" in copy_note(path, numbered)
     stored = read_samples(path)  # for bflnode's own loop
     assert {(row["x"], stored.class_names[row["label"]]) for row in stored.train} == {*enumerate(classes)}
+
+    renamed = given.rename_column("label", "kind")
+    assert (received(renamed)[0].features, copy_note(path, None)) == (renamed.features, "")
 
 
 @pytest.mark.parametrize("answer", ["long " * 50, "this|that"])

@@ -162,6 +162,15 @@ def test_a_failure_on_copied_samples_names_load_data(function, config, tmp_path)
     assert "load_data" not in cause(load_data=lambda *_: [1])
 
 
+@pytest.mark.parametrize(("labels", "count"), [(["spam", "ham"], 1), ([0, 1], 0)])
+def test_the_author_learns_that_names_become_class_numbers(labels, count, config, tmp_path, capsys):
+    recipe, _ = started(config, train=descend)
+
+    recipe.describe(stored(tmp_path, Dataset.from_dict({"x": range(20), "label": labels * 10})), config)
+
+    assert sum("'label' as class numbers" in one for one in warnings_in(capsys.readouterr().err)) == count
+
+
 class Centres(nn.Module):
     def __init__(self):
         super().__init__()

@@ -119,7 +119,7 @@ class Repetition:
         return f"Warning: it keeps its own settings, and a new task would differ in: {', '.join(keys)}." if keys else ""
 
     def first_recipe(self, task: Task) -> str:
-        """The task's recipe.py, if version 0.5.0 wrote it for this call's code; otherwise empty."""
+        """The task's recipe.py, if a release wrote it for this call's code; otherwise empty."""
         return self._older.first_recipe(task)
 
     def _may_answer(self, task: str, name: str) -> bool:

@@ -9,6 +9,8 @@ import hashlib
 import json
 import re
 from collections.abc import Mapping
+from contextlib import suppress
+from contextvars import copy_context
 from functools import cached_property
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -30,6 +32,8 @@ from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.fl.tensors.sketch import is_same_fingerprint
 from bflnode.node.api.learning_types import Task
 from bflnode.node.config.home import Home
+from bflnode.node.studies.errors import SettingsError
+from bflnode.node.studies.recipe_values import COPIES_AMP_STATE
 from bflnode.node.task_profile import profile_of, task_profile
 from bflnode.node.tasks.publish import Draft
 from bflnode.storage.blob_store import BlobStore
@@ -90,8 +94,8 @@ class OlderTasks:
         return is_same_call and self._has_same_inputs(specification, terms)
 
     def first_recipe(self, task: Task) -> str:
-        """The task's recipe.py, if version 0.5.0 wrote it for this call's code; otherwise empty."""
-        return self._first_recipe[1] if task["architecture"] == self._first_recipe[0] else ""
+        """The task's recipe.py, if a release wrote it for this call's code; otherwise empty."""
+        return (self._first_recipe | self._later_recipe).get(task["architecture"], "")
 
     def has_other_base(self, terms: Terms) -> bool:
         """Whether a task and the draft both record frozen tensors, and these differ."""
@@ -193,8 +197,11 @@ class OlderTasks:
 
     def _has_same_recipe(self, specification: TaskSpecification, terms: Terms) -> bool:
         """The rest of a manifest describes the code, in as much detail as the version and the edition allow."""
-        if specification.architecture != self._draft.body.specification.architecture and (
-            terms.serves_best_model or specification.architecture != self._first_recipe[0]
+        found = specification.architecture
+        if not (
+            found == self._draft.body.specification.architecture
+            or (not terms.serves_best_model and found in self._first_recipe)
+            or found in self._later_recipe
         ):
             return False
         if not (content := self._file(terms.manifest)):
@@ -209,13 +216,18 @@ class OlderTasks:
         return has_same_classes and (earlier.module.input_shape == wanted.module.input_shape or not self._call.data)
 
     @cached_property
-    def _first_recipe(self) -> tuple[str, str]:
-        """The architecture id and the text of the recipe that version 0.5.0 wrote; both are empty without one."""
-        if self._call.code is None or not (text := first_recipe_text(self._call.code)):
-            return "", ""
-        with TemporaryDirectory(prefix="bflnode-") as folder:
-            Path(folder, "recipe.py").write_bytes(text.encode())
-            return recipe_architecture(recipe_digest(Path(folder))), text
+    def _first_recipe(self) -> dict[str, str]:
+        """The text of the recipe that version 0.5.0 wrote, by its architecture id; empty without one."""
+        return _by_architecture(first_recipe_text(self._call.code)) if self._call.code else {}
+
+    @cached_property
+    def _later_recipe(self) -> dict[str, str]:
+        """Likewise for versions 0.6.0 and 0.7.0, which copied the attributes of a `GradScaler` or an `autocast`."""
+        context = copy_context()
+        context.run(COPIES_AMP_STATE.set, True)
+        with suppress(SettingsError):  # they refused this code
+            return _by_architecture(context.run(self._call.code.written).text) if self._call.code else {}
+        return {}
 
     def _file(self, blob: BlobId) -> bytes:
         """An earlier task's manifest or schema; empty if it has none, or if neither the draft nor the home has it."""
@@ -225,3 +237,11 @@ class OlderTasks:
             return known[blob] if blob in known else BlobStore(self._home.blobs, is_shared=True).get(blob)
         except MissingError:
             return b""
+
+
+def _by_architecture(text: str) -> dict[str, str]:
+    if not text:
+        return {}
+    with TemporaryDirectory(prefix="bflnode-") as folder:
+        Path(folder, "recipe.py").write_bytes(text.encode())
+        return {recipe_architecture(recipe_digest(Path(folder))): text}

@@ -1,6 +1,7 @@
 """A request is paid once, whatever is derived from it. Another argument or file is another request."""
 
 from contextlib import suppress
+from contextvars import copy_context
 from pathlib import Path
 
 import numpy as np
@@ -10,6 +11,7 @@ from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.node.commands.training import publish_settings
 from bflnode.node.operations import drafting, publishing
 from bflnode.node.studies import study, training_request
+from bflnode.node.studies.recipe_values import COPIES_AMP_STATE
 from bflnode.node.studies.repeats import matching
 from bflnode.node.studies.repeats.identity import request_identity, with_contents
 from bflnode.node.studies.sites import Sites
@@ -204,6 +206,27 @@ def test_another_base_model_publishes_anew(node, paid, tmp_path):
         checkpoint.write_text(content)
         tasks.append(node.train(build, name="own", sandbox_read=checkpoint).id)
     assert tasks == paid()
+
+
+SCALED = """
+import torch
+
+scaler = torch.amp.GradScaler("cpu", init_scale={scale})
+
+def build():
+    scaler.is_enabled()
+    return torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(64, 10))
+"""
+
+
+def test_a_released_task_with_a_copied_scaler_is_not_paid_again(node, home, paid):
+    build, release = notebook(SCALED.format(scale=8.0))["build"], copy_context()
+    release.run(COPIES_AMP_STATE.set, True)
+    first = release.run(node.train, build, name="scaled").id
+    next(home.root.rglob("requests.jsonl")).unlink()  # releases kept no such log
+
+    assert [node.train(build, name="scaled").id] == [first] == paid()
+    assert [first, node.train(notebook(SCALED.format(scale=4.0))["build"], name="scaled").id] == paid()
 
 
 def test_an_identity_is_the_same_in_every_version(tmp_path):

@@ -71,16 +71,16 @@ from .reporting import Reporting
 _log = logging.getLogger(__name__)
 
 MOMENTUM_PATIENCE_S = 20.0
-"""How long peers are asked for what was received a round before, if this home has lost it; training can do without."""
+"""How long peers are asked for the previous round's base model, if this home has lost it. Momentum is optional."""
 
 SCHEMA_PATIENCE_S = 20.0
 """How long a duty waits for a task's schema; the node keeps asking for it in the background."""
 
 MEASURED = ("received_accuracy", "post_accuracy", "loss", "training_s", "received", "post", "reported")
-"""Fields of a journal's entry that say how training went."""
+"""The fields of a journal entry that hold a training's metrics."""
 
 NEW_DATA_S = 2.0
-"""How often it is looked whether there is new data for tasks that nothing fits yet."""
+"""The interval between checks for new datasets, while a task has none that fits."""
 
 _Source = Callable[[Train, SettledClient | None], Awaitable[Output]]
 
@@ -166,37 +166,57 @@ class ClientWork(Work):
         return await look_at_data(duty.specification, partial(self._gate.store.view, name, duty.terms))
 
     async def train(self, duty: Train, last: SettledClient | None) -> Commit:
-        """Compute the round's update, or find it again, and commit to it. Under masks, commit to a fresh key instead.
+        """Compute the round's update, or find it again after a restart, and return the commitment.
 
         Args:
-            duty: what is to be trained.
-            last: the part in the settled learning round before, for momentum and memory.
+            duty: the round and its base model.
+            last: this site's record in the previous settled round, for momentum and memory.
         """
-        await self.data_of(duty)
-        given, duty = duty.base, await self._choice.chosen(duty)
+        await self.data_of(duty)  # fails early if the dataset may not be used
+        if task_profile(duty.specification, duty.terms).update_format is UpdateFormat.MASKED_VECTOR:
+            return await self._commit_to_masking_key(duty, last)
+        return await self._commit_to_update(duty, last)
+
+    async def _commit_to_update(self, assigned: Train, last: SettledClient | None) -> Commit:
+        """The ordinary case: the commitment binds the site to the update's id, which REVEAL opens."""
+        # 1. Choose the base model, if the task has several groups.
+        duty = await self._choice.chosen(assigned)
+        # 2. Score the last global model, if the task selects its best round.
+        report = await self._reporting.report(duty)
+        if duty.only_evaluates:
+            return Commit(duty.slot, await self._commitment(duty.slot, NO_BLOB, report))
+        async with self._labels.prefetching(duty):
+            # 3. Train, and pass the update through the privacy gate into the blob store.
+            update = await self._released_before(duty) or await self._send_update(duty, last)
+            assert update is not None, "only masking holds an update"
+            if _is_last_round(duty):  # a further attempt sends the same update
+                await self._discard_averages(duty.slot, before=duty.slot.number)
+            # 4. Check the site's labels against the other sites' joint model.
+            await self._labels.check(duty)
+        # 5. Commit.
+        commitment = await self._commitment(duty.slot, update, report)
+        return commit_body(duty.slot, commitment, given=assigned.base, chosen=duty.base)
+
+    async def _commit_to_masking_key(self, duty: Train, last: SettledClient | None) -> MaskedCommit:
+        """Secure aggregation: the masks need all sites' keys, so the update is held until `mask`."""
+        # 1. Score the last global model, if the task selects its best round. That report is held too.
+        await self._reporting.report(duty)
+        # 2. Compute the update and hold it, unless an earlier attempt has done so.
+        if await self._steps.is_held(duty):
+            self._copy_measurements(duty.slot)
+        elif not duty.only_evaluates:
+            await self._send_update(duty, last)
+        # 3. Commit to a fresh masking key.
+        key = await self._steps.masking_key(duty)
+        return MaskedCommit(duty.slot, await self._commitment(duty.slot, BlobId(key)), key)
+
+    async def _send_update(self, duty: Train, last: SettledClient | None) -> BlobId | None:
+        """Compute the update, and pass it through its output steps and the gate; None if masking holds it."""
         profile = task_profile(duty.specification, duty.terms)
         source, steps = self._pipelines[profile.update_format]
         if profile.has_error_feedback:
             steps = (self._steps.compression,)
-        report = await self._reporting.report(duty)
-        if self._steps.masking not in steps:
-            if duty.only_evaluates:
-                return Commit(duty.slot, await self._commitment(duty.slot, NO_BLOB, report))
-            async with self._labels.prefetching(duty):
-                model = await self._released_before(duty) or await self._steps.send(await source(duty, last), steps)
-                assert model is not None, "only masking holds an update"
-                if _is_last_round(duty):  # a further attempt sends the same update
-                    await self._discard_averages(duty.slot, before=duty.slot.number)
-                await self._labels.check(duty)
-            return commit_body(
-                duty.slot, await self._commitment(duty.slot, model, report), given=given, chosen=duty.base
-            )
-        if await self._steps.is_held(duty):
-            self._copy_measurements(duty.slot)
-        elif not duty.only_evaluates:
-            await self._steps.send(await source(duty, last), steps)
-        key = await self._steps.masking_key(duty)
-        return MaskedCommit(duty.slot, await self._commitment(duty.slot, BlobId(key)), key)
+        return await self._steps.send(await source(duty, last), steps)
 
     async def mask(self, duty: MaskUpdate) -> Reveal:
         """Mask the held update, and reveal its id without serving it."""
@@ -254,9 +274,9 @@ class ClientWork(Work):
         await look_at_data(task.specification, release)
 
     def _find_trained(self, duty: Train) -> BlobId | None:
-        """The model of this attempt, or of a void one of the same learning round from the same base.
+        """The update of this attempt, or of a void attempt at the same round from the same base model.
 
-        What was measured of such a model is then in this attempt's entry as well.
+        The void attempt's metrics are copied to this attempt's journal entry.
         """
         slot, base = duty.slot, duty.base.hex()
         for entry in self._tools.journal.attempts(slot):
@@ -416,7 +436,7 @@ class ClientWork(Work):
             await look_at_data(duty.specification, keep)
 
     async def _ahead(self, duty: Train, last: SettledClient | None) -> LookAhead | None:
-        """How far to go on before training; without the file of the round before, from what was received."""
+        """The momentum step before training; None without momentum, or without the previous round's base model."""
         momentum = duty.specification.momentum_permille / PERMILLE
         if last is None or momentum == 0 or duty.restarts_momentum:
             return None
@@ -430,14 +450,14 @@ class ClientWork(Work):
         return LookAhead(str(path), share_of_last_round(momentum, duty.slot.number))
 
     async def _memory(self, duty: Train, last: SettledClient | None) -> Memory | None:
-        """What is predicted with before training, beside what was received; nothing is fetched for a measurement."""
+        """The site's last update, if it is stored: the test before training averages it with the base model."""
         return await trio.to_thread.run_sync(stored_memory, self._tools.blobs, last, duty.terms)
 
     async def reveal(self, duty: RevealModel) -> Reveal:
-        """Open the own commitment.
+        """Open the site's commitment, and offer the update to peers.
 
         Raises:
-            CannotFulfilError: the model that was committed to is lost.
+            CannotFulfilError: the committed update is lost.
         """
         model = NO_BLOB if duty.only_evaluates else self._kept_model(self._tools.journal.entry(duty.slot))
         salt = await self.derive_salt("commit", duty.slot)

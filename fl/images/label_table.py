@@ -10,7 +10,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.loading import read_mapping_file
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.mapping import Answers, answers_beside, parse_answers
-from bflnode.fl.tables.values.table import Table
+from bflnode.fl.tables.values.table import PreambleNote, Table
 
 from .file_tree import read_files
 from .formats import full_suffix
@@ -33,7 +33,7 @@ def read_label_table(path: Path, options: LabelOptions) -> tuple[Table, Answers]
 
     def read(header: int | None) -> Table:
         table = read_table(path, replace(reading, header=header))
-        return replace(table, notes=tuple(note for note in table.notes if note.startswith("Left out above")))
+        return replace(table, notes=tuple(note for note in table.notes if isinstance(note, PreambleNote)))
 
     if reading.header is not None or reading.names:
         return read(reading.header), answers

@@ -23,7 +23,7 @@ from bflnode.fl.tables.schemas.mapping import Answers, answers_beside, parse_ans
 from bflnode.fl.tables.schemas.persons import hash_identifiers
 from bflnode.fl.tables.schemas.schema_text import toml_key
 from bflnode.fl.tables.schemas.translation import left_out_rows
-from bflnode.fl.tables.values.table import Column, Table, setting_for
+from bflnode.fl.tables.values.table import Column, SpellingNote, Table, setting_for
 
 from .options import LoadOptions, split_off_tests
 
@@ -91,7 +91,7 @@ def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
     text, target = _columns(table, options, answers)
     # Questions about a column concern its numbers and dates, which are not parsed here.
     doubts = tuple(doubt for doubt in table.doubts if doubt.column is None or table.has(f"{doubt.column} (2)"))
-    notes = tuple(note for note in table.notes if " counts as " not in note)  # the label reader has its own
+    notes = tuple(note for note in table.notes if not isinstance(note, SpellingNote))  # the label reader has its own
     table = replace(table, doubts=doubts, notes=notes, parsed={text.name: text, target.name: target})
     if unit := options.table.unit or answers.unit:
         column = table.column(unit)

@@ -169,8 +169,7 @@ def _fallback_configs(installation: Installation, request: Request) -> dict[str,
 
 def _next_fallback(error: RecipeError, tried: str, fallbacks: Mapping[str, RecipeConfig]) -> str:
     """The setting to give up next; empty for none. The caller handles errors of the GPU itself, and may try another."""
-    has_raised = any(f"the recipe {fault.value} in " in str(error) for fault in _RAISED)
-    if not has_raised or gpu_error(error.output) or tried == "device":
+    if error.fault not in _RAISED or gpu_error(error.output) or tried == "device":
         return ""
     if not tried and "precision" in fallbacks:
         return "precision"
@@ -204,6 +203,7 @@ def _logged_call(
                 raise RecipeError(
                     f"the recipe {failure.fault.value} in {request.action}: see {installation.log}",
                     _tail(log, start).decode(errors="replace"),
+                    failure.fault,
                 ) from None
     except OSError as error:
         raise RecipeError(f"cannot run the recipe: {error}: check permissions and free space") from error

@@ -1,6 +1,10 @@
 """The plain values that describe a call of a recipe: where it is installed, its settings, and its failure."""
 
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from .runner.channel import Fault
 
 SECRET_SEEDS = "secret seeds"
 """The note in the privacy ledger on a recipe's model. Version 0.3.0 trained with public seeds, and wrote no note."""
@@ -13,11 +17,13 @@ class RecipeError(ValueError):
 
     Attributes:
         output: what the recipe printed during the failed call, with the traceback. For the data owner only.
+        fault: the kind of failure of a call; None if the recipe did not run.
     """
 
-    def __init__(self, message: str, output: str = "") -> None:
+    def __init__(self, message: str, output: str = "", fault: "Fault | None" = None) -> None:
         super().__init__(message)
         self.output = output
+        self.fault = fault
 
 
 @dataclass(frozen=True, slots=True)

@@ -58,7 +58,7 @@ def try_steps(learner: RecipeLearner, initial: Tensors, data: Path, config: Reci
     except RecipeError as error:
         if _NO_GPU.search(error.output):
             return "it needs a GPU"
-        if limit := next((one for one in _LIMITS if str(error).startswith(f"the recipe {one.value}")), None):
-            return f"it {limit.value.rstrip(',')} on this machine"
+        if error.fault is not None and error.fault in _LIMITS:
+            return f"it {error.fault.value.rstrip(',')} on this machine"
         raise
     return ""

@@ -12,6 +12,7 @@ from bflnode.fl.tables.checks.questions import open_questions
 from bflnode.fl.tables.loading import Rows, read_mapping_file
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.mapping import answers_beside, parse_answers
+from bflnode.fl.tables.values.table import SpellingNote
 
 DEFAULT_COLUMN = "text"
 
@@ -56,5 +57,5 @@ def read_flagged_rows(
     # Questions about a column concern its numbers and dates, which are not parsed here.
     table = replace(table, doubts=tuple(doubt for doubt in table.doubts if doubt.column is None))
     notes = {row: ("the text is empty",) for row, text in enumerate(texts) if not text.strip()}
-    remarks = (*(note for note in table.notes if " counts as " not in note), *open_questions(table))
+    remarks = (*(note for note in table.notes if not isinstance(note, SpellingNote)), *open_questions(table))
     return Rows(table, (), encoder.encode_texts(texts, progress), remarks, notes), encoder.text_flags(texts)

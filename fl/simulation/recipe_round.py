@@ -82,7 +82,8 @@ class RecipePlayer:
                     _unpack(job.kept, Path(folder))
                     results.append(self._play(job, Path(folder)))
                 except RecipeError as error:
-                    raise RecipeError(f"client {job.owners[0]}, round {job.round}: {error}", error.output) from error
+                    message = f"client {job.owners[0]}, round {job.round}: {error}"
+                    raise RecipeError(message, error.output, error.fault) from error
         return results
 
     def _play(self, job: ClientJob, folder: Path) -> ClientResult:

@@ -17,7 +17,6 @@ from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text,
 from .checks.checking import Checked, checked
 from .checks.guessing import FEW
 from .checks.losses import row_notes
-from .checks.number_checks import UNIT_QUESTION
 from .checks.parsing import parse_table
 from .checks.questions import log_questions, open_questions
 from .checks.rules import check_column_rules, check_row_rules
@@ -27,7 +26,7 @@ from .encoding import encoded, encoded_inputs
 from .readers.limits import MAX_DRAFT_COLUMNS
 from .readers.reading import SharedRead, read_table
 from .schemas.derived import can_derive
-from .schemas.findings import Finding
+from .schemas.findings import Finding, UnitFinding
 from .schemas.mapping import MAX_BYTES, Answers, answers_beside, parse_answers
 from .schemas.persons import BLANK, hash_identifiers, repetition_warning
 from .schemas.schema import Schema
@@ -189,7 +188,7 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
     columns = tuple(translated(table, column, site) for column in schema.columns)
     remarks = (*table.notes, *open_questions(table, findings))
     notes = row_notes(table, columns, site, schema.clip)
-    doubted = {finding.column for finding in findings if UNIT_QUESTION in finding.text}
+    doubted = {finding.column for finding in findings if isinstance(finding, UnitFinding)}
     for found in (one for one in columns if one.column.name in doubted):
         rows = np.flatnonzero(~np.isnan(found.values)).tolist()
         if len(rows) >= FEW:

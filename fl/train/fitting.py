@@ -54,6 +54,10 @@ class TrainingError(ValueError):
     """Training or evaluation that can't be done as asked; the message says why and what to change."""
 
 
+class DivergenceError(TrainingError):
+    """Training has produced a NaN or an infinity."""
+
+
 DOUBT = 0.5
 """Share of a label that goes to all classes alike where labels teach nothing; see `training.learning`. Without it, a
 client with one class makes a shared model of digits name that class for most others."""
@@ -385,7 +389,8 @@ class _Course:
         for mean_loss in (found[:ended].reshape(-1, batches) @ self.sizes / self._samples).tolist():
             epoch = len(self.losses) + 1
             if not isfinite(mean_loss):
-                raise TrainingError(diverged(f"in epoch {epoch} of {config.epochs} the loss is {mean_loss}", config))
+                cause = f"in epoch {epoch} of {config.epochs} the loss is {mean_loss}"
+                raise DivergenceError(diverged(cause, config))
             self.losses.append(mean_loss)
             if self._one.on_progress is not None:
                 self._one.on_progress(epoch, config.epochs, mean_loss)

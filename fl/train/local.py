@@ -31,6 +31,7 @@ from .clipping import bounded
 from .clipping import clipped as clipped
 from .fine_tuning import own_model
 from .fitting import (
+    DivergenceError,
     Losses,
     ProgressCallback,
     TrainingConfig,
@@ -170,7 +171,8 @@ def require_finite(trained: Tensors, losses: Losses, config: TrainingConfig) -> 
     """Raise `TrainingError` if the training with these losses has left a NaN or an infinity in its weights."""
     for name in sorted(trained):
         if not is_finite(torch.from_numpy(trained[name])):
-            raise TrainingError(diverged(f"after epoch {len(losses)}: tensor {name} has a NaN or an infinity", config))
+            cause = f"after epoch {len(losses)}: tensor {name} has a NaN or an infinity"
+            raise DivergenceError(diverged(cause, config))
 
 
 def _interpolate(trained: Classifier, start: Tensors, share: float) -> None:

@@ -440,6 +440,8 @@ class WaitingTransaction(TransactionDetails):
     status: Literal["waiting"]
     height: None
     obstacle: str | None
+    awaited_nonce: NotRequired[int | None]
+    """The nonce of the account's earlier transaction, if this one is queued behind it."""
 
 
 Transaction: TypeAlias = IncludedTransaction | WaitingTransaction

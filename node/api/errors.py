@@ -24,6 +24,14 @@ class InspectionError(QuestionError):
     """What was asked for isn't there, or is not named clearly. The message says what there is instead."""
 
 
+class DroppedError(InspectionError):
+    """The node has dropped the transaction. `reason` is the rejection's code if a block made it invalid."""
+
+    def __init__(self, message: str, reason: str | None = None) -> None:
+        super().__init__(message)
+        self.reason = reason
+
+
 class ParameterError(QuestionError):
     """Parameters that a method doesn't take. The message says which, and which it takes."""
 

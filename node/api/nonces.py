@@ -7,6 +7,10 @@ import re
 from collections.abc import Callable
 from typing import TypeVar
 
+from bflnode.consensus.codec.rejection import Reason
+
+from .chain_types import WaitingTransaction
+from .errors import RpcError
 from .methods import Questions
 
 Answer = TypeVar("Answer")
@@ -14,18 +18,33 @@ Answer = TypeVar("Answer")
 MAX_ATTEMPTS = 8
 """Each lost attempt means that another transaction of the account is in a block, and few are ever concurrent."""
 
-_NONCE_USED = re.compile(r"(transaction \w+ was dropped: )?wrong-nonce: ")
-"""How a node's message starts if it refuses or drops a transaction whose nonce a final block has used. No block can
-include that transaction any more, so sending a new one cannot pay twice. A nonce that is too high only waits."""
-
-_NONCE_AHEAD = re.compile(r"wrong-nonce: nonce=\d+, expected=(\d+)")
+_OLDER_NONCE_USED = re.compile(r"(transaction \w+ was dropped: )?wrong-nonce: ")
+"""Nodes up to 0.7.0 give the reason for a dropped transaction only in their message, which starts like this."""
 
 
-def pending_reason(obstacle: str) -> str:
-    """The obstacle of a transaction in the mempool, in words that do not read as a rejection."""
-    if ahead := _NONCE_AHEAD.fullmatch(obstacle):
-        return f"queued behind the account's earlier transaction (nonce {ahead[1]})"
-    return obstacle
+def pending_reason(found: WaitingTransaction) -> str:
+    """The obstacle of a transaction in the mempool, in words that do not read as a rejection; empty without one."""
+    if (nonce := found.get("awaited_nonce")) is not None:
+        return f"queued behind the account's earlier transaction (nonce {nonce})"
+    return found["obstacle"] or ""
+
+
+def rejection_code(error: Exception) -> str | None:
+    """The code of the rejection for which a transaction was refused or dropped; None if the error has none."""
+    if isinstance(error, RpcError):
+        code = error.data.get("reason") if isinstance(error.data, dict) else None
+    else:
+        code = getattr(error, "reason", None)
+    return code if isinstance(code, str) else None
+
+
+def _is_nonce_used(error: Exception) -> bool:
+    """Whether a final block has used the transaction's nonce, so that sending a new one cannot pay twice.
+
+    A nonce that is too high is no error: its transaction waits.
+    """
+    code = rejection_code(error)
+    return bool(_OLDER_NONCE_USED.match(str(error))) if code is None else code == Reason.WRONG_NONCE.value
 
 
 def with_unused_nonce(
@@ -37,13 +56,13 @@ def with_unused_nonce(
         reader: the running node of the account.
         nonce: for the first attempt.
         attempt: signs and sends a transaction.
-        errors: what `attempt` raises, with the node's message, for a refused or dropped transaction.
+        errors: the errors of `attempt` for a refused or dropped transaction; see `rejection_code`.
     """
     for _ in range(MAX_ATTEMPTS - 1):
         try:
             return attempt(nonce)
         except errors as error:
-            if not _NONCE_USED.match(str(error)):
+            if not _is_nonce_used(error):
                 raise
         nonce = reader.account()["next_nonce"]
     return attempt(nonce)

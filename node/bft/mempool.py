@@ -141,7 +141,7 @@ class Mempool:
         self._turned_away: Counter[tuple[Lane, AccountId]] = Counter()
         self._judged_wrong: dict[tuple[AccountId, Slot], None] = {}
         self._included: dict[TransactionId, None] = {}
-        self._dropped: dict[TransactionId, str] = {}
+        self._dropped: dict[TransactionId, tuple[str, Reason | None]] = {}
         self._counts: Counter[Lane] = Counter()
         self._ready: Counter[Lane] = Counter()
 
@@ -167,7 +167,11 @@ class Mempool:
 
     def drop_reason(self, transaction: TransactionId) -> str | None:
         """Why a watched transaction was dropped, with a next step; None if that is not known."""
-        return self._dropped.get(transaction)
+        return self._dropped[transaction][0] if transaction in self._dropped else None
+
+    def drop_code(self, transaction: TransactionId) -> Reason | None:
+        """The rejection's code if a block made a watched transaction invalid; otherwise None."""
+        return self._dropped[transaction][1] if transaction in self._dropped else None
 
     def add(self, transaction: Transaction) -> bool:
         """Take a transaction.
@@ -211,10 +215,15 @@ class Mempool:
 
     def obstacle(self, transaction: Transaction) -> str | None:
         """Why a transaction that waits isn't valid yet; None where it only waits for a block."""
+        rejection = self.rejection(transaction)
+        return None if rejection is None else str(rejection)
+
+    def rejection(self, transaction: Transaction) -> Rejection | None:
+        """The `obstacle` with its code and values."""
         try:
             self._check(transaction)
         except Rejection as rejection:
-            return str(rejection)
+            return rejection
         return None
 
     def candidates(self) -> tuple[Transaction, ...]:
@@ -250,7 +259,7 @@ class Mempool:
             try:
                 obstacle = self._judge(entry.transaction)
             except Rejection as rejection:
-                self._drop(entry, drop_message(rejection))
+                self._drop(entry, drop_message(rejection), rejection.reason)
                 continue
             if entry.since_s < oldest_s and entry.transaction.kind not in OFFERED_KINDS:
                 self._drop(entry, timeout_message(obstacle, MAX_WAIT_S))
@@ -315,12 +324,12 @@ class Mempool:
         if len(self._judged_wrong) > MAX_JUDGED_WRONG:
             del self._judged_wrong[next(iter(self._judged_wrong))]
 
-    def _drop(self, entry: _Waiting, reason: str) -> None:
+    def _drop(self, entry: _Waiting, reason: str, code: Reason | None = None) -> None:
         transaction = entry.transaction
         self._forget(transaction.id)
         if entry.is_watched:
             _log.warning("transaction %s (%s) was dropped: %s", transaction.id.hex(), transaction.kind.name, reason)
-            self._dropped[transaction.id] = reason
+            self._dropped[transaction.id] = reason, code
             if len(self._dropped) > MAX_DROPS_KNOWN:
                 del self._dropped[next(iter(self._dropped))]
 

@@ -23,6 +23,14 @@ def drop_message(rejection: Rejection) -> str:
     return f"a new block made it invalid ({rejection}): repeat the command if it is still needed"
 
 
+def awaited_nonce(obstacle: Rejection | None) -> int | None:
+    """The nonce of the account's earlier transaction, if a waiting transaction is queued behind it."""
+    if obstacle is None or obstacle.reason is not Reason.WRONG_NONCE:
+        return None
+    expected = obstacle.values.get("expected")
+    return expected if isinstance(expected, int) else None
+
+
 def timeout_message(obstacle: Rejection | None, wait_s: float) -> str:
     """The message for a transaction that waited too long. `obstacle` says why it was not valid yet, if it was not."""
     waited = f"no block included it within {wait_s:g} s"

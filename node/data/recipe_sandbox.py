@@ -32,7 +32,7 @@ class ModelBuildError(RecipeError):
 
     def __init__(self, error: RecipeError, sandbox: Sandbox | None) -> None:
         """The recipe's output names the files, so they are only ever suggested to the owner."""
-        super().__init__(str(error), error.output)
+        super().__init__(str(error), error.output, error.fault)
         lines = [line for line in error.output.splitlines() if line.startswith(MISSING_PREFIX)]
         names = [line.removeprefix(MISSING_PREFIX) for line in lines]
         models = {name: cached_model(name, os.environ) for name in names if REPOSITORY.fullmatch(name)}

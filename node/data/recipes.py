@@ -320,7 +320,7 @@ class RecipeStore:
         try:
             return run()
         except RecipeError as error:
-            reason = OTHER_FROZEN_WEIGHTS if str(error).startswith(f"the recipe {Fault.FROZEN.value}") else str(error)
+            reason = OTHER_FROZEN_WEIGHTS if error.fault is Fault.FROZEN else str(error)
             _failed_counts[attempt] = monotonic() + RECOUNT_S, reason
             raise RecipeFailedError(reason) from error
         finally:

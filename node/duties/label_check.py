@@ -171,19 +171,21 @@ class LabelChecking(Work):
         if has_binary_label_reports(duty.terms) and not found.fails:
             clear_warning(self._gate.store.home, duty.slot.task)
             return
-        module, text = model.manifest.module, ""
+        module, text, forecast = model.manifest.module, "", ""
         if found.fails:
             names = module.class_names if module and module.loads_data else summary(plan.path).class_names
             text = f"in dataset {plan.entry.dataset}, {finding_text(found, names)}"
             if self._is_report_wanted(duty.slot):
-                text += UNPAID_RISK
+                forecast = UNPAID_RISK
             elif takes_label_reports(self._round(duty.slot)):
-                text += LATER_UNPAID_RISK
+                forecast = LATER_UNPAID_RISK
         source, dataset, slot = self._source(duty), plan.entry.dataset, duty.slot
         was_omitted = source is not None and source.verdict is not None and source.verdict.is_omitted
         is_urgent = has_binary_label_reports(duty.terms) or was_omitted or slot.number == duty.specification.rounds
-        if record_check(self._gate.store.home, slot, version, text, dataset=dataset, is_urgent=is_urgent):
+        home = self._gate.store.home
+        if record_check(home, slot, version, text, dataset=dataset, is_urgent=is_urgent, forecast=forecast):
             remedy = remedy_text(dataset, slot.task, self._gate.store)
+            text += forecast
             _log.warning("learning round %d of task %r: %s: %s", slot.number, duty.specification.name, text, remedy)
 
 

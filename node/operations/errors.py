@@ -11,6 +11,14 @@ class ArgumentError(OperationError):
     """The arguments contradict each other."""
 
 
+class NotIncludedError(OperationError):
+    """The node has dropped a transaction. `reason` is the rejection's code, if the node gave one."""
+
+    def __init__(self, message: str, reason: str | None = None) -> None:
+        super().__init__(message)
+        self.reason = reason
+
+
 class NodeStoppedError(OperationError):
     """The operation needs a running node."""
 

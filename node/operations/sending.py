@@ -9,13 +9,13 @@ from bflnode.consensus.codec.types import ChainId
 from bflnode.node.api.chain_types import Account, Sent
 from bflnode.node.api.errors import NOT_FOUND, InspectionError, RpcError
 from bflnode.node.api.methods import Questions
-from bflnode.node.api.nonces import pending_reason, with_unused_nonce
+from bflnode.node.api.nonces import pending_reason, rejection_code, with_unused_nonce
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import Reader
 from bflnode.node.state.unconfirmed import IsAttempt, attempts_at, unconfirmed_payments
 from bflnode.node.wait_notices import long_step, print_to_stderr
 
-from .errors import NodeStoppedError, NotReadyError, OperationError
+from .errors import NodeStoppedError, NotIncludedError, NotReadyError, OperationError
 from .waiting import WAIT_S, HaltWatch, Notify, halt_text, ignore, on_interrupt
 
 VALID_FOR_MS = 3_600_000
@@ -146,10 +146,10 @@ def wait_for_block(reader: Questions, identifier: str, wait_s: float = WAIT_S, n
                 found = reader.tx(reference=identifier)
             except (RpcError, InspectionError) as error:
                 dropped = f"transaction {identifier} was dropped: "  # the node starts so too if it knows the reason
-                raise OperationError(dropped + str(error).removeprefix(dropped)) from error
+                raise NotIncludedError(dropped + str(error).removeprefix(dropped), rejection_code(error)) from error
             if found["status"] == "included":
                 return {"id": identifier, "status": "included", "height": found["height"]}
-            why = f", {pending_reason(found['obstacle'])}" if found["obstacle"] else ""
+            why = f", {pending_reason(found)}" if found["obstacle"] else ""
             halt.update()
             time.sleep(POLL_S)
     raise NotReadyError(

@@ -20,10 +20,11 @@ from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.store.tables import TASKS
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.api import analysis_types, chain_types, learning_types
-from bflnode.node.api.errors import InspectionError, ParameterError
+from bflnode.node.api.errors import DroppedError, InspectionError, ParameterError
 from bflnode.node.api.learning_types import Json
 from bflnode.node.api.member_types import Members
 from bflnode.node.api.wait_types import Wait
+from bflnode.node.bft.rejection_text import awaited_nonce
 from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import Names
 from bflnode.node.config.settings import shard_path
@@ -396,13 +397,21 @@ class RpcMethods:
             digits = reference.strip().lower()
             for waiting in self._node.mempool.candidates():
                 if len(digits) >= SHORT_ID and waiting.id.hex().startswith(digits):
-                    obstacle = self._node.mempool.obstacle(waiting)
-                    return {"status": "waiting", "height": None, "obstacle": obstacle, **transaction_details(waiting)}
+                    rejection = self._node.mempool.rejection(waiting)
+                    return {
+                        "status": "waiting",
+                        "height": None,
+                        "obstacle": None if rejection is None else str(rejection),
+                        "awaited_nonce": awaited_nonce(rejection),
+                        **transaction_details(waiting),
+                    }
             if len(digits) != 64:
                 raise
             identifier = TransactionId(digest(reference, "transaction id: 64 hex digits"))
             if reason := self._node.mempool.drop_reason(identifier):
-                raise InspectionError(f"transaction {identifier.hex()} was dropped: {reason}") from None
+                code = self._node.mempool.drop_code(identifier)
+                message = f"transaction {identifier.hex()} was dropped: {reason}"
+                raise DroppedError(message, None if code is None else code.value) from None
             raise
 
     async def account(self, reference: str = "") -> chain_types.Account:

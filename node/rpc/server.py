@@ -39,6 +39,7 @@ from bflnode.node.api.errors import (
     NOT_FOUND,
     REFUSED,
     STORAGE_FAILED,
+    DroppedError,
     ForbiddenError,
     InspectionError,
     ParameterError,
@@ -416,6 +417,8 @@ async def _called(call: Callable[[str, dict[str, Any]], Awaitable[Any]], method:
         raise RequestError(INVALID_PARAMS, f"{method}: {error}") from error
     except ForbiddenError as error:
         raise RequestError(FORBIDDEN, str(error)) from error
+    except DroppedError as error:
+        raise RequestError(NOT_FOUND, str(error), {"reason": error.reason}) from error
     except InspectionError as error:
         raise RequestError(NOT_FOUND, str(error)) from error
     except Rejection as rejection:

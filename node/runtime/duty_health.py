@@ -42,7 +42,7 @@ from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.task_profile import profile_of
 
 from .health import Cause, Finding
-from .screening_health import LABEL_REMEDY, screening_findings
+from .screening_health import LabelVerdict, screening_findings
 from .standing_advice import HOW_TO_RETURN, advice
 
 REPORTED_MS = 86_400_000
@@ -223,9 +223,9 @@ def with_label_findings(
     }
     datasets, judged = {task.id: warning.dataset for warning, task in warnings}, set[Hash]()
     for rated in found:
-        if rated.finding.remedy == LABEL_REMEDY and rated.task is not None and rated.task in datasets:
+        if isinstance(rated.finding, LabelVerdict) and rated.task is not None and rated.task in datasets:
             judged.add(rated.task)
-            remedy = remedies.get(datasets[rated.task], LABEL_REMEDY)
+            remedy = remedies.get(datasets[rated.task], rated.finding.remedy)
             yield replace(rated, finding=replace(rated.finding, remedy=remedy))
         else:
             yield rated

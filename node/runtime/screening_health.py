@@ -34,6 +34,12 @@ REMEDY = (
 LABEL_REMEDY = "correct this site's labels, or confirm them if they are right: `bflnode data labels` explains both"
 
 
+class LabelVerdict(Finding):
+    """A round's verdict that this site's update fails the label check."""
+
+    __slots__ = ()
+
+
 def screening_findings(state: StateReader, task: Task, account: AccountId, *, since_ms: int) -> Iterator[Finding]:
     """A finding on the task's last round; for an ended task, only on more than disagreement, after `since_ms`.
 
@@ -114,7 +120,7 @@ def _finding(task: Task, settled: SettledRound, update: ScreenedUpdate) -> Findi
     place = f"learning round {settled.slot.number} of task {task.number} ({task.specification.name!r})"
     text = f"in {place}, this node's update {screening_text(settled, update)}"
     if update.fails_label_check and not update.is_oversized:
-        return Finding(Cause.SCREENED, "this node", text, LABEL_REMEDY)
+        return LabelVerdict(Cause.SCREENED, "this node", text, LABEL_REMEDY)
     otherwise = "ignore this" if update.is_accepted else f"ask the requester for a task with {_milder_setting(update)}"
     is_mislabelled = update.is_opposed and task.specification.classes > 1
     first = "first check whether this site's classes are swapped or in another order; then " if is_mislabelled else ""

@@ -44,7 +44,7 @@ def gpu_failure(job: Job, error: Exception) -> str:
     if isinstance(error, RecipeError):  # its output may contain records
         if found := gpu_error(error.output):
             return found if found == GPU_OUT_OF_MEMORY else "the recipe had a CUDA error"
-        return f"the recipe {Fault.DEVICE.value}" if Fault.DEVICE.value in str(error) else ""
+        return f"the recipe {Fault.DEVICE.value}" if error.fault is Fault.DEVICE else ""
     fault: str = getattr(error, "gpu_fault", "")
     return fault or (gpu_error(str(error)) if isinstance(error, RuntimeError) else "")
 

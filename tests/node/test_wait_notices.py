@@ -5,7 +5,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from bflnode.consensus.codec.rejection import Premature, Reason
 from bflnode.node import wait_notices
 from bflnode.node.operations import sending, waiting
 from bflnode.node.operations.errors import NotReadyError
@@ -42,12 +41,12 @@ def test_a_queued_transaction_names_the_halted_chain_and_does_not_read_as_reject
     monkeypatch.setattr(wait_notices, "NOTICE_S", 0)
     monkeypatch.setattr(wait_notices, "interval_s", lambda _: 0.01)
     monkeypatch.setattr(waiting, "HALT_POLL_S", 0)
-    lines, obstacle = [], str(Premature(Reason.WRONG_NONCE, nonce=4, expected=3))
+    lines, obstacle = [], {"obstacle": "in any wording", "awaited_nonce": 3}
     queued, halted = "queued behind the account's earlier transaction (nonce 3)", "The chain has halted: no quorum"
 
     def tx(reference):
         is_reported = any(f"{queued}. {halted}" in line for line in lines)
-        return {"status": "included" if is_reported else "waiting", "height": 7, "obstacle": obstacle}
+        return {"status": "included" if is_reported else "waiting", "height": 7, **obstacle}
 
     node = SimpleNamespace(tx=tx, status=lambda: {"is_halted": True, "advice": "no quorum"}, names=dict)
     assert sending.wait_for_block(node, "ab12", DEADLINE_S, lines.append)["status"] == "included"

@@ -22,7 +22,7 @@ from bflnode.fl.models.own_optimiser import TaskProgress
 from bflnode.fl.support.devices import batching, current_batching
 from bflnode.fl.tensors.bundles import bundled, unbundled
 from bflnode.fl.tensors.weights import InvalidWeights
-from bflnode.fl.train.fitting import TrainingConfig, TrainingError
+from bflnode.fl.train.fitting import DivergenceError, TrainingConfig, TrainingError
 from bflnode.fl.train.own_classes import with_model_labels
 from bflnode.fl.train.own_data import as_dataset, first_input, lazy_data, user_loader
 from bflnode.fl.train.own_site import evaluate_model, train_round
@@ -76,7 +76,7 @@ class ModuleRecipe:
         except (OwnModelError, DatasetError, TrainingError, InvalidWeights) as error:
             if isinstance(error, OwnModelError) and error.__cause__ is not None:
                 traceback.print_exception(error.__cause__)
-            has_diverged = isinstance(error, InvalidWeights) or str(error).startswith("training diverged")
+            has_diverged = isinstance(error, (InvalidWeights, DivergenceError))
             raise Failure(Fault.NOT_FINITE if has_diverged else Fault.UNTRAINABLE, str(error)) from error
         return response, exchanged(arrays)
 

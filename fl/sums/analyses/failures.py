@@ -97,8 +97,14 @@ _SUBSET_OBJECTION = (
 )
 
 
-def failure_message(task: SumTask, state: State, terms: Sequence[Term], withheld: str = "") -> str:
-    """One line for a failed state. After an objection, `withheld` names the sums that were not released."""
+def failure_message(
+    task: SumTask, state: State, terms: Sequence[Term], withheld: str = "", *, is_uncounted: bool = False
+) -> str:
+    """One line for a failed state.
+
+    After an objection, `withheld` names the sums that were not released. With `is_uncounted`, these include the number
+    of rows, so the objection concerns the subset.
+    """
     runs = groupby(map(int, state["terms"]), lambda index: index == END_OF_GROUP)
     groups = [
         list(dict.fromkeys(_name(task, state.status, terms, index) for index in run))
@@ -114,7 +120,7 @@ def failure_message(task: SumTask, state: State, terms: Sequence[Term], withheld
     rows, needed = int(state.number("rows")), load(task.analysis.implementation).ROWS_NEEDED
     if task.analysis.is_regression and not state.rounds:
         needed = f"at least {2 * MIN_CELL} are needed: remove columns with missing values, or widen the subset"
-    is_subset_refused = state.status is Status.OBJECTED and "rows were counted" in withheld
+    is_subset_refused = state.status is Status.OBJECTED and is_uncounted
     message = (_SUBSET_OBJECTION if is_subset_refused else _MESSAGES[state.status]).format(
         names=", ".join(name for group in groups for name in group) or "the columns",
         cells="; ".join(f"{first} for {', '.join(others)}" for first, *others in groups),

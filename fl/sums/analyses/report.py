@@ -69,8 +69,10 @@ def findings(task: SumTask, state_bytes: bytes) -> Findings:
         raise ValueError("the solver state does not fit the analysis") from error
 
 
-def analysis_findings(engine: SingleAnalysis, state: State, withheld: str = "") -> Findings:
-    """The findings of one analysis. `withheld` is for `failure_message`."""
+def analysis_findings(
+    engine: SingleAnalysis, state: State, withheld: str = "", *, is_uncounted: bool = False
+) -> Findings:
+    """The findings of one analysis. `withheld` and `is_uncounted` are for `failure_message`."""
     task, analysis = engine.task, engine.analysis
     found = no_findings(task.method, site_effects=task.has_site_effects, version=task.version)
     if (schema := analysis.schema) is not None:
@@ -89,7 +91,9 @@ def analysis_findings(engine: SingleAnalysis, state: State, withheld: str = "") 
         return found
     if state.status is not Status.FINISHED:
         found["status"], found["failure"] = "failed", state.status.value
-        found["message"] = failure_message(task, state, getattr(analysis, "terms", ()), withheld)
+        found["message"] = failure_message(
+            task, state, getattr(analysis, "terms", ()), withheld, is_uncounted=is_uncounted
+        )
         return found
     found["status"] = "finished"
     found["events"] = int(state.number("events")) if "events" in state.arrays else None

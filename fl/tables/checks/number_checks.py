@@ -9,7 +9,15 @@ from numpy.typing import NDArray
 from bflnode.fl.tables.readers.gaps import CODE_QUESTION, codes_among, missing_line
 from bflnode.fl.tables.schemas.columns import DATE, NumberColumn, text_of
 from bflnode.fl.tables.schemas.derived import operands
-from bflnode.fl.tables.schemas.findings import FEWEST, Finding, are_many, counts_text, mapping_line, rows_text
+from bflnode.fl.tables.schemas.findings import (
+    FEWEST,
+    Finding,
+    UnitFinding,
+    are_many,
+    counts_text,
+    mapping_line,
+    rows_text,
+)
 from bflnode.fl.tables.schemas.mapping import Answers
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.translation import Translated
@@ -33,7 +41,7 @@ MAX_CLIPPED_SHARE = 0.02
 """More clipped values than this are reported: they are too many to be outliers."""
 
 UNIT_QUESTION = "If the unit is the schema's"
-"""Part of every finding that doubts the unit of rows to predict."""
+"""Begins the advice on how to keep a column's values."""
 
 
 def is_likely_code(code: float, count: int, rows: int) -> bool:
@@ -141,7 +149,7 @@ def _check_unit(
         is_large = max(unit.factor, 1 / unit.factor) >= CLEAR_UNIT_RATIO
         is_clear = declared is not None or bool(unit.offset) or (is_large and (is_known or unit.is_molar))
         text += f". {question}" + f" {keep}" * (not is_safe or not is_training)
-        yield Finding(name, text, tuple(lines), is_training or is_clear, is_safe)
+        yield UnitFinding(name, text, tuple(lines), is_training or is_clear, is_safe)
     elif guessing.distance(numbers, column) >= guessing.UNLIKE:
         factor = column.centre / median if median else 0.0
         ratio = max(factor, 1 / factor) if factor > 0 else 0.0
@@ -151,10 +159,11 @@ def _check_unit(
         is_rescaled = ratio >= CLEAR_UNIT_RATIO and guessing.distance(numbers * factor, column) <= guessing.LIKE
         estimate = f" (the typical values suggest about {factor:.2g})" if ratio else ""
         text += f". If it is in another unit, write {mapping_line('factor', name, 1)[:-1]}…{estimate}. {keep}"
-        yield Finding(name, text, is_serious=is_training and len(numbers) >= guessing.FEW and (is_far or is_rescaled))
+        is_serious = is_training and len(numbers) >= guessing.FEW and (is_far or is_rescaled)
+        yield UnitFinding(name, text, is_serious=is_serious)
     elif stated and column.unit and unit_key(stated) != unit_key(column.unit):
         text = f"is in {stated} here, but in {column.unit} in the schema: add a factor. {keep}"
-        yield Finding(name, text, is_serious=schema.version > 1)
+        yield UnitFinding(name, text, is_serious=schema.version > 1)
 
 
 def _check_conversion(column: NumberColumn, numbers: NDArray[np.float64], answers: Answers) -> Finding | None:

@@ -28,7 +28,17 @@ from bflnode.fl.tables.values.cells import (
 from bflnode.fl.tables.values.dates import Written, day_first_of, days_since_epoch, written_date
 from bflnode.fl.tables.values.numerals import UNSURE, Numeral, is_limit, numeral
 from bflnode.fl.tables.values.raw import IndexedCells
-from bflnode.fl.tables.values.table import MIN_PERSONS, Column, Doubt, Kind, Reading, Remarks, setting_for, text_column
+from bflnode.fl.tables.values.table import (
+    MIN_PERSONS,
+    Column,
+    Doubt,
+    Kind,
+    Reading,
+    Remarks,
+    SpellingNote,
+    setting_for,
+    text_column,
+)
 
 from .gaps import CODE_QUESTION, ask_about_gaps, codes_among, missing_line
 
@@ -298,7 +308,8 @@ class _Judge:
             for places in groups.values():
                 spelling = kept[max(places, key=lambda place: (self.counts[place], kept[place].islower()))]
                 if others := {kept[place] for place in places} - {spelling}:
-                    self._note(f"{', '.join(map(repr, sorted(others)))} counts as {spelling!r}.")
+                    merged = ", ".join(map(repr, sorted(others)))
+                    self.remarks.notes.append(SpellingNote(f"{self.cells.name}: {merged} counts as {spelling!r}."))
                 kept |= dict.fromkeys(places, spelling)
         for place, text in kept.items():
             values[place] = text

@@ -7,7 +7,7 @@ from itertools import chain, islice, tee
 
 from bflnode.fl.tables.values.cells import Cell, as_text, is_missing, is_missing_word, is_number, is_word
 from bflnode.fl.tables.values.numerals import is_limit
-from bflnode.fl.tables.values.table import Doubt, Reading, Remarks, UnreadableTable
+from bflnode.fl.tables.values.table import Doubt, PreambleNote, Reading, Remarks, UnreadableTable
 
 from .headers import SAMPLE_ROWS, LaterHeaders, is_underline, name_keys, odd_name_places
 from .records import Row, end_of, every_row, filled_cells, records_among, shown
@@ -88,7 +88,8 @@ def laid_out(
         header = _known_header(head, width, reading.known_names)
     first = 0 if keep_all and header == 0 else _header_index(head, width, header)
     if first:
-        remarks.notes.append(f"Left out above the table: {shown(chain.from_iterable(row for _, row in head[:first]))}")
+        cells = chain.from_iterable(row for _, row in head[:first])
+        remarks.notes.append(PreambleNote(f"Left out above the table: {shown(cells)}"))
     number, top = head[first]
     body = head[first + 1 :]
     # Without empty columns at the end, which a last separator makes.

@@ -36,6 +36,12 @@ class Finding:
     is_safe: bool = False
 
 
+class UnitFinding(Finding):
+    """A column whose values may be in another unit than the schema's."""
+
+    __slots__ = ()
+
+
 def are_many(invalid: int, valid: int) -> bool:
     """Whether there are too many invalid values to be typing errors."""
     return invalid >= FEWEST and invalid > MOST * valid

@@ -28,6 +28,18 @@ MAX_NAMED_COLUMNS = 30
 """Columns that a message names one by one."""
 
 
+class SpellingNote(str):
+    """A reader's note that several spellings count as one category."""
+
+    __slots__ = ()
+
+
+class PreambleNote(str):
+    """A reader's note on the rows that it left out above the table."""
+
+    __slots__ = ()
+
+
 class UnreadableTable(ValueError):
     """A file that can't be read as a table; the message says where and why, and names no file."""
 

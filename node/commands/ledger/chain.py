@@ -261,7 +261,7 @@ def _render_transaction(answer: "chain_types.Transaction", label: Labels, tasks:
     if answer["status"] == "included":
         place = f"block {answer['height']}, position {answer['index']}, {moment(answer['time_ms'])}"
     else:
-        place = f"pending, {pending_reason(answer['obstacle'] or 'not yet in a block')}"
+        place = f"pending, {pending_reason(answer) or 'not yet in a block'}"
     facts(
         [
             ("transaction", answer["id"]),

@@ -63,11 +63,13 @@ class LabelWarning:
     is_confirmed: bool
     """A second round has had a finding too. A single one often stems from another site's mistake in the model."""
     dataset: str = FIRST
+    forecast: str = ", so its updates can be left out unpaid"
+    """The ending of `text` that forecasts its effect. The default is for files of 0.7.0, which lack this field."""
 
     @property
     def finding(self) -> str:
         """The text without its forecast, for views that know the outcome."""
-        return self.text.removesuffix(UNPAID_RISK).removesuffix(LATER_UNPAID_RISK)
+        return self.text.removesuffix(self.forecast)
 
     def is_current(self, store: DatasetStore) -> bool:
         """Whether the dataset has been neither replaced nor removed since the check, nor its labels confirmed."""
@@ -111,9 +113,16 @@ def clear_warning(home: Home, task: Hash) -> None:
 
 
 def record_check(
-    home: Home, slot: Slot, version: str, text: str, *, dataset: str = FIRST, is_urgent: bool = False
+    home: Home,
+    slot: Slot,
+    version: str,
+    text: str,
+    *,
+    dataset: str = FIRST,
+    is_urgent: bool = False,
+    forecast: str = "",
 ) -> bool:
-    """Store a round's finding, or with an empty text its absence.
+    """Store a round's finding and the `forecast` of its effect, or with an empty text its absence.
 
     Returns whether this confirms an episode, as the second finding does, and any that `is_urgent`.
     """
@@ -123,7 +132,7 @@ def record_check(
     if text:
         was_confirmed = last is not None and last.is_confirmed
         is_confirmed = was_confirmed or is_urgent or (last is not None and last.round < slot.number)
-        warning = LabelWarning(slot.number, now_ms(), version, text, is_confirmed, dataset)
+        warning = LabelWarning(slot.number, now_ms(), version, text + forecast, is_confirmed, dataset, forecast)
         ensure_folder(path.parent)
         HeldFiles(home).write(path, _WARNING.dump_json(warning))
         return is_confirmed and not was_confirmed

@@ -27,12 +27,15 @@ async def test_a_follower_explains_a_publication_above_the_limit(tmp_path, caplo
         for transaction in (fourth, fifth, sixth):
             await asked.result("broadcast_tx", transaction=transaction.encoded.hex())
         assert (await asked.result("account"))["next_nonce"] == 6
+        waiting = [await asked.result("tx", reference=one.id.hex()) for one in (fourth, fifth)]
+        assert [one["awaited_nonce"] for one in waiting] == [None, 3]
         harness.block(fourth)
         await asked.node.agreement.adopt(FinalBlock(harness.blocks[-1], harness.last_commit), is_fresh=True)
 
         expected = f"transaction {fifth.id.hex()} was dropped: {LIMIT}"
         error = (await asked.call("tx", reference=fifth.id.hex().upper()))["error"]
         assert (error["code"], error["message"][: len(expected)]) == (NOT_FOUND, expected)
+        assert error["data"] == {"reason": "limit"}
         with RpcClient(asked.url) as client, pytest.raises(CommandError, match=f"^{expected}"):
             await trio.to_thread.run_sync(wait_for_block, LiveReader(client), fifth.id.hex())
         assert [record.levelname for record in caplog.records if LIMIT in record.getMessage()] == ["WARNING"]

@@ -108,6 +108,11 @@ def test_a_task_without_clients_is_reported_as_cancelled_for_a_day():
     assert findings(25) == []
 
 
+def test_a_label_finding_omits_a_forecast_in_any_wording_and_that_of_a_file_of_0_7_0():
+    assert LabelWarning(2, 0, "", "confused, so beware", True, forecast=", so beware").finding == "confused"
+    assert LabelWarning(2, 0, "", "confused, so its updates can be left out unpaid", True).finding == "confused"
+
+
 def test_wrong_labels_are_reported_once_per_dataset():
     task = ordered().task
     checks = [("scans", 3, True), ("scans", 1, True), ("photos", 2, True), ("scans", 4, False)]

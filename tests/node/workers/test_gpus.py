@@ -11,6 +11,7 @@ from bflnode.fl.data.samples import save_shard
 from bflnode.fl.loaders.datasets import load_digits
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.recipes.installation import RecipeError
+from bflnode.fl.recipes.runner.channel import Fault
 from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY, visible_gpus
 from bflnode.node.workers import gpus as gpus_module
 from bflnode.node.workers import trainer as trainer_module
@@ -192,3 +193,10 @@ async def test_every_fallback_to_the_cpu_trains_in_float32(site, condition):
     at.machine.set(condition)
     assert (await at.train(precision="bfloat16"))[0] == "cpu"
     assert Path(at.job.output_path).read_bytes() == expected
+
+
+def test_a_recipe_without_a_gpu_is_recognised_by_its_fault_and_not_its_message():
+    job = TrainJob("", "", "", "", device="auto")
+
+    assert gpu_failure(job, RecipeError("reworded", fault=Fault.DEVICE)) == "the recipe found no usable GPU"
+    assert gpu_failure(job, RecipeError("see /found no usable GPU/recipe.log", fault=Fault.EXCEPTION)) == ""

@@ -44,7 +44,7 @@ def task_findings(task: SumTask, state_bytes: bytes) -> Findings:
 def _member_findings(member: Member, own: State, state: TaskState) -> Findings:
     has_failed = own.status not in (Status.RUNNING, Status.FINISHED)
     stage = Stage(int(own.number("stage"))) if has_failed else member.stage(max(0, state.shared.rounds - 1))
-    found = analysis_findings(member.single, own, withheld=_WITHHELD[stage])
+    found = analysis_findings(member.single, own, withheld=_WITHHELD[stage], is_uncounted=stage is Stage.ROWS)
     found["name"], found["by"], found["level"] = member.source.name, member.source.by, member.source.level
     if own.status is Status.FINISHED and ROWS in own.arrays and isinstance(member.steps, Regression):
         add_sites(found, member.steps, own)

@@ -33,7 +33,7 @@ def variance_exponents(
 ) -> tuple[int, ...]:
     """For each model, log2 of the ratio of its variances to the usual ones, in the layer where it is most extreme.
 
-    The result is rounded towards zero, and empty without BatchNorm. The arguments are those of `measure_updates`.
+    The result is rounded towards zero, and empty without BatchNorm. The arguments are those of `measure_fully`.
     """
     declared, layers = statistics_among(sent[0], statistics), []
     for name, size in sizes(sent[0], floats_only=True).items():

@@ -59,20 +59,6 @@ class FullMeasurements(NamedTuple):
     sketches: tuple[bytes, ...]
 
 
-def measure_updates(
-    sent: Sequence[Tensors], starts: Sequence[Tensors], statistics: Collection[str] | None = None
-) -> Measurements:
-    """Measure the learned tensors of two or more updates.
-
-    Args:
-        sent: each client's model, with finite values.
-        starts: the model that each client started from; one object for equal models saves time.
-        statistics: the tensors to ignore besides integers; see `statistics_among`.
-    """
-    products, _ = _projections(sent, starts, statistics_among(sent[0], statistics))
-    return _measurements(products)
-
-
 def measure_fully(
     sent: Sequence[Tensors],
     starts: Sequence[Tensors],
@@ -81,7 +67,15 @@ def measure_fully(
     min_sketched_weights: int = 0,
     on_block: OnBlock | None = None,
 ) -> FullMeasurements:
-    """Like `measure_updates`, for a task that also screens for mistakes. Too small a model gets no sketches."""
+    """Measure the learned tensors of two or more updates.
+
+    Args:
+        sent: each client's model, with finite values.
+        starts: the model that each client started from; one object for equal models saves time.
+        statistics: the tensors to ignore besides integers; see `statistics_among`.
+        min_sketched_weights: a model with fewer learned weights gets no sketches.
+        on_block: see `OnBlock`.
+    """
     ignored = statistics_among(sent[0], statistics)
     products, buckets = _projections(sent, starts, ignored, on_block)
     is_sketched = sum(_learned_sizes(sent[0], ignored).values()) >= min_sketched_weights

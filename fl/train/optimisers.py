@@ -34,7 +34,7 @@ class Optimiser(Protocol):
         """Move every parameter that has a gradient."""
 
     def keep(self, parameters: Sequence[torch.Tensor]) -> None:
-        """Go on with the first rows of each parameter, which are these."""
+        """Continue with the first models of a stack: `parameters` are the leading rows of the present ones."""
 
 
 class _Optimiser:
@@ -48,7 +48,7 @@ class _Optimiser:
             parameter.grad = None
 
     def keep(self, parameters: Sequence[torch.Tensor]) -> None:
-        """Go on with the first rows of each parameter, which are these."""
+        """Continue with the first models of a stack: `parameters` are the leading rows of the present ones."""
         self._parameters = tuple(parameters)
 
 
@@ -62,7 +62,7 @@ class Adam(_Optimiser):
         self._second = [torch.zeros_like(parameter) for parameter in self._parameters]
 
     def keep(self, parameters: Sequence[torch.Tensor]) -> None:
-        """Go on with the first rows of each parameter, which are these."""
+        """Continue with the first models of a stack: `parameters` are the leading rows of the present ones."""
         super().keep(parameters)
         for moments in (self._first, self._second):
             moments[:] = [own[: len(kept)] for own, kept in zip(moments, parameters, strict=True)]

@@ -12,8 +12,6 @@ from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.economy.contribution import Coalition
 from bflnode.consensus.rounds.screening import verdicts_of
-from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
-from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.recipes.module_samples import module_samples
 from bflnode.fl.sums.task import SumTask
@@ -27,20 +25,6 @@ from .worker_protocol import Clip, CoalitionsJob, LookAhead, Start, ValuedClient
 
 class UnusableError(ValueError):
     """A validation set that nobody can value models by, and why."""
-
-
-def open_samples(sealed: bytes, key: Hash, model: Architecture) -> bytes:
-    """The sample file in a sealed validation set.
-
-    Raises:
-        UnusableError: the key doesn't open it, or it holds no samples for this model.
-    """
-    try:
-        opened = open_sealed(sealed, key)
-        parse_samples(opened, SampleLimits(model.input_shape, model.classes))
-    except ValueError as error:
-        raise UnusableError(str(error)) from error
-    return opened
 
 
 def open_validation(sealed: bytes, key: Hash, model: TaskModel) -> bytes:

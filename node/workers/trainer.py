@@ -12,8 +12,8 @@ import os
 import socket
 import tempfile
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AsyncExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -507,13 +507,6 @@ def make_trainer(run_directory: Path, start: StartWorker, stack: AsyncExitStack,
     trainer = Trainer(trio.SocketListener(listening), socket_path, run_directory / "trainer.log", start, gpus)
     stack.push_async_callback(trainer.stop)
     return trainer
-
-
-@asynccontextmanager
-async def open_trainer(run_directory: Path, start: StartWorker) -> AsyncIterator[Trainer]:
-    """A trainer for the time of the context, made as `make_trainer` does."""
-    async with AsyncExitStack() as stack:
-        yield make_trainer(run_directory, start, stack)
 
 
 @contextmanager

@@ -85,6 +85,9 @@ RETIRED = {
         "krum": "_compat.names.fl.aggregate_robust",
         "multi_krum": "_compat.names.fl.aggregate_robust",
     },
+    "fl.aggregate.screen": {
+        "measure_updates": "_compat.names.fl.aggregate_screen",
+    },
     "fl.aggregate.strategies": {
         "Rule": "fl.aggregate.strategies:AggregationRule",
     },
@@ -201,6 +204,9 @@ RETIRED = {
         "regularised": "_compat.names.node.site_training",
         "train": "_compat.names.fl.train_local",
         "train_tensors": "_compat.names.fl.train_local",
+    },
+    "fl.train.own_data": {
+        "uniform_batches": "_compat.names.fl.train_own_data",
     },
     "node.api.comparison_text": {
         "Accuracies": "_compat.names.node.api_comparison_text",
@@ -551,6 +557,9 @@ RETIRED = {
     "node.testnets.task": {
         "REGISTRATION_S": "node.tasks.venues",
     },
+    "node.workers.coalition_jobs": {
+        "open_samples": "_compat.names.duties.workers",
+    },
     "node.workers.launcher": {
         "LAUNCHER_VARIABLE": "node.workers.launcher_client",
         "LauncherClient": "node.workers.launcher_client",
@@ -566,6 +575,9 @@ RETIRED = {
         "BASELINE_PATIENCE": "_compat.names.duties.baseline_turns",
         "MIN_PATIENCE_S": "_compat.names.duties.baseline_turns",
         "RESERVED_S": "_compat.names.duties.baseline_turns",
+    },
+    "node.workers.trainer": {
+        "open_trainer": "_compat.names.duties.workers",
     },
     "node.workers.worker_jobs": {
         "DEVICES": "node.workers.learners",

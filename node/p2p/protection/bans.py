@@ -50,10 +50,10 @@ class Ban:
     """One ban.
 
     Attributes:
-        target: a peer id, or whose an IP address is (`hosts.source_of`).
-        until_ms: when it ends, since the epoch.
-        reason: for people.
-        count: bans of this target in a row.
+        target: a peer id, an IPv4 address or an IPv6 prefix; see `hosts.source_of`.
+        until_ms: the end of the ban, in Unix time.
+        reason: the explanation that operators read.
+        count: the number of consecutive bans of this target.
     """
 
     target: str

@@ -50,9 +50,9 @@ def plain_host(host: str) -> str:
 
 
 def source_of(host: str) -> str:
-    """Whose an address is, as far as it tells: what limits and bans of addresses hold for.
+    """The address or prefix to which connection limits and bans apply.
 
-    Of IPv6 a customer has 64 bits on the public network, and his machines take others of them each day.
+    A public IPv6 address counts as its /64 prefix, because a customer's machines rotate their addresses within it.
     """
     host = plain_host(host)
     try:

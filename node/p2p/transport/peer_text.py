@@ -1,6 +1,6 @@
-"""What a peer says, for people. Here is no network: what reads a home says it as well."""
+"""Sanitises text from peers for display. It imports no networking, so that offline commands can use it."""
 
 
 def printable(text: str) -> str:
-    """A peer's words for a log: what could forge a line or rewrite a terminal becomes a question mark."""
+    """Replace unprintable characters, which could forge a log line or control a terminal, by question marks."""
     return "".join(character if character.isprintable() else "?" for character in text)

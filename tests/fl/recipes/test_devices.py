@@ -4,14 +4,16 @@ import re
 import shutil
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from bflnode.fl.recipes import RecipeConfig, calls
+from bflnode.fl.recipes import RecipeConfig, calls, trial_steps
 from bflnode.fl.recipes.check import check_recipe
 from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.fl.recipes.installation import RecipeError, Sandbox
 from bflnode.fl.recipes.learner import trial
+from bflnode.fl.recipes.runner.channel import Fault
 from tests import strict_gpu
 from tests.contrib.test_recipe_sandbox import bubblewrap_obstacle
 from tests.fl.recipes import tiny
@@ -144,3 +146,13 @@ def test_a_recipe_that_always_fails_blames_no_setting(tmp_path, digits_file, mon
         learner.evaluate(ZEROS, digits_file, RecipeConfig(device=device, precision="bfloat16"))
     assert (attempts(), logged_alerts(Path(learner.installation.log))) == (expected, ())
     assert ("training.device" in failure.value.output) == (device == "cuda")
+
+
+def test_a_limit_of_the_requesters_machine_ends_a_trial_without_failing_it(monkeypatch):
+    def trial(fault):
+        monkeypatch.setattr(trial_steps, "run_on_module", Mock(side_effect=RecipeError("reworded", fault=fault)))
+        return trial_steps.try_steps(Mock(), {}, None, RecipeConfig())
+
+    assert trial(Fault.KILLED) == "it was killed, possibly for lack of memory on this machine"
+    with pytest.raises(RecipeError):
+        trial(Fault.EXCEPTION)

@@ -10,7 +10,7 @@ from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation
 from bflnode.fl.tensors.arithmetic import mean
 from bflnode.fl.tensors.weights import InvalidWeights, Tensor, parse, serialize
 from bflnode.fl.train import local as training
-from bflnode.fl.train.fitting import TrainingConfig, TrainingError
+from bflnode.fl.train.fitting import DivergenceError, TrainingConfig, TrainingError
 from bflnode.fl.train.local import evaluate, predict, train
 
 DIGITS = architecture("mlp/1x8x8/10")
@@ -120,7 +120,8 @@ def test_diverged_training_is_an_error_and_never_a_model() -> None:
     data = tiny_data([[1.0, 0.0], [0.5, 1.0]] * 20, [0, 1] * 20)
     config = TrainingConfig(optimiser="sgd", learning_rate=1e30, epochs=3)
     with pytest.raises(
-        TrainingError, match=r"training diverged: in epoch \d of 3 the loss is \w+; lower the learning rate \(1e\+30\)"
+        DivergenceError,
+        match=r"training diverged: in epoch \d of 3 the loss is \w+; lower the learning rate \(1e\+30\)",
     ):
         train(TINY, tiny_model(), Shard(data, data), config)
 
@@ -130,7 +131,7 @@ def test_model_that_overflows_in_the_last_step_is_an_error_too() -> None:
     data = tiny_data([[1e10, 0.0]], [1])
     base = tiny_model(decision__weight=np.eye(2, 64) * 1e-10)
     config = TrainingConfig(optimiser="sgd", learning_rate=1e35, epochs=1)
-    with pytest.raises(TrainingError, match=r"training diverged: after epoch 1: tensor .* has a NaN or an infinity"):
+    with pytest.raises(DivergenceError, match=r"training diverged: after epoch 1: tensor .* has a NaN or an infinity"):
         train(TINY, base, Shard(data, data), config)
 
 

@@ -10,12 +10,14 @@ from PIL import Image
 
 from bflnode.fl.data.class_names import number_of
 from bflnode.fl.data.samples import DatasetError, save_shard
+from bflnode.fl.images.label_table import read_label_table
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.images.listing import list_images
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.loaders.texts import classes_of, read_texts
 from bflnode.fl.tables.loading import TableOptions, draft_site
+from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.columns import NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.labels import LabelRules, doubtful_classes, read_labels
 from bflnode.fl.tables.schemas.schema import LATEST_VERSION, Schema
@@ -239,3 +241,16 @@ def test_merged_spellings_are_reported_with_the_name_of_the_tasks_class():
     [note] = read_labels(["0.00", "0.00", "0", "1"], LabelRules(("0", "1"))).notes
 
     assert note.partition(":")[0] == "the label '0.00' counts as '0'"
+
+
+def test_notes_of_the_table_reader_are_chosen_by_their_kind(tmp_path):
+    path = tmp_path / "labels.csv"
+    path.write_text(
+        "Blank counts as healthy\n\nfile,label\n" + "a.png,ill\nb.png,ill\nc.png,Ill\nd.png,well\n" * COPIES
+    )
+    title = "Left out above the table: 'Blank counts as healthy'"
+
+    assert read_table(path).notes == (title, "label: 'Ill' counts as 'ill'.")
+    assert read_label_table(path, LabelOptions())[0].notes == (title,)
+    notes = read_texts(path, LoadOptions(text="file", table=TableOptions(target="label"))).table.notes
+    assert (title in notes, "label: 'Ill' counts as 'ill'." in notes) == (True, False)

@@ -35,6 +35,7 @@ validation:
 nav:
   - Start:
       - Overview: index.md
+      - contents.md
       - task-kinds.md
       - how-to/installation.md
       - tutorials/testnet.md
@@ -86,6 +87,7 @@ nav:
   - Reference:
       - reference/cli.md
       - reference/task-file.md
+      - reference/recipes.md
       - reference/formulas.md
       - reference/schema.md
       - reference/table-formats.md

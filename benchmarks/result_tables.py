@@ -1,6 +1,6 @@
 """Read the stored results of experiments, and format them as Markdown tables.
 
-A table in docs/results.md stands between `<!-- KIND ARGUMENTS -->` and `<!-- end -->`:
+A table in the manual stands between `<!-- KIND ARGUMENTS -->` and `<!-- end -->`:
 
     rivals PART...   the default, its best rival and training alone, in parts of `benchmarks.baselines`
     paper            the last stored round of each run of `FULL_DATA`, beside BFLN's table 2

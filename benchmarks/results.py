@@ -52,7 +52,7 @@ from bflnode.node.experiments.file import ExperimentError, parse_experiment
 from bflnode.node.experiments.run import Workers, run_experiment
 from bflnode.node.experiments.store import ExperimentFolder, make_folder
 
-PAGE = Path(__file__).parent.parent / "docs" / "results.md"
+PAGES = [Path(__file__).parent.parent / "docs" / name for name in ("results.md", "internals/papers.md")]
 
 EXPERIMENTS = EXAMPLES / "results"
 
@@ -126,8 +126,9 @@ def collect_clusters(clients: Path, target: Path) -> None:
 
 
 def write() -> None:
-    """Make the page's tables and plots anew."""
-    PAGE.write_text(written(PAGE.read_text(encoding="utf-8")), encoding="utf-8")
+    """Make the pages' tables and plots anew."""
+    for page in PAGES:
+        page.write_text(written(page.read_text(encoding="utf-8")), encoding="utf-8")
     draw_all(TABLES)
 
 

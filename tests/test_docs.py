@@ -1,5 +1,6 @@
 """What the documentation says is there: links, command lines, numbers of records, and figures that code defines."""
 
+import ast
 import re
 import runpy
 import shlex
@@ -26,7 +27,10 @@ PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
 COLUMNS = 100
 """Most of a line of prose."""
 
-MAX_USER_WORDS = 60_000
+MAX_USER_WORDS = 57_884
+"""The count of version 0.7.0."""
+
+MAX_README_WORDS = 1_100
 
 UNCOUNTED = ("internals/", "reference/cli.md", "security-advisories.md", "older-releases.md", "how-to/upgrading.md")
 """Pages for developers, the generated reference, and the advisories and upgrade steps, which can only grow."""
@@ -213,7 +217,37 @@ def test_user_pages_stay_under_their_word_limit() -> None:
     pages = [page for page in DOCS.rglob("*.md") if not page.relative_to(DOCS).as_posix().startswith(UNCOUNTED)]
     words = sum(len(page.read_text(encoding="utf-8").split()) for page in (ROOT / "README.md", *pages))
 
-    assert words < MAX_USER_WORDS, "remove repetition, or move details to docs/internals"
+    assert words <= MAX_USER_WORDS, "remove repetition, or move details to docs/internals"
+
+
+def test_readme_stays_under_its_word_limit() -> None:
+    assert len((ROOT / "README.md").read_text(encoding="utf-8").split()) <= MAX_README_WORDS
+
+
+def test_index_lists_every_page() -> None:
+    index = DOCS / "contents.md"
+    listed = {DOCS / target for target in LINK.findall(index.read_text(encoding="utf-8"))}
+
+    assert set(DOCS.rglob("*.md")) - listed - set(RECORDS) == {index}
+
+
+def _definitions(scope: ast.Module | ast.ClassDef, prefix: str = "") -> Iterator[str]:
+    for node in scope.body:
+        if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)):
+            yield prefix + node.name
+        if isinstance(node, ast.ClassDef):
+            yield from _definitions(node, f"{node.name}.")
+
+
+def test_reading_list_names_definitions_of_its_files() -> None:
+    page = (DOCS / "internals/architecture.md").read_text(encoding="utf-8")
+    section = page.partition("### Reading the code of a round")[2].partition("\n#")[0]
+    entries = re.findall(r"\[`(\S+\.py)`\]\(\.\./\.\./\1\): ([^;|]+)", section)
+
+    assert len(entries) == section.count(".py)") > 0
+    for path, names in entries:
+        defined = _definitions(ast.parse((ROOT / path).read_text(encoding="utf-8")))
+        assert set(re.findall(r"`(.+?)`", names)).difference(defined) == set(), path
 
 
 def test_cli_reference_is_current() -> None:

@@ -21,9 +21,11 @@ EXPERIMENTS = ROOT / "examples" / "experiments" / "results"
 HEADER = "method,alpha,seed,round,received,post,global,loss\n"
 
 
-def test_the_page_is_what_its_tables_say() -> None:
-    page = (ROOT / "docs" / "results.md").read_text(encoding="utf-8")
+@pytest.mark.parametrize("path", results.PAGES, ids=lambda path: path.name)
+def test_the_page_is_what_its_tables_say(path: Path) -> None:
+    page = path.read_text(encoding="utf-8")
 
+    assert result_tables.BLOCK.search(page)
     assert result_tables.written(page) == page
 
 

@@ -1,6 +1,6 @@
 """A person with a browser at a real network: one node has few data, and another one was away for a while.
 
-`make pictures` keeps what the first test sees for the docs. The README's picture is a testnet guest's first page.
+`make pictures` keeps what the first test sees for the docs. The tutorial's picture is a testnet guest's first page.
 """
 
 import io

@@ -20,7 +20,7 @@ _TRAINABLE_AND_BUFFERS = (
 
 @dataclass(frozen=True)
 class Config:
-    """The `config` argument of a recipe's `train` and `evaluate`; docs/how-to/recipes.md describes the fields."""
+    """The `config` argument of a recipe's `train` and `evaluate`; docs/reference/recipes.md has its fields."""
 
     round: int
     epochs: int

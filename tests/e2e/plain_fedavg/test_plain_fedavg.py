@@ -84,7 +84,7 @@ def chosen_cases() -> list[str]:
 
 def documented_settings() -> dict:
     """The manual's settings for plain FedAvg."""
-    section = (ROOT / "docs/how-to/recipes.md").read_text().partition("### Differences from plain PyTorch")[2]
+    section = (ROOT / "docs/reference/recipes.md").read_text().partition("## Differences from plain PyTorch")[2]
     return tomllib.loads(re.findall(r"```toml\n(.*?)```", section, re.DOTALL)[0])
 
 

@@ -54,7 +54,7 @@ def copy_note(path: Path, samples: Any) -> str:
     kind = type(samples).__name__ + (f" over a {type(samples.dataset).__name__}" if hasattr(samples, "dataset") else "")
     return (
         f"`data` is a {kind} with copies of your samples, not the object that you gave. If your code needs that "
-        'object\'s class or attributes, build it in load_data(path, split), and give each site "folder:PATH".'
+        'object\'s class or attributes, build it in load_data(path, split), and give each site "folder:PATH"'
     )
 
 

@@ -172,7 +172,7 @@ class NativeRecipe:
         except Exception as error:
             with suppress(Exception):  # a note must not replace the error
                 if not self._loads_data and (note := _stored_data().copy_note(data, samples)):
-                    error.add_note(note)
+                    error.add_note(f"[Note: {note}]")
             raise
 
     def _description(self, data: Path | None) -> dict[str, Any]:

@@ -157,7 +157,7 @@ def test_a_failure_on_copied_samples_names_load_data(function, config, tmp_path)
             getattr(recipe, function)(initial, stored(tmp_path, (X, Y)), config)
         return recipe_cause(RecipeError("", "".join(traceback.format_exception(failure.value))))
 
-    assert cause().startswith("AttributeError: 'SampleSplit' object has no attribute 'vocabulary' `data` is a")
+    assert cause().startswith("AttributeError: 'SampleSplit' object has no attribute 'vocabulary' [Note: `data`")
     assert "build it in load_data(path, split)" in cause()
     assert "load_data" not in cause(load_data=lambda *_: [1])
 

@@ -20,6 +20,7 @@ from bflnode.fl.tensors.weights import Tensors, serialize, table_of
 from .calls import Request, call, piecewise, stop_processes
 from .folder import recipe_digest, recipe_name
 from .installation import Installation, RecipeConfig, RecipeError
+from .runner.apps import with_standard_names
 from .runner.channel import MAX_METRIC_NAME, MAX_METRICS, Arrays, Failure, Fault, require_like
 
 __all__ = [
@@ -69,9 +70,12 @@ class RecipeLearner:
         return call(self.installation, request, lambda response, _: _metrics(response, needs_loss=True))
 
     def measure(self, tensors: Tensors, data: Path, config: RecipeConfig, *, is_optional: bool = True) -> Metrics:
-        """Like `evaluate`, with any metrics. If it is optional, there are none where the recipe does not evaluate."""
+        """Like `evaluate`, with any metrics. If it is optional, there are none where the recipe does not evaluate.
+
+        Names such as `eval_loss`, which Hugging Face's `Trainer` returns, also count as `loss` and `accuracy`.
+        """
         request = Request("evaluate", data, config, tensors, is_optional)
-        return call(self.installation, request, lambda response, _: defined_metrics(response))
+        return call(self.installation, request, lambda response, _: with_standard_names(defined_metrics(response)))
 
     def score(self, tensors: Tensors, data: Path, config: RecipeConfig) -> tuple[Metrics, int]:
         """`measure`, with the number of test samples; that is 0 if neither the recipe nor its owner tells.

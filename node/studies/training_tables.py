@@ -138,7 +138,7 @@ def _chosen_metric(metric: str, known: Sequence[str]) -> str:
     if not known:
         raise StudyError(
             "this node has no test metrics for the task: only the sites that train have them, and with an own "
-            "`train` only from its `evaluate`"
+            "`train` only from its `evaluate`; `bflnode journal --json` has the numbers that `train` returns"
         )
     metric = metric or next(name for name in ("accuracy", "loss", *known) if name in known)
     if metric not in known:

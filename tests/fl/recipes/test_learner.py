@@ -176,6 +176,14 @@ def test_an_undefined_metric_is_left_out(tmp_path, digits_file):
     assert list(learner.evaluate(ZEROS, digits_file, FIRST)) == ["loss", "error_rate"]
 
 
+def test_a_sites_scores_take_the_names_of_a_trainer_and_validation_does_not(tmp_path, digits_file):
+    learner = learner_in(tmp_path, in_evaluate="metrics = {'eval_loss': 2.0, 'eval_accuracy': 0.5}")
+    found = learner.measure(ZEROS, digits_file, FIRST)
+    assert found == {"eval_loss": 2.0, "eval_accuracy": 0.5, "loss": 2.0, "accuracy": 0.5}
+    with pytest.raises(RecipeError):  # all versions must agree on a validation loss
+        learner.evaluate(ZEROS, digits_file, FIRST)
+
+
 def test_a_recipe_that_skips_evaluation_gets_no_model_until_it_evaluates(tmp_path, digits_file, monkeypatch):
     folder = tiny_recipe(tmp_path / "tiny", in_train="globals()['evaluate'] = later")
     with (folder / "recipe.py").open("a") as source:

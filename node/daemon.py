@@ -15,6 +15,7 @@ import click
 import trio
 
 from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.support.cores import limit_cores
 from bflnode.node.config.environment import unknown_variables
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Configuration, load_configuration
@@ -27,6 +28,7 @@ from bflnode.node.rpc.server import serve
 from bflnode.node.runtime.node import Node, open_node
 from bflnode.node.state.served_notice import changed_model_notice
 from bflnode.node.sync.state_sync import sync_state
+from bflnode.node.testnets.folder import share_of_cores
 from bflnode.storage import failpoints
 from bflnode.storage.allocator import share_heap_between_threads
 from bflnode.storage.durable import write_for_now
@@ -166,6 +168,7 @@ def run_until_stopped(
     share_heap_between_threads()
     configuration = load_configuration(home.require(), flags)
     set_up_logging(configuration.log_level, home.log_file, is_copied=True, is_shown=is_shown)
+    limit_cores(configuration.training.aggregation_threads or share_of_cores(home))
     for text, advice in unknown_variables():
         _log.warning("%s: %s", text, advice)
     armed = failpoints.arm()

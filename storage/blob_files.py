@@ -1,17 +1,19 @@
 """The files of blobs on their way into a store: hashing, downloading by chunks, syncing and renaming."""
 
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from errno import ENOENT
+from errno import EIO, ENOENT
+from itertools import chain
 from pathlib import Path
 from threading import Lock
 from typing import TypeAlias
 
-from bflnode.consensus.codec.blob import CHUNK_BYTES, BlobManifest, manifest_of
-from bflnode.consensus.codec.rejection import Rejection
-from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_BLOB_BYTES, BlobManifest
+from bflnode.consensus.codec.merkle import leaf_hash
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import BlobId, Hash
 
 from .durable import sync_files, sync_folder
 from .errors import disk_errors
@@ -22,6 +24,9 @@ Version: TypeAlias = tuple[int, int, int] | None
 
 COPY_BYTES = 1024 * 1024
 """Piece in which files are hashed and copied: large enough that calls cost nothing."""
+
+MapPieces: TypeAlias = Callable[[Callable[[int], list[Hash]], Sequence[int]], Iterable[list[Hash]]]
+"""`map`, or a parallel one that keeps the order."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +160,7 @@ class FileBytes:
         return os.pread(self._descriptor, max(0, end - start), start)
 
 
-def stage(paths: Iterable[Path]) -> tuple[StagedBlob, ...]:
+def stage(paths: Iterable[Path], map_pieces: MapPieces = map) -> tuple[StagedBlob, ...]:
     """Hash finished files for `BlobStore.adopt`; hard links to one file are read once.
 
     Raises:
@@ -167,9 +172,31 @@ def stage(paths: Iterable[Path]) -> tuple[StagedBlob, ...]:
     for path in paths:
         version = version_of(path)
         if version not in manifests:
-            manifests[version] = manifest_of(read_pieces(path))
+            manifests[version] = _manifest_of_file(path, map_pieces)
         staged.append(StagedBlob(manifests[version].id, manifests[version], path))
     return tuple(staged)
+
+
+def _manifest_of_file(path: Path, map_pieces: MapPieces) -> BlobManifest:
+    with disk_errors(path, "reading a file for the blob store"), path.open("rb", buffering=0) as file:
+        size = os.fstat(file.fileno()).st_size
+        if size > MAX_BLOB_BYTES:
+            raise Rejection(Reason.TOO_LARGE, size=size, limit=MAX_BLOB_BYTES)
+
+        def hashes(start: int) -> list[Hash]:
+            offsets = range(start, min(size, start + COPY_BYTES), CHUNK_BYTES)
+            return [leaf_hash(_read_all(file.fileno(), min(CHUNK_BYTES, size - at), at)) for at in offsets]
+
+        return BlobManifest(size, tuple(chain.from_iterable(map_pieces(hashes, range(0, size, COPY_BYTES)))))
+
+
+def _read_all(descriptor: int, size: int, offset: int) -> bytes:
+    data = b""
+    while len(data) < size:
+        if not (piece := os.pread(descriptor, size - len(data), offset + len(data))):
+            raise OSError(EIO, "the file has shrunk while it was read")
+        data += piece
+    return data
 
 
 def sync_published(target: Path) -> None:

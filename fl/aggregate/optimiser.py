@@ -5,7 +5,7 @@ conventions of Flower's classes: the second moment starts at 0, and Adam correct
 
 Validators compare bytes. Each value is computed in float64 by + - * / and square roots, which IEEE 754 rounds exactly,
 and is rounded to float32 once. Moments and weights saturate at the largest float32. Statistics and integers bypass the
-optimiser. The work is done chunk by chunk, so memory does not grow with the model.
+optimiser. The work is done chunk by chunk in parallel, so memory does not grow with the model.
 """
 
 import math
@@ -18,6 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.models.task_model import TaskModel
+from bflnode.fl.support.threads import ordered_map
 from bflnode.fl.tensors.arithmetic import rounded
 from bflnode.fl.tensors.parts import Part, elements, part_of, parts, spans
 from bflnode.fl.tensors.weights import DType, Tensor, Tensors, TensorSpec, TensorTable
@@ -53,22 +54,23 @@ class Step:
         """The new moments; `previous` is None in the first step."""
         yield {STEPS: None}, [{STEPS: np.array(1 if previous is None else int(previous[STEPS]) + 1, np.int64)}]
         names = (FIRST, SECOND) if self.optimiser.is_adaptive else (FIRST,)
-        for spec in self._learned:
-            for span in spans(spec.elements):
-                delta = _wide(self.aggregate, spec.name, span) - _wide(self.base, spec.name, span)
-                place = self._place(spec.name, span)
-                old = {
-                    name: np.zeros_like(delta) if previous is None else _wide(previous, name, place) for name in names
-                }
-                new: dict[str, Tensor] = {FIRST: rounded(self._first(old[FIRST], delta))}
-                if SECOND in old:
-                    new[SECOND] = rounded(self._second(old[SECOND], delta * delta))
-                yield dict.fromkeys(names, place), [new]
+
+        def piece(chunk: tuple[str, slice]) -> tuple[Part, list[Tensors]]:
+            delta = _wide(self.aggregate, *chunk) - _wide(self.base, *chunk)
+            place = self._place(*chunk)
+            old = {name: np.zeros_like(delta) if previous is None else _wide(previous, name, place) for name in names}
+            new: dict[str, Tensor] = {FIRST: rounded(self._first(old[FIRST], delta))}
+            if SECOND in old:
+                new[SECOND] = rounded(self._second(old[SECOND], delta * delta))
+            return dict.fromkeys(names, place), [new]
+
+        yield from ordered_map(piece, [(spec.name, span) for spec in self._learned for span in spans(spec.elements)])
 
     def model(self, moments: Tensors) -> Pieces:
         """The next model, given this step's `moments`."""
         rate = self._rate(int(moments[STEPS]))
-        for part in parts(self.task_model.table):
+
+        def piece(part: Part) -> tuple[Part, list[Tensors]]:
             tensors = part_of(self.aggregate, part)
             for name in part.keys() & self._offsets.keys():
                 span = part[name] or slice(0, tensors[name].size)
@@ -77,7 +79,9 @@ class Step:
                 if self.optimiser.is_adaptive:
                     change /= np.sqrt(_wide(moments, SECOND, place)) + self.optimiser.tau
                 tensors[name] = rounded(_wide(self.base, name, span) + change)
-            yield part, [tensors]
+            return part, [tensors]
+
+        return ordered_map(piece, list(parts(self.task_model.table)))
 
     def _first(self, old: _Wide, delta: _Wide) -> _Wide:
         beta = self.optimiser.beta1

@@ -50,6 +50,10 @@ class PriorRowsAveraging(ClusterAveraging):
                     flat[place] = self._mean_rows[name][columns]
         return result
 
+    def reads_global_model(self, part: Part) -> bool:
+        """A group model takes only rows of the classifier head from it."""
+        return not self.rule.has_group_models or not self._widths.keys().isdisjoint(part)
+
     def cluster_model(self, cluster: Group, entries: Sequence[Contribution], common: Tensors) -> dict[str, Tensor]:
         """The global classifier head, and the cluster's feature extractor moved towards the global one by `shared`."""
         own = self.group_model(cluster, entries)

@@ -9,13 +9,15 @@ push beyond the others.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from math import floor, sqrt
 from typing import TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.tensors.arithmetic import by_chunks, mean, moved
+from bflnode.fl.support.threads import ordered_map
+from bflnode.fl.tensors.arithmetic import CHUNK_ELEMENTS, by_chunks, mean, moved
 from bflnode.fl.tensors.parts import elements, sizes, spans
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
@@ -119,7 +121,7 @@ def _multi_krum_choice(models: Sequence[Tensors], hostile: int) -> Combine:
 
 
 def _clipping(models: Sequence[Tensors], received: Sequence[Tensors], clip: float) -> Combine:
-    steps = [sqrt(_squared_difference(model, base)) for model, base in zip(models, received, strict=True)]
+    steps = list(map(sqrt, _squared_differences(list(zip(models, received, strict=True)))))
     bound = clip * float(np.median(steps))
 
     def combine(chunks: Sequence[Tensor]) -> Tensor:
@@ -158,11 +160,18 @@ def _krum_scores(models: Sequence[Tensors], hostile: int) -> NDArray[np.float64]
             "lower the proportion of malicious models or the number of clusters"
         )
     distances = np.zeros((count, count))
-    for first in range(count):
-        for second in range(first):
-            distances[first, second] = distances[second, first] = _squared_difference(models[first], models[second])
+    firsts, seconds = np.tril_indices(count, -1)
+    pairs = [(models[first], models[second]) for first, second in zip(firsts.tolist(), seconds.tolist(), strict=True)]
+    distances[firsts, seconds] = distances[seconds, firsts] = _squared_differences(pairs)
     others = np.sort(distances + np.diag(np.full(count, np.inf)), axis=1)
     return np.asarray(others[:, : count - hostile - 2].sum(axis=1))
+
+
+def _squared_differences(pairs: Sequence[tuple[Tensors, Tensors]]) -> list[float]:
+    """`_squared_difference` of one or more pairs, in parallel. Small pairs share an item, as small tensors a part."""
+    step = max(1, CHUNK_ELEMENTS // max(1, sum(sizes(pairs[0][0]).values())))
+    items = [pairs[first : first + step] for first in range(0, len(pairs), step)]
+    return list(chain.from_iterable(ordered_map(lambda item: [_squared_difference(*pair) for pair in item], items)))
 
 
 def _squared_difference(first: Tensors, second: Tensors) -> float:

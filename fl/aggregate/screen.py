@@ -2,21 +2,27 @@
 
 An update is a client's model minus the model that it started from. Inner products use block floating point: each chunk
 of an update is rounded to integers with one shared exponent. Sums of their products are exact in float64, so BLAS may
-add them in any order. One pass reads the models, and holds one chunk of each in memory. No torch.
+add them in any order. One pass reads the models, and each thread holds one chunk of each in memory. No torch.
 """
 
+import math
 from collections.abc import Callable, Collection, Sequence
 from hashlib import shake_256
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.support.threads import single_threaded_blas
 from bflnode.fl.tensors.arithmetic import gram_matrix, moved, statistics_among
 from bflnode.fl.tensors.parts import elements, sizes, wide_elements
-from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.tensors.weights import Tensor, Tensors
 
 from .batch_statistics import variance_exponents
+from .blocks import BlockBuffer, map_blocks, subtract_into
+
+if TYPE_CHECKING:
+    from .updates import BlockSums, UpdateSums
 
 BLOCK_ELEMENTS, MANTISSA_BITS = 2**16, 18
 """A sum of 2^16 products of integers up to 2^18 is at most 2^52. Both numbers are part of the protocol."""
@@ -59,6 +65,14 @@ class FullMeasurements(NamedTuple):
     sketches: tuple[bytes, ...]
 
 
+class _Place(NamedTuple):
+    """A block's tensor, its range there, and the number of learned weights before it."""
+
+    name: str
+    span: slice
+    offset: int
+
+
 def measure_fully(
     sent: Sequence[Tensors],
     starts: Sequence[Tensors],
@@ -66,6 +80,8 @@ def measure_fully(
     *,
     min_sketched_weights: int = 0,
     on_block: OnBlock | None = None,
+    comparison: "UpdateSums | None" = None,
+    on_progress: Callable[[int], None] | None = None,
 ) -> FullMeasurements:
     """Measure the learned tensors of two or more updates.
 
@@ -74,10 +90,19 @@ def measure_fully(
         starts: the model that each client started from; one object for equal models saves time.
         statistics: the tensors to ignore besides integers; see `statistics_among`.
         min_sketched_weights: a model with fewer learned weights gets no sketches.
-        on_block: see `OnBlock`.
+        on_block: see `OnBlock`. Both callbacks run on the calling thread, in the order of the blocks.
+        comparison: is filled in the same pass.
+        on_progress: is told the number of weights that are done.
     """
+
+    def after_block(place: _Place) -> None:
+        if on_block is not None:
+            on_block(place.name, place.span, np.stack(wide_elements(sent, place.name, place.span)))
+        if on_progress is not None:
+            on_progress(place.offset + place.span.stop - place.span.start)
+
     ignored = statistics_among(sent[0], statistics)
-    products, buckets = _projections(sent, starts, ignored, on_block)
+    products, buckets = _projections(sent, starts, ignored, comparison, after_block)
     is_sketched = sum(_learned_sizes(sent[0], ignored).values()) >= min_sketched_weights
     sketches = tuple(map(_sketch, buckets)) if is_sketched else ()
     exponents = variance_exponents(sent, starts, statistics)
@@ -110,48 +135,72 @@ def _learned_sizes(model: Tensors, ignored: Collection[str]) -> dict[str, int]:
     return {name: size for name, size in sizes(model, floats_only=True).items() if name not in ignored}
 
 
-def _projections(
-    sent: Sequence[Tensors], starts: Sequence[Tensors], ignored: Collection[str], on_block: OnBlock | None = None
-) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
-    """The Gram matrix and sketch buckets of the rounded updates. Blocks are added in the order of tensor names."""
-    clients = len(sent)
-    learned = _learned_sizes(sent[0], ignored)
-    buffer = np.empty(clients * min(BLOCK_ELEMENTS, max(learned.values(), default=0)))
-    products, buckets = np.zeros((clients, clients)), np.zeros((clients, SKETCH_BUCKETS))
-    offset = 0
+def _places(learned: dict[str, int]) -> list[_Place]:
+    """The blocks in the order of tensor names."""
+    places, offset = list[_Place](), 0
     for name, size in sorted(learned.items()):
-        for first in range(0, size, BLOCK_ELEMENTS):
-            span = slice(first, min(size, first + BLOCK_ELEMENTS))
-            blocks = buffer[: clients * (span.stop - first)].reshape(clients, -1)
-            for block, model in zip(blocks, sent, strict=True):
-                block[:] = elements(model, name, span)
-            if on_block is not None:
-                on_block(name, span, blocks)
-            units = []
-            for block, start in zip(blocks, wide_elements(starts, name, span), strict=True):
-                np.subtract(block, start, out=block)
-                units.append(_round_block(block))
-            products += gram_matrix(blocks) * np.outer(units, units)
-            buckets += _bucket_sums(blocks, offset) * np.array(units)[:, None]
-            offset += blocks.shape[1]
+        firsts = range(0, size, BLOCK_ELEMENTS)
+        places += (_Place(name, slice(first, min(size, first + BLOCK_ELEMENTS)), offset + first) for first in firsts)
+        offset += size
+    return places
+
+
+def _projections(
+    sent: Sequence[Tensors],
+    starts: Sequence[Tensors],
+    ignored: Collection[str],
+    comparison: "UpdateSums | None" = None,
+    after_block: Callable[[_Place], None] = lambda _: None,
+) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
+    """The Gram matrix and sketch buckets of the rounded updates. Blocks are computed in parallel and added in order."""
+    clients, places = len(sent), _places(_learned_sizes(sent[0], ignored))
+    buffer = BlockBuffer() if comparison is None else comparison.buffer
+
+    def project(place: _Place) -> tuple[_Place, Block, Block, "BlockSums | None"]:
+        name, span, offset = place
+        values, compared = [elements(model, name, span) for model in sent], None
+        if comparison is not None and name in comparison.compared:
+            compared = comparison.of_block(name, span, values)
+        rows = buffer.rows(clients, span.stop - span.start)
+        return place, *_project_block(rows, values, wide_elements(starts, name, span), offset), compared
+
+    products, buckets = np.zeros((clients, clients)), np.zeros((clients, SKETCH_BUCKETS))
+    with single_threaded_blas():
+        for place, gram, sums, compared in map_blocks(project, places, clients):
+            products += gram
+            buckets += sums
+            if comparison is not None and compared is not None:
+                comparison.add_block(compared)
+            after_block(place)
     return products, buckets
 
 
-def _bucket_sums(blocks: NDArray[np.float64], offset: int) -> NDArray[np.float64]:
-    """The exact signed sums, by bucket, of rounded blocks that start at this element. Overwrites the blocks."""
-    clients, size = blocks.shape
+def _project_block(
+    rows: Block, sent: Sequence[Tensor], starts: Sequence[NDArray[np.float64]], offset: int
+) -> tuple[Block, Block]:
+    """The Gram matrix and bucket sums of the rounded updates in the block that starts at this element.
+
+    Each row is finished while it is in the processor's cache. One multiplication applies both its unit and the sketch's
+    signs: rounding is symmetric, and signs that all rows share cancel in their products.
+    """
+    clients, size = rows.shape
     stream = shake_256(offset.to_bytes(8, "big")).digest((size + 7) // 8)
-    blocks *= _SIGNS.take(np.frombuffer(stream, np.uint8), axis=0).reshape(-1)[:size]
+    scales, last_unit = _SIGNS.take(np.frombuffer(stream, np.uint8), axis=0).reshape(-1)[:size], 1.0
     whole = size - size % SKETCH_BUCKETS
-    sums = np.ones(whole // SKETCH_BUCKETS) @ blocks[:, :whole].reshape(clients, -1, SKETCH_BUCKETS)
-    sums[:, : size - whole] += blocks[:, whole:]
-    return np.asarray(np.roll(sums, offset, axis=1))
+    ones, units, sums = np.ones(whole // SKETCH_BUCKETS), np.empty(clients), np.empty((clients, SKETCH_BUCKETS))
+    for index, (row, values, start) in enumerate(zip(rows, sent, starts, strict=True)):
+        subtract_into(row, values, start)
+        units[index] = unit = _unit_of(row)
+        if unit != last_unit:
+            scales *= last_unit / unit
+            last_unit = unit
+        np.rint(np.multiply(row, scales, out=row), out=row)
+        sums[index] = np.dot(ones, row[:whole].reshape(-1, SKETCH_BUCKETS))
+    sums[:, : size - whole] += rows[:, whole:]
+    return gram_matrix(rows) * np.outer(units, units), np.roll(sums, offset, axis=1) * units[:, None]
 
 
-def _round_block(block: NDArray[np.float64]) -> float:
-    """Round a block in place to integers of at most 2^18, and return their unit, a power of two."""
-    _, exponent = np.frexp(max(block.max(), -block.min()))
-    unit = float(np.ldexp(1.0, exponent - MANTISSA_BITS))
-    block *= 1 / unit
-    np.rint(block, out=block)
-    return unit
+def _unit_of(block: NDArray[np.float64]) -> float:
+    """The power of two by which a block's values become integers of at most 2^18."""
+    _, exponent = math.frexp(max(block.max(), -block.min()))
+    return math.ldexp(1.0, exponent - MANTISSA_BITS)

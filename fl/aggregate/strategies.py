@@ -6,9 +6,10 @@ same bytes. A chain needs a result in every round, so a strategy must accept any
 The caller decides the clusters, and each client's classes and weight. No torch.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import islice
 from pkgutil import resolve_name
 
 from bflnode.fl.models.roles import TensorRoles, roles_by_name
@@ -17,6 +18,7 @@ from bflnode.fl.tensors.parts import Part, elements, part_of, sizes, spans
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
 from .batch_statistics import median_statistics
+from .blocks import map_blocks
 from .registry import COMBINATIONS, STRATEGIES, Strategy
 from .robust import Combine, RobustRule
 
@@ -129,15 +131,19 @@ class Aggregator:
             for label in sorted(set(labels)):
                 members = [index for index, own in enumerate(labels) if own == label]
                 self._clusters.append(Group.of(rule, contributions, members))
-        self._has_own_global = has_global and len(self._clusters) > 1
-        majority = (one for one in self._clusters if 2 * len(one.members) > len(labels))
+        majority = (at for at, one in enumerate(self._clusters) if 2 * len(one.members) > len(labels))
         self._majority = next(majority, None) if rule.has_group_models else None
-        self._needs_global = rule.strategy.mixes_global_model or self._has_own_global
+        self._has_own_global = has_global and len(self._clusters) > 1 and self._majority is None
 
     @property
     def distinct(self) -> int:
-        """The number of outputs that are computed; each further one repeats the last of them."""
+        """The number of outputs that are computed; each further one repeats the one at `repeated`."""
         return max(1, len(self._clusters)) + self._has_own_global
+
+    @property
+    def repeated(self) -> int:
+        """The index of the majority's model under `has_group_models`, or else of the last computed output."""
+        return self.distinct - 1 if self._majority is None else self._majority
 
     def outputs(self, part: Part | None = None) -> Iterator[dict[str, Tensor]]:
         """Each output in turn, or one part of each; a repeated output is the same object."""
@@ -145,20 +151,30 @@ class Aggregator:
         part = part or dict.fromkeys(entries[0].sent)
         robust = self._algorithm.roles.statistics if self._algorithm.rule.uses_median_statistics else ()
         medians = median_statistics([entry.sent for entry in entries], robust)
-        output = for_all = self._algorithm.global_model(part, entries) | medians if self._needs_global else {}
-        result = for_all
-        for cluster in self._clusters:
+        needs_global = self._has_own_global or not self._clusters or self._algorithm.reads_global_model(part)
+        result = for_all = self._algorithm.global_model(part, entries) | medians if needs_global else {}
+        for index, cluster in enumerate(self._clusters):
             if self._algorithm.rule.has_group_models:
                 output = self._algorithm.own_model(cluster, part, entries, for_all)
             else:
                 output = self._algorithm.cluster_model(cluster, entries, for_all)
             if medians:
                 output = output | self._cluster_statistics(cluster, entries, medians)
-            if cluster is self._majority:
+            if index == self.repeated:
                 result = output
             yield output
         for _ in range(len(self._clusters), self._count):
-            yield result if self._has_own_global else output
+            yield result
+
+    def outputs_by_part(self, parts: Sequence[Part]) -> Generator[tuple[Part, list[dict[str, Tensor]]], None, None]:
+        """Each part in turn with its `distinct` outputs, computed in parallel."""
+
+        def computed(part: Part) -> tuple[Part, list[dict[str, Tensor]]]:
+            return part, list(islice(self.outputs(part), self.distinct))
+
+        # The first part settles the strategy's lazy decisions, such as Krum's choice, which each thread would repeat.
+        yield from map(computed, parts[:1])
+        yield from map_blocks(computed, parts[1:], len(self._contributions))
 
     def _cluster_statistics(
         self, cluster: "Group", entries: Sequence[Contribution], medians: dict[str, Tensor]
@@ -214,7 +230,8 @@ class ClusterAveraging:
     """The strategy `paa`, and the base class of all: base + server step * (combined models - base) in each cluster.
 
     Large models are aggregated part by part: `entries` holds the same part of every client's contribution. So the
-    output methods must work elementwise. Whatever depends on whole models is decided in the constructor.
+    output methods must work elementwise, on several threads at once. Whatever depends on whole models is decided in the
+    constructor, or with the first part.
 
     Attributes:
         rule: the task's settings.
@@ -242,6 +259,11 @@ class ClusterAveraging:
         """One part of the global model."""
         del part
         return self.group_model(self.everybody, entries)
+
+    def reads_global_model(self, part: Part) -> bool:
+        """Whether this part of a cluster's model depends on the global model."""
+        del part
+        return self.rule.strategy.mixes_global_model
 
     def cluster_model(self, cluster: Group, entries: Sequence[Contribution], common: Tensors) -> dict[str, Tensor]:
         """One part of a cluster's model. `common` is that part of the global model, if the strategy mixes it in."""

@@ -10,16 +10,18 @@ each. No torch.
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from fractions import Fraction
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.models.roles import TensorRoles, roles_by_name
+from bflnode.fl.support.threads import single_threaded_blas
 from bflnode.fl.tensors.arithmetic import CHUNK_ELEMENTS, gram_matrix
 from bflnode.fl.tensors.parts import elements, sizes, spans, wide_elements
 from bflnode.fl.tensors.weights import Tensors
 
+from .blocks import BlockBuffer, map_blocks, subtract_into
 from .prototypes import CORRELATION_SCALE, CorrelationMatrix, matrix_of_covariances
 from .strategies import AggregationRule
 
@@ -50,10 +52,23 @@ def update_correlations(
         (clients, clients) int16 in [-10000, 10000].
     """
     sums = UpdateSums(received, roles)
-    for name, size in sums.compared.items():
-        for span in spans(size):
-            sums.add(name, span, [elements(model, name, span) for model in sent])
+
+    def block_sums(block: tuple[str, slice]) -> BlockSums:
+        return sums.of_block(*block, [elements(model, *block) for model in sent])
+
+    blocks = [(name, span) for name, size in sums.compared.items() for span in spans(size)]
+    with single_threaded_blas():
+        for found in map_blocks(block_sums, blocks, len(sent)):
+            sums.add_block(found)
     return sums.correlations()
+
+
+class BlockSums(NamedTuple):
+    """The sum of each client's steps in one block, their Gram matrix, and the number of elements."""
+
+    sums: NDArray[np.float64]
+    products: NDArray[np.float64]
+    size: int
 
 
 class UpdateSums:
@@ -61,6 +76,7 @@ class UpdateSums:
 
     Attributes:
         compared: the size of each tensor that counts.
+        buffer: scratch memory, which a caller may use between calls.
     """
 
     def __init__(self, received: Sequence[Tensors], roles: TensorRoles | None = None) -> None:
@@ -72,19 +88,26 @@ class UpdateSums:
         self._received = received
         self._sums, self._products, self._count = np.zeros(clients), np.zeros((clients, clients)), 0
         self._ones = np.ones(min(CHUNK_ELEMENTS, max(self.compared.values(), default=0)))
-        self._buffer = np.empty(clients * len(self._ones))
+        self.buffer = BlockBuffer()
 
     def add(self, name: str, span: slice, sent: Iterable[NDArray[Any]]) -> None:
         """Add at most `CHUNK_ELEMENTS` elements of each client's tensor, unless that tensor is not compared."""
-        if name not in self.compared:
-            return
+        if name in self.compared:
+            self.add_block(self.of_block(name, span, sent))
+
+    def of_block(self, name: str, span: slice, sent: Iterable[NDArray[Any]]) -> BlockSums:
+        """The sums of one range of a compared tensor. Several threads may call this at once."""
         size = span.stop - span.start
-        steps = self._buffer[: len(self._received) * size].reshape(-1, size)
+        steps = self.buffer.rows(len(self._received), size)
         for step, values, base in zip(steps, sent, wide_elements(self._received, name, span), strict=True):
-            np.subtract(values, base, out=step)
-        self._sums += steps @ self._ones[:size]
-        self._products += gram_matrix(steps)
-        self._count += size
+            subtract_into(step, values, base)
+        return BlockSums(np.dot(steps, self._ones[:size]), gram_matrix(steps), size)
+
+    def add_block(self, block: BlockSums) -> None:
+        """Add a result of `of_block`. The order of the calls decides the last bits."""
+        self._sums += block.sums
+        self._products += block.products
+        self._count += block.size
 
     def correlations(self) -> CorrelationMatrix:
         """The result of `update_correlations`, once everything has been added."""

@@ -123,12 +123,15 @@ def by_chunks(models: Sequence[Tensors], combine: Callable[[Sequence[Tensor]], T
 
 
 def gram_matrix(rows: NDArray[np.float64]) -> NDArray[np.float64]:
-    """The inner products of all pairs of rows, summed in BLAS's order."""
+    """The inner products of all pairs of rows, summed in BLAS's order.
+
+    `np.dot` releases the GIL. The operator `@` keeps it if the result is small, however long the rows are.
+    """
     if len(rows) > _FEW_ROWS:
-        return rows @ rows.T
+        return np.asarray(np.dot(rows, rows.T))
     products = np.empty((len(rows), len(rows)))
     for index, row in enumerate(rows):
-        products[index, : index + 1] = products[: index + 1, index] = rows[: index + 1] @ row
+        products[index, : index + 1] = products[: index + 1, index] = np.dot(rows[: index + 1], row)
     return products
 
 

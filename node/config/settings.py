@@ -166,6 +166,9 @@ class Training(_Section):
     """The node's own data as .npz, a path from the home on; `data/shard.npz` when empty."""
     device: Literal["auto", "cpu", "cuda"] = "auto"
     threads: Annotated[int, Field(ge=1, le=256)] = 1
+    aggregation_threads: Annotated[int, Field(ge=0, le=256)] = 0
+    """Maximum threads that screen, compare and aggregate a round's updates; 0 for one per usable core, or in a
+    testnet per core of this node's share."""
     loader_workers: Annotated[int, Field(ge=0, le=64)] = 0
     """Processes that read an own model's `Dataset` ahead of training, like a `DataLoader`'s `num_workers`."""
     precision: Literal["float32", "bfloat16"] = "float32"

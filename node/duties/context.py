@@ -20,6 +20,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.data.splitting import subkey
 from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.support.threads import ordered_map
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import DataSets, data_salt
@@ -161,7 +162,7 @@ class Work:
 
         def release() -> BlobId:
             try:
-                (staged,) = stage([path])
+                (staged,) = stage([path], ordered_map)
                 # New noise is always charged, even if it happens to give the same bytes.
                 if plan.noise is not None or not self._gate.is_released(context, task, staged.id):
                     self._gate.release(context, task, replace(plan.entry, blob=staged.id.hex()))

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, TypedDict
 
 from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
+from bflnode.fl.support.cores import usable_cores
 from bflnode.fl.support.text_file import read_text
 from bflnode.node.config.default_home import DEFAULT_TESTNET, LAST_TESTNET
 from bflnode.node.config.home import Home, HomeError, expanded
@@ -295,6 +296,18 @@ def load_testnet(directory: Path, command: str = "") -> Testnet:
         ) from error
     except (ValueError, KeyError, TypeError) as error:
         raise HomeError(f"{path} is damaged ({error}): make a new testnet in another folder") from error
+
+
+def share_of_cores(home: Home) -> int:
+    """The cores of a testnet's node, which all nodes divide equally; 0 for any other home."""
+    if not home.is_in_testnet():
+        return 0
+    try:
+        nodes = load_testnet(home.root.resolve().parent).nodes
+    except HomeError as error:
+        _log.warning("this node may use all cores, because %s", error)
+        return 0
+    return max(1, usable_cores() // max(1, len(nodes)))
 
 
 def settings_to_look_at(options: TestnetOptions) -> dict[str, dict[str, Any]]:

@@ -39,6 +39,7 @@ from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.models.task_model import compressed_format, task_model
 from bflnode.fl.sums.ring import TRAILER_WORDS, SpoiltSumError, total
 from bflnode.fl.sums.task import SumTask
+from bflnode.fl.support.threads import ordered_map
 from bflnode.fl.tensors.compression import UpdateFormat
 from bflnode.fl.tensors.weights import InvalidWeights, TensorTable, WeightsFault, check_weights
 from bflnode.fl.train.momentum import share_of_last_round
@@ -356,7 +357,7 @@ class ModelScheme(RoundScheme):
         self, inputs: RoundInputs, plan: OutputPlan, _result: Result
     ) -> tuple[AggregateBody, tuple[StagedBlob, ...]]:
         """Every planned file is an output."""
-        staged = stage(plan.files)
+        staged = stage(plan.files, ordered_map)
         body = AggregateBody(inputs.slot, plan.triangle, tuple(file.id for file in staged), inputs.opening)
         return with_measurements(body, inputs.verdicts), staged
 
@@ -482,7 +483,7 @@ class SumScheme(RoundScheme):
         assert isinstance(result, SumResult), result
         if (outcome := SumOutcome(result.outcome)) is SumOutcome.SPOILT:
             return SumAggregate(inputs.slot, b"", sum_outputs(inputs.bases[0], inputs.state), None, outcome), ()
-        staged = stage(plan.files if result.has_state else plan.files[:1])
+        staged = stage(plan.files if result.has_state else plan.files[:1], ordered_map)
         outputs = sum_outputs(staged[0].id, staged[1].id if result.has_state else NO_BLOB)
         return SumAggregate(inputs.slot, b"", outputs, None, outcome), staged
 

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from bflnode.fl.recipes.calls import stop_processes
 from bflnode.fl.runtime import is_out_of_memory, set_threads
+from bflnode.fl.support.cores import limit_cores
 from bflnode.fl.support.dependencies import unmet_dependency
 from bflnode.fl.support.devices import VISIBLE_VARIABLE
 from bflnode.storage.allocator import reuse_large_buffers
@@ -140,13 +141,19 @@ def main(arguments: Sequence[str] | None = None) -> int:
     )
     parser.add_argument("socket", type=Path, help="the Unix-domain socket on which the node listens")
     parser.add_argument("--threads", type=int, default=1, help="threads that torch may use (default: 1)")
+    parser.add_argument(
+        "--aggregation-threads", type=int, default=0, help="maximum threads for aggregation (default: 0, one per core)"
+    )
     options = parser.parse_args(arguments)
     if options.threads < 1:
         parser.error(f"--threads {options.threads}: 1 or more are needed")
+    if options.aggregation_threads < 0:
+        parser.error(f"--aggregation-threads {options.aggregation_threads}: give 0 or more")
 
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s", force=True)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the node, which then closes the socket
     set_threads(options.threads)
+    limit_cores(options.aggregation_threads)
     reuse_large_buffers()
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:

@@ -5,7 +5,8 @@ input is a ValueError or OSError whose message names the file. The process aroun
 """
 
 import secrets
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, assert_never
@@ -14,7 +15,7 @@ from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.task import held_classes
 from bflnode.fl import runtime
 from bflnode.fl.aggregate.robust import RobustRule
-from bflnode.fl.aggregate.screen import Block, measure_fully
+from bflnode.fl.aggregate.screen import measure_fully
 from bflnode.fl.aggregate.strategies import AggregationRule, Aggregator, Contribution
 from bflnode.fl.data.samples import Inputs, load_shard
 from bflnode.fl.loaders.datasets import read_inputs
@@ -86,6 +87,8 @@ if TYPE_CHECKING:
     from bflnode.fl.aggregate.prototypes import Prototypes
     from bflnode.fl.scoring.decision_rule import Prediction
 
+_Piece = tuple[Part, list[dict[str, Tensor]]]
+
 
 def run_job(job: Job, report: Report, threads: int) -> Result:
     """Do a job.
@@ -93,7 +96,7 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
     Args:
         job: what to do.
         report: is told about progress.
-        threads: that training may use; everything that others re-compute uses one.
+        threads: that training may use. Screening, similarities of updates and aggregation use all `usable_cores`.
 
     Raises:
         ValueError: a parameter or the content of a file.
@@ -177,16 +180,15 @@ def _screen(job: ScreenJob, report: Report) -> ScreenResult:
     sent, received = read_models(job.model_paths, chosen, [start.base_path for start in job.starts])
     starts, statistics = read_starts(job.starts, chosen), chosen.roles.statistics
     comparison = UpdateSums(received, chosen.roles) if job.compares else None
-    done, total = 0, chosen.table.elements
-
-    def on_block(name: str, span: slice, blocks: Block) -> None:
-        nonlocal done
-        done += span.stop - span.start
-        report(done / total, f"weight {done} of {total}")
-        if comparison is not None:
-            comparison.add(name, span, blocks)
-
-    measured = measure_fully(sent, starts, statistics, min_sketched_weights=job.min_sketched_weights, on_block=on_block)
+    total = chosen.table.elements
+    measured = measure_fully(
+        sent,
+        starts,
+        statistics,
+        min_sketched_weights=job.min_sketched_weights,
+        comparison=comparison,
+        on_progress=lambda done: report(done / total, f"weight {done} of {total}"),
+    )
     triangle = None if comparison is None else upper_triangle(comparison.correlations())
     return ScreenResult(*measured, triangle=triangle)
 
@@ -215,16 +217,17 @@ def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:
     aggregator = Aggregator(rule, contributions, job.labels, has_global=has_common_model(job))
     paths, pieces = [Path(path) for path in job.output_paths], list(parts(chosen.table))
 
-    def computed() -> Iterator[tuple[Part, Iterator[dict[str, Tensor]]]]:
-        for index, part in enumerate(pieces):
+    def reported(computed: Iterable[_Piece]) -> Iterator[_Piece]:
+        for index, piece in enumerate(computed):
             report(index / len(pieces), f"part {index + 1} of {len(pieces)}")
-            yield part, aggregator.outputs(part)
+            yield piece
 
-    write_models(paths[: aggregator.distinct], chosen.table, computed())
+    with closing(aggregator.outputs_by_part(pieces)) as computed:
+        write_models(paths[: aggregator.distinct], chosen.table, reported(computed))
     if job.step is not None:
         take_step(job.step, chosen, job.output_paths[0])
     for path in paths[aggregator.distinct :]:
-        repeat_result(paths[aggregator.distinct - 1], path)
+        repeat_result(paths[aggregator.repeated], path)
     return AggregateResult((chosen.size_bytes,) * len(paths))
 
 

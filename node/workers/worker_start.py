@@ -14,6 +14,7 @@ from pathlib import Path
 
 import trio
 
+from bflnode.fl.support.cores import core_limit
 from bflnode.storage.known_process import KnownProcess
 
 from .launcher_client import LAUNCHER_VARIABLE, LauncherClient
@@ -81,7 +82,7 @@ def worker_starter(threads: int = 1, niceness: int = 0) -> StartWorker:
     """What `trainer.open_trainer` needs: starts workers whose torch uses so many threads, with a priority.
 
     The launcher is the one named by the environment variable `LAUNCHER_VARIABLE`; if it is gone, workers
-    are spawned.
+    are spawned. Workers inherit this process's `core_limit`.
     """
 
     async def start(socket_path: Path, log_path: Path) -> WorkerProcess:
@@ -93,7 +94,7 @@ def worker_starter(threads: int = 1, niceness: int = 0) -> StartWorker:
         return worker
 
     async def start_anyhow(socket_path: Path, log_path: Path) -> WorkerProcess:
-        arguments = (os.fspath(socket_path), "--threads", str(threads))
+        arguments = (os.fspath(socket_path), "--threads", str(threads), "--aggregation-threads", str(core_limit()))
         launcher = os.environ.get(LAUNCHER_VARIABLE)
         if launcher:
             client = LauncherClient(Path(launcher))

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from bflnode.consensus.codec.blob import CHUNK_BYTES, BlobManifest, manifest_of
+from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_BLOB_BYTES, BlobManifest, manifest_of
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId
 from bflnode.storage import blob_files, blob_store
@@ -529,9 +529,9 @@ def test_adopted_and_downloaded_blobs_are_hashed_once_and_not_copied(store, tmp_
     first.write_bytes(MODEL)
     second.hardlink_to(first)
     inode, hashed = first.stat().st_ino, []
-    for module in (blob_files, blob_store):
-        monkeypatch.setattr(module, "manifest_of", lambda pieces: hashed.append(1) or manifest_of(pieces))
-    assert [store.adopt(staged) for staged in stage([first, second])] == [MANIFEST.id] * 2
+    monkeypatch.setattr(blob_store, "manifest_of", lambda pieces: hashed.append(1) or manifest_of(pieces))
+    files = stage([first, second], lambda hashes, starts: hashed.append(1) or map(hashes, starts))
+    assert [store.adopt(staged) for staged in files] == [MANIFEST.id] * 2
     assert (store.path(MANIFEST.id).stat().st_ino, first.exists(), second.exists()) == (inode, False, False)
     store.delete(MANIFEST.id)
     download = store.begin_download(MANIFEST.id, MANIFEST)
@@ -541,6 +541,23 @@ def test_adopted_and_downloaded_blobs_are_hashed_once_and_not_copied(store, tmp_
     with store.opened(MANIFEST.id) as data:
         assert (len(data), data[5:9], data[-3:]) == (len(MODEL), MODEL[5:9], MODEL[-3:])
     assert hashed == [1]
+
+
+@pytest.mark.parametrize("size", [0, 1, CHUNK_BYTES, blob_files.COPY_BYTES, 9 * CHUNK_BYTES + 1])
+def test_a_file_that_is_hashed_in_pieces_has_the_manifest_of_its_content(tmp_path, size):
+    (path := tmp_path / "file").write_bytes(content := Random(size).randbytes(size))
+    backwards = stage([path], lambda hashes, starts: [hashes(start) for start in starts[::-1]][::-1])
+    assert [staged.manifest for staged in (*stage([path]), *backwards)] == [manifest_of([content])] * 2
+
+
+def test_a_file_that_is_too_large_or_shrinks_is_not_staged(tmp_path):
+    (path := tmp_path / "file").write_bytes(MODEL)
+    with pytest.raises(StorageError, match="has shrunk"):
+        stage([path], lambda hashes, starts: os.truncate(path, 5) or map(hashes, starts))
+    os.truncate(path, MAX_BLOB_BYTES + 1)
+    with pytest.raises(Rejection) as refused:
+        stage([path])
+    assert refused.value.reason is Reason.TOO_LARGE
 
 
 def test_a_file_on_another_file_system_is_adopted_by_copying(store, tmp_path, monkeypatch):

@@ -2,6 +2,7 @@
 
 import hashlib
 import math
+import threading
 from fractions import Fraction
 
 import numpy as np
@@ -9,6 +10,8 @@ import pytest
 
 from bflnode.consensus.chain import screen_records
 from bflnode.fl.aggregate.screen import clipped_model, measure_fully, measure_updates
+from bflnode.fl.aggregate.updates import UpdateSums
+from bflnode.fl.support import threads
 
 
 def model(*weights, **others):
@@ -64,6 +67,30 @@ def test_the_arithmetic_of_edition_6_is_pinned():
     digest = hashlib.sha256(clipped_model(drawn(1), drawn(0), 1 / 3)["b"].tobytes()).hexdigest()
     assert measured == ((239415001677, 246584635367, 247597855533), (4640, 4640, 180))
     assert digest == "97a2d916d4c5b488c163bcf929d0989c5bbf9a9620f365e1f0b76bc4dcdcbf77"
+
+
+def test_a_callback_sees_the_sent_blocks_in_order_and_can_compare_them(monkeypatch):
+    monkeypatch.setattr(threads, "usable_cores", lambda: 3)
+    sent, starts, seen, done = [drawn(1), drawn(2), drawn(3)], [drawn(0)] * 3, [], []
+    by_callback, in_parallel = UpdateSums(starts), UpdateSums(starts)
+
+    def on_block(name, span, blocks):
+        assert blocks.tolist() == [one[name][span].tolist() for one in sent]
+        seen.append((name, span.start, threading.get_ident()))
+        by_callback.add(name, span, blocks)
+
+    measure_fully(sent, starts, on_block=on_block, comparison=in_parallel, on_progress=done.append)
+
+    assert seen == [(name, start, threading.get_ident()) for name, start in (("a", 0), ("b", 0), ("b", 65_536))]
+    assert done == [100, 65_636, 66_100]
+    assert by_callback.correlations().tolist() == in_parallel.correlations().tolist()
+
+
+def test_a_sketch_does_not_depend_on_the_units_of_other_updates():
+    start = {name: np.zeros_like(tensor) for name, tensor in drawn(0).items()}
+    others = [{name: tensor * np.float32(scale) for name, tensor in drawn(2).items()} for scale in (1e30, 1e-40, 0)]
+    first, last = measure_fully([drawn(1), *others], [start] * 4), measure_fully([*others, drawn(1)], [start] * 4)
+    assert (first.norms[0], first.sketches[0]) == (last.norms[-1], last.sketches[-1])
 
 
 def test_a_sketch_is_what_the_protocol_defines():

@@ -251,6 +251,19 @@ def test_what_no_rule_needs_of_own_data_stays_with_the_nodes(tmp_path: Path) -> 
     assert sum(map(len, tests)) + len(load_shard(made.directory / "test.npz").test) == len(whole.test)
 
 
+@pytest.mark.parametrize(("cores", "each"), [(2, 1), (11, 2), (64, 16)])
+def test_the_nodes_divide_the_cores(made, monkeypatch, cores, each):
+    monkeypatch.setattr(testnet_folder, "usable_cores", lambda: cores)
+    assert [testnet_folder.share_of_cores(home) for home in made.homes] == [each] * NODES
+
+
+def test_a_node_outside_a_readable_testnet_has_all_cores(tmp_path, caplog):
+    assert (testnet_folder.share_of_cores(Home(tmp_path / "node")), caplog.text) == (0, "")
+    (tmp_path / "testnet.json").write_text("{")
+    assert testnet_folder.share_of_cores(Home(tmp_path / "node")) == 0
+    assert "testnet.json is damaged" in caplog.text
+
+
 def test_ports_follow_the_base_port(tmp_path: Path) -> None:
     testnet = make_testnet(tmp_path / "net", replace(OPTIONS, base_port=21_000))
 

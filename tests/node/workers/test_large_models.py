@@ -1,5 +1,6 @@
 """Jobs work on models part by part: with the bits of the whole computation, and without holding a model."""
 
+import threading
 import tracemalloc
 from dataclasses import replace
 from pathlib import Path
@@ -8,16 +9,18 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.transaction import SumOutcome
-from bflnode.fl.aggregate import coalitions
+from bflnode.fl.aggregate import blocks, coalitions, robust, screen
 from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS
 from bflnode.fl.aggregate.robust import RULES
-from bflnode.fl.aggregate.strategies import Contribution, outputs
+from bflnode.fl.aggregate.strategies import Aggregator, Contribution, outputs
 from bflnode.fl.models.task_model import compressed_format, task_model
 from bflnode.fl.sums.engine import RoundStart, Statistic
 from bflnode.fl.sums.methods import reducer_for
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.site_vector import serialize_statistic
 from bflnode.fl.sums.task import SumTask
+from bflnode.fl.support import threads
 from bflnode.fl.tensors import parts
 from bflnode.fl.tensors.compression import DecodedModel, compress
 from bflnode.fl.tensors.weights import parse, serialize
@@ -30,6 +33,7 @@ from bflnode.node.workers.worker_protocol import (
     Clip,
     CoalitionsJob,
     LookAhead,
+    OptimiserStep,
     RuleSettings,
     ScreenJob,
     Start,
@@ -42,6 +46,16 @@ from bflnode.node.workers.worker_protocol import (
 
 SMALL, LARGE = task_model("mlp/1x8x8/10"), task_model("mlp/3x128x128/10")
 LABELS, WEIGHTS, HOLDS = (0, 1, 0, 0, 1), (3, 1, 4, 1, 5), (0b111, 0b110, 0b101, 0b1100, 0b1)
+
+
+def use_cores(monkeypatch, cores):
+    monkeypatch.setattr(threads, "usable_cores", lambda: cores)
+
+
+@pytest.fixture(autouse=True)
+def one_core(monkeypatch):
+    """Each thread holds blocks of its own, so the limits on memory are per thread."""
+    use_cores(monkeypatch, 1)
 
 
 def run(job):
@@ -81,6 +95,7 @@ def aggregation(folder, model, rule):
 @pytest.mark.parametrize("combination", RULES)
 @pytest.mark.parametrize(("name", "shared"), [("paa", 1000), ("prior-rows", 1000), ("prior-rows", 300)])
 def test_parts_give_the_bytes_of_whole_models(tmp_path, monkeypatch, name, shared, combination, is_compressed):
+    use_cores(monkeypatch, 3)
     settings = RuleSettings(name, combination, step_permille=1250, shared_permille=shared)
     sent, rule = clients(tmp_path, SMALL, is_compressed), rule_of(settings)
     whole = [*outputs(rule, sent, LABELS), *outputs(replace(rule, shared=1.0), sent, [0] * len(sent))]
@@ -103,6 +118,64 @@ def test_screening_finds_the_similarities_of_a_separate_pass(tmp_path, kept, is_
     found = triangle_among(both.triangle, [index in kept for index in range(len(starts))])
     assert found == run(UpdateMatrixJob(SMALL.id, models, bases)).triangle
     assert replace(both, triangle=None) == alone
+
+
+@pytest.mark.parametrize("is_compressed", [False, True])
+def test_every_number_of_cores_gives_the_same_results(tmp_path, monkeypatch, is_compressed):
+    clients(tmp_path, SMALL, is_compressed)
+    for module, name in ((parts, "CHUNK_ELEMENTS"), (screen, "BLOCK_ELEMENTS"), (robust, "CHUNK_ELEMENTS")):
+        monkeypatch.setattr(module, name, 300)
+    job = aggregation(tmp_path, SMALL, RuleSettings("prior-rows", "multi-krum", shared_permille=300))
+    starts = tuple(Start(path, LookAhead(job.base_paths[0], 0.5)) for path in job.base_paths)
+    step = OptimiserStep(SERVER_OPTIMISERS["adam"], job.base_paths[0], "", str(tmp_path / "output-moments"))
+    jobs = (
+        ScreenJob(SMALL.id, job.input_paths, starts, compares=True),
+        UpdateMatrixJob(SMALL.id, job.input_paths, job.base_paths),
+        replace(job, clips=(Clip(1, starts[1], 0.5),), step=step),
+    )
+
+    def results(cores):
+        use_cores(monkeypatch, cores)
+        return [run(one) for one in jobs], {path: path.read_bytes() for path in tmp_path.glob("output*")}
+
+    assert results(1) == results(2) == results(7)
+
+
+@pytest.mark.parametrize(("max_blocks", "most"), [(blocks.MAX_BLOCKS, 7), (2 * len(LABELS), 2)])
+def test_more_clients_get_fewer_threads_and_a_cancelled_job_leaves_nothing(tmp_path, monkeypatch, max_blocks, most):
+    clients(tmp_path, SMALL, False)
+    use_cores(monkeypatch, 7)
+    monkeypatch.setattr(parts, "CHUNK_ELEMENTS", 300)
+    monkeypatch.setattr(blocks, "MAX_BLOCKS", max_blocks)
+    before, sizes, pool = set(threading.enumerate()), [], threads.ThreadPoolExecutor
+    monkeypatch.setattr(threads, "ThreadPoolExecutor", lambda size, name: sizes.append(size) or pool(size, name))
+
+    def interrupt(fraction, _note):
+        if fraction > 0.2:
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt) as kept:  # as a notebook keeps the traceback
+        run_job(aggregation(tmp_path, SMALL, RuleSettings()), interrupt, threads=1)
+
+    assert kept.traceback
+    assert sizes[-1] == most
+    assert set(threading.enumerate()) <= before
+    assert not list(tmp_path.glob("output*"))
+
+
+@pytest.mark.parametrize("labels", [LABELS, (1, 0, 1, 1, 0), (0, 1, 2, 0, 1)])
+def test_group_models_in_parts_are_the_whole_ones_and_a_majority_is_written_once(tmp_path, monkeypatch, labels):
+    settings = RuleSettings("prior-rows", step_permille=1250, has_group_models=True)
+    whole = Aggregator(rule_of(settings), clients(tmp_path, SMALL, False), labels, has_global=True)
+    expected = list(map(serialize, whole.outputs()))
+    paths = [tmp_path / f"output{label}" for label in range(len(expected))]
+    monkeypatch.setattr(parts, "CHUNK_ELEMENTS", 300)
+
+    run(replace(aggregation(tmp_path, SMALL, settings), labels=labels, output_paths=tuple(map(str, paths))))
+
+    assert [path.read_bytes() for path in paths] == expected
+    majorities = [label for label in set(labels) if labels.count(label) > 2]
+    assert [label for label, path in enumerate(paths[:-1]) if path.samefile(paths[-1])] == majorities
 
 
 def peak_bytes(*jobs):

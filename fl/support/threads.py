@@ -1,0 +1,92 @@
+"""Computes independent items on all usable cores, and delivers the results in order.
+
+Threads suffice, because NumPy and hashlib release the GIL while they work on a block. They also need no importable main
+module, copy no inputs, and end with their process. They live only as long as one call, so a later fork is safe.
+"""
+
+import ctypes
+import os
+import threading
+from collections import deque
+from collections.abc import Callable, Generator, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from functools import cache, partial
+from importlib import import_module
+from itertools import product
+from typing import TypeVar
+
+from .cores import usable_cores
+
+Item = TypeVar("Item")
+Value = TypeVar("Value")
+
+MAX_THREADS = 16
+"""Each thread holds the GIL between its NumPy calls, so many more would mostly wait for each other."""
+
+ITEMS_PER_THREAD = 2
+"""The items that are begun ahead of the consumer, per thread: one is computed while the other waits."""
+
+
+def ordered_map(
+    function: Callable[[Item], Value], items: Sequence[Item], max_threads: int = MAX_THREADS
+) -> Generator[Value, None, None]:
+    """Like `map`, for a function without side effects. Results and errors come in the order of the items.
+
+    After an error, Ctrl-C or `close`, no further item begins, and the running ones are waited for.
+    """
+    threads = min(len(items), max_threads, MAX_THREADS)
+    if threads < 2 or (threads := min(threads, usable_cores())) < 2:
+        yield from map(function, items)
+        return
+    pool, pending = ThreadPoolExecutor(threads, "blocks"), deque[Callable[[], Value]]()
+    try:
+        for item in items:
+            try:
+                pending.append(pool.submit(function, item).result)
+            except RuntimeError:  # the limit on threads is reached, or the interpreter is exiting
+                pending.append(partial(function, item))
+            if len(pending) > ITEMS_PER_THREAD * threads:
+                yield pending.popleft()()
+        while pending:
+            yield pending.popleft()()
+    finally:
+        pool.shutdown(cancel_futures=True)
+
+
+_blas_lock = threading.Lock()
+_blas_threads_before: list[int] = []
+"""One entry for each open `single_threaded_blas`; the first is the number to restore."""
+
+os.register_at_fork(before=_blas_lock.acquire, after_in_parent=_blas_lock.release, after_in_child=_blas_lock.release)
+
+
+@contextmanager
+def single_threaded_blas() -> Iterator[None]:
+    """Keep NumPy's OpenBLAS from starting threads of its own, in the whole process. Another BLAS is left alone.
+
+    They would compete with those of `ordered_map`, and make the last bits of a sum depend on the number of cores.
+    """
+    get_threads, set_threads = _openblas_controls()
+    with _blas_lock:
+        _blas_threads_before.append(get_threads())
+        if _blas_threads_before[-1] > 1:
+            set_threads(1)
+    try:
+        yield
+    finally:
+        with _blas_lock:
+            before = _blas_threads_before.pop()
+            if before > 1:
+                set_threads(before)
+
+
+@cache
+def _openblas_controls() -> tuple[Callable[[], int], Callable[[int], object]]:
+    """The getter and setter of OpenBLAS's threads. Their names depend on the build that NumPy links to."""
+    with suppress(ImportError, OSError):
+        library = ctypes.CDLL(import_module("numpy._core._multiarray_umath").__file__)
+        for prefix, suffix in product(("scipy_openblas", "openblas"), ("64_", "")):
+            with suppress(AttributeError):
+                return library[f"{prefix}_get_num_threads{suffix}"], library[f"{prefix}_set_num_threads{suffix}"]
+    return lambda: 1, lambda _: None

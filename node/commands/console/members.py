@@ -73,7 +73,8 @@ def chosen_task(reader: "Questions", reference: str) -> tuple[str, str]:
 def task_labels(reader: "Questions") -> dict[str, str]:
     """The label of each task, by id. It says if the task was cancelled."""
     return {
-        task["id"]: task_label(task["name"], task["id"]) + ", cancelled" * (task["status"] == "cancelled")
+        task["id"]: task_label(task["name"], task["id"])
+        + ", cancelled" * (task["status"] == "cancelled" or bool(task.get("is_cancelled")))
         for task in reader.tasks()
     }
 

@@ -29,6 +29,7 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from benchmarks.network import run_testnet
 from benchmarks.validator_memory import jobs, write_models
 from bflnode.consensus.codec.blob import CHUNK_BYTES
+from bflnode.fl.support.cores import limit_cores
 from bflnode.node.p2p.transport.secure_channel import MAX_PLAIN_BYTES
 from bflnode.node.testnets.folder import TestnetOptions
 from bflnode.node.workers.worker_jobs import run_job
@@ -80,6 +81,7 @@ def download(source: Path, target: Path, steps: Steps) -> None:
 
 def node(folder: Path, name: str, nodes: int) -> Counter[str]:
     """One node's round."""
+    limit_cores(max(1, len(os.sched_getaffinity(0)) // nodes))  # as in a testnet
     steps = Steps()
     for peer in range(nodes - 1):
         download(folder / "0", folder / f"{name}-{peer}", steps)

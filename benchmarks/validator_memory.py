@@ -5,7 +5,7 @@ as different files would, and spares the disk.
 
 The node process adds about 130 MB to the worker. Recorded for aggregation / contribution evaluation with
 `--compressed`: 461 / 505 MB for `mlp/3x128x128/10` with 256 clients and `--combination median`, and 71 / 568 MB for
-`linear/3x224x224/100` with 32 clients.
+`linear/3x224x224/100` with 32 clients. Those were on one core; each further thread holds its own blocks.
 """
 
 import math

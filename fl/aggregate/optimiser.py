@@ -18,7 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.models.task_model import TaskModel
-from bflnode.fl.support.threads import ordered_map
+from bflnode.fl.support.threads import grouped_map, ordered_map
 from bflnode.fl.tensors.arithmetic import rounded
 from bflnode.fl.tensors.parts import Part, elements, part_of, parts, spans
 from bflnode.fl.tensors.weights import DType, Tensor, Tensors, TensorSpec, TensorTable
@@ -64,7 +64,8 @@ class Step:
                 new[SECOND] = rounded(self._second(old[SECOND], delta * delta))
             return dict.fromkeys(names, place), [new]
 
-        yield from ordered_map(piece, [(spec.name, span) for spec in self._learned for span in spans(spec.elements)])
+        chunks = [(spec.name, span) for spec in self._learned for span in spans(spec.elements)]
+        yield from grouped_map(piece, chunks, (span.stop - span.start for _, span in chunks))
 
     def model(self, moments: Tensors) -> Pieces:
         """The next model, given this step's `moments`."""

@@ -9,15 +9,14 @@ push beyond the others.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from itertools import chain
 from math import floor, sqrt
 from typing import TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.support.threads import ordered_map
-from bflnode.fl.tensors.arithmetic import CHUNK_ELEMENTS, by_chunks, mean, moved
+from bflnode.fl.support.threads import grouped_map
+from bflnode.fl.tensors.arithmetic import by_chunks, mean, moved
 from bflnode.fl.tensors.parts import elements, sizes, spans
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
@@ -168,10 +167,9 @@ def _krum_scores(models: Sequence[Tensors], hostile: int) -> NDArray[np.float64]
 
 
 def _squared_differences(pairs: Sequence[tuple[Tensors, Tensors]]) -> list[float]:
-    """`_squared_difference` of one or more pairs, in parallel. Small pairs share an item, as small tensors a part."""
-    step = max(1, CHUNK_ELEMENTS // max(1, sum(sizes(pairs[0][0]).values())))
-    items = [pairs[first : first + step] for first in range(0, len(pairs), step)]
-    return list(chain.from_iterable(ordered_map(lambda item: [_squared_difference(*pair) for pair in item], items)))
+    """`_squared_difference` of one or more pairs, in parallel."""
+    size = sum(sizes(pairs[0][0]).values())
+    return list(grouped_map(lambda pair: _squared_difference(*pair), pairs, [size] * len(pairs)))
 
 
 def _squared_difference(first: Tensors, second: Tensors) -> float:

@@ -72,6 +72,10 @@ class _Place(NamedTuple):
     span: slice
     offset: int
 
+    @property
+    def size(self) -> int:
+        return int(self.span.stop - self.span.start)
+
 
 def measure_fully(
     sent: Sequence[Tensors],
@@ -99,7 +103,7 @@ def measure_fully(
         if on_block is not None:
             on_block(place.name, place.span, np.stack(wide_elements(sent, place.name, place.span)))
         if on_progress is not None:
-            on_progress(place.offset + place.span.stop - place.span.start)
+            on_progress(place.offset + place.size)
 
     ignored = statistics_among(sent[0], statistics)
     products, buckets = _projections(sent, starts, ignored, comparison, after_block)
@@ -161,12 +165,12 @@ def _projections(
         values, compared = [elements(model, name, span) for model in sent], None
         if comparison is not None and name in comparison.compared:
             compared = comparison.of_block(name, span, values)
-        rows = buffer.rows(clients, span.stop - span.start)
+        rows = buffer.rows(clients, place.size)
         return place, *_project_block(rows, values, wide_elements(starts, name, span), offset), compared
 
     products, buckets = np.zeros((clients, clients)), np.zeros((clients, SKETCH_BUCKETS))
     with single_threaded_blas():
-        for place, gram, sums, compared in map_blocks(project, places, clients):
+        for place, gram, sums, compared in map_blocks(project, places, (place.size for place in places), clients):
             products += gram
             buckets += sums
             if comparison is not None and compared is not None:

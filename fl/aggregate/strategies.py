@@ -13,12 +13,13 @@ from itertools import islice
 from pkgutil import resolve_name
 
 from bflnode.fl.models.roles import TensorRoles, roles_by_name
+from bflnode.fl.support.threads import ordered_map
 from bflnode.fl.tensors.arithmetic import mean, stepped
 from bflnode.fl.tensors.parts import Part, elements, part_of, sizes, spans
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
 from .batch_statistics import median_statistics
-from .blocks import map_blocks
+from .blocks import max_threads
 from .registry import COMBINATIONS, STRATEGIES, Strategy
 from .robust import Combine, RobustRule
 
@@ -174,7 +175,7 @@ class Aggregator:
 
         # The first part settles the strategy's lazy decisions, such as Krum's choice, which each thread would repeat.
         yield from map(computed, parts[:1])
-        yield from map_blocks(computed, parts[1:], len(self._contributions))
+        yield from ordered_map(computed, parts[1:], max_threads(len(self._contributions)))
 
     def _cluster_statistics(
         self, cluster: "Group", entries: Sequence[Contribution], medians: dict[str, Tensor]

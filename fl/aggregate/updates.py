@@ -58,7 +58,7 @@ def update_correlations(
 
     blocks = [(name, span) for name, size in sums.compared.items() for span in spans(size)]
     with single_threaded_blas():
-        for found in map_blocks(block_sums, blocks, len(sent)):
+        for found in map_blocks(block_sums, blocks, (span.stop - span.start for _, span in blocks), len(sent)):
             sums.add_block(found)
     return sums.correlations()
 

@@ -8,9 +8,9 @@ import ctypes
 import os
 import threading
 from collections import deque
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from functools import cache, partial
 from importlib import import_module
 from itertools import product
@@ -26,6 +26,9 @@ MAX_THREADS = 16
 
 ITEMS_PER_THREAD = 2
 """The items that are begun ahead of the consumer, per thread: one is computed while the other waits."""
+
+GROUP_ELEMENTS = 64 * 1024
+"""Work on so many elements outweighs handing it to a thread."""
 
 
 def ordered_map(
@@ -52,6 +55,23 @@ def ordered_map(
             yield pending.popleft()()
     finally:
         pool.shutdown(cancel_futures=True)
+
+
+def grouped_map(
+    function: Callable[[Item], Value], items: Sequence[Item], sizes: Iterable[int], max_threads: int = MAX_THREADS
+) -> Generator[Value, None, None]:
+    """`ordered_map` for items of these sizes in elements. Consecutive small ones go to a thread together."""
+    groups: list[list[Item]] = []
+    room = 0
+    for item, size in zip(items, sizes, strict=True):
+        if not groups or size > room:
+            groups.append([])
+            room = GROUP_ELEMENTS
+        groups[-1].append(item)
+        room -= size
+    with closing(ordered_map(lambda group: list(map(function, group)), groups, max_threads)) as results:
+        for values in results:
+            yield from values
 
 
 _blas_lock = threading.Lock()

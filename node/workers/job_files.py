@@ -12,7 +12,7 @@ from typing import BinaryIO
 from bflnode.fl.aggregate.screen import clipped_model
 from bflnode.fl.data.samples import LabelledData, load_shard
 from bflnode.fl.models.task_model import TaskModel, compressed_format
-from bflnode.fl.support.threads import ordered_map
+from bflnode.fl.support.threads import grouped_map
 from bflnode.fl.tensors.compression import MAGIC, DecodedModel, encode, is_compressed, residual_table
 from bflnode.fl.tensors.parts import ComputedModel, LazyTensors, Part, assemble, part_of, parts, placed
 from bflnode.fl.tensors.weights import InvalidWeights, Tensors, TensorTable, check_weights, parse, tensor_views
@@ -75,9 +75,11 @@ def read_models(
     """Checked models, and their base models if those are given: one object for each file, and none read into memory."""
     bases = {path: _read_model(path, chosen) for path in dict.fromkeys(base_paths)}
     received = [bases[path] for path in base_paths]
-    sent = list(
-        ordered_map(lambda at: _read_model(paths[at], chosen, received[at] if received else None), range(len(paths)))
-    )
+
+    def read_sent(index: int) -> Tensors:
+        return _read_model(paths[index], chosen, received[index] if received else None)
+
+    sent = list(grouped_map(read_sent, range(len(paths)), [chosen.table.elements] * len(paths)))
     for clip, start in zip(clips, read_starts([clip.start for clip in clips], chosen), strict=True):
         sent[clip.index] = ComputedModel(chosen.table, partial(_clipped_part, sent[clip.index], start, clip.factor))
     return sent, received

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from bflnode.fl.support import threads
-from bflnode.fl.support.threads import ITEMS_PER_THREAD, ordered_map, single_threaded_blas
+from bflnode.fl.support.threads import GROUP_ELEMENTS, ITEMS_PER_THREAD, grouped_map, ordered_map, single_threaded_blas
 
 CORES, PATIENCE_S = 3, 60
 
@@ -48,6 +48,14 @@ def test_the_first_error_is_raised_and_few_items_are_begun_ahead():
 @pytest.mark.parametrize(("items", "max_threads"), [(1, 8), (5, 1), (5, 0)])
 def test_one_item_or_one_thread_needs_no_other_thread(items, max_threads):
     assert set(ordered_map(lambda _: threading.get_ident(), range(items), max_threads)) == {threading.get_ident()}
+
+
+def test_consecutive_small_items_are_grouped(monkeypatch):
+    seen = []
+    monkeypatch.setattr(threads, "ordered_map", lambda run, groups, _: seen.extend(groups) or ordered_map(run, groups))
+    sizes = [0, 1, GROUP_ELEMENTS, 9 * GROUP_ELEMENTS, GROUP_ELEMENTS - 1, 1, 1]
+    assert "".join(grouped_map(str.upper, "abcdefg", sizes)) == "ABCDEFG"
+    assert list(map("".join, seen)) == ["ab", "c", "d", "ef", "g"]
 
 
 def test_the_caller_computes_when_no_thread_can_start(monkeypatch):

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.transaction import SumOutcome
-from bflnode.fl.aggregate import blocks, coalitions, robust, screen
+from bflnode.fl.aggregate import blocks, coalitions, screen
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS
 from bflnode.fl.aggregate.robust import RULES
@@ -123,7 +123,7 @@ def test_screening_finds_the_similarities_of_a_separate_pass(tmp_path, kept, is_
 @pytest.mark.parametrize("is_compressed", [False, True])
 def test_every_number_of_cores_gives_the_same_results(tmp_path, monkeypatch, is_compressed):
     clients(tmp_path, SMALL, is_compressed)
-    for module, name in ((parts, "CHUNK_ELEMENTS"), (screen, "BLOCK_ELEMENTS"), (robust, "CHUNK_ELEMENTS")):
+    for module, name in ((parts, "CHUNK_ELEMENTS"), (screen, "BLOCK_ELEMENTS"), (threads, "GROUP_ELEMENTS")):
         monkeypatch.setattr(module, name, 300)
     job = aggregation(tmp_path, SMALL, RuleSettings("prior-rows", "multi-krum", shared_permille=300))
     starts = tuple(Start(path, LookAhead(job.base_paths[0], 0.5)) for path in job.base_paths)
@@ -176,6 +176,14 @@ def test_group_models_in_parts_are_the_whole_ones_and_a_majority_is_written_once
     assert [path.read_bytes() for path in paths] == expected
     majorities = [label for label in set(labels) if labels.count(label) > 2]
     assert [label for label, path in enumerate(paths[:-1]) if path.samefile(paths[-1])] == majorities
+
+
+def test_a_small_round_starts_no_thread(tmp_path, monkeypatch):
+    clients(tmp_path, SMALL, False)
+    use_cores(monkeypatch, 7)
+    monkeypatch.setattr(threads, "ThreadPoolExecutor", lambda *_: pytest.fail("threads would slow it down"))
+    run(job := aggregation(tmp_path, SMALL, RuleSettings("prior-rows", "multi-krum")))
+    run(ScreenJob(SMALL.id, job.input_paths, tuple(Start(path, None) for path in job.base_paths), compares=True))
 
 
 def peak_bytes(*jobs):

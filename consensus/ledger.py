@@ -1,6 +1,6 @@
 """The ledger: which blocks are valid on top of a state, and what they change.
 
-What a single transaction does is in `transaction_effects`, how learning goes on in `learning_round`, and agreement on
+What a single transaction does is in `transaction_effects`, how learning goes on in `rounds.phases`, and agreement on
 blocks in `machine`.
 
 Inside a block the order is: stakes and clocks by its header time, its transactions, the ends of phases. Validators are

@@ -1,6 +1,6 @@
 """What a transaction does to the state, if it is valid: accounts, fees and expiry here, the rest where it belongs.
 
-Stake is in `staking`, learning in `registration` and `learning_round`, published tasks in `economy`.
+Stake is in `staking`, learning in `registration` and `rounds.phases`, published tasks in `economy`.
 """
 
 from dataclasses import replace

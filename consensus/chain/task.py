@@ -1,6 +1,6 @@
 """A learning task and its learning rounds as the state records them.
 
-Records only: what moves them is in `learning_round`, who pays what in `rewards`, which duties follow in `duties`.
+Records only: what moves them is in `rounds.phases`, who pays what in `rewards`, which duties follow in `duties`.
 A task runs `rounds` learning rounds; each is one `LearningRound` record while it runs and one `SettledRound` for ever.
 Clients are always sorted by key; "client i" is position i of that order in this round's snapshot.
 """

@@ -1,6 +1,6 @@
 """Who takes part in a task, and how a task starts, waits and ends: everything around its learning rounds.
 
-What happens inside a learning round is in `learning_round`, how one ends in `settlement`.
+What happens inside a learning round is in `phases`, how one ends in `settlement`.
 """
 
 from collections import Counter

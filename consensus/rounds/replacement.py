@@ -1,6 +1,6 @@
 """Who aggregates in place of an aggregator that handed in nothing, or nothing good, or is tombstoned.
 
-Who is in line at first is said in `economy.aggregators`, when somebody is replaced in `learning_round`.
+Who is in line at first is said in `aggregators`, when somebody is replaced in `phases`.
 """
 
 from dataclasses import replace
@@ -95,7 +95,7 @@ def replace_aggregator(work: Workspace, current: LearningRound, why: str) -> Lea
 
 
 def has_places(work: Workspace, current: LearningRound) -> bool:
-    """Whether aggregators may act a head start apart, and not one until its time is over; see `economy.aggregators`."""
+    """Whether aggregators may act a head start apart, and not one until its time is over; see `aggregators`."""
     return head_start_ms(work.rules, work.task(current.slot.task)) is not None
 
 

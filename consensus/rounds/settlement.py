@@ -1,6 +1,6 @@
 """How a learning round ends: settled and paid, or void and tried again.
 
-The arithmetic of payouts is in `rewards`; when a round ends is decided in `learning_round`.
+The arithmetic of payouts is in `rewards`; when a round ends is decided in `phases`.
 """
 
 from dataclasses import replace
@@ -94,7 +94,7 @@ def end_evaluation(work: Workspace, current: LearningRound) -> None:
 
 
 def _void_revealed(work: Workspace, current: LearningRound, task: Task) -> None:
-    """End an attempt of a contract whose models are known; see `economy.revealed`."""
+    """End an attempt of a contract whose models are known; see `revealed`."""
     assert task.terms is not None, "of other tasks it is a void attempt like any"
     tried = note_available(current)
     if task.attempt + 1 < MAX_ATTEMPTS:

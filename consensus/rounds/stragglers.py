@@ -1,6 +1,6 @@
 """How long a phase of a learning round stays open: its whole time, or less once there are enough without stragglers.
 
-That a phase ends at its deadline, and at once when nobody is missing, is said in `learning_round`.
+That a phase ends at its deadline, and at once when nobody is missing, is said in `phases`.
 """
 
 from collections.abc import Callable

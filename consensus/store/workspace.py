@@ -1,7 +1,7 @@
 """What a block is executed on: the parent's state, the block's context, and the changes and events so far.
 
 Moving money between accounts is here, since everything that pays goes through it. Which rules move it is said in
-`ledger`, `registration`, `learning_round` and `settlement`.
+`ledger`, `registration`, `rounds.phases` and `settlement`.
 """
 
 from dataclasses import dataclass, replace

@@ -1,7 +1,8 @@
 """The aggregation strategies and aggregation functions of tasks, by name. Imports neither NumPy nor torch.
 
 Choices, validation, help texts, workers and experiments read these tables instead of comparing names. The numbers on
-the chain, the edition flags and the task defaults are in `consensus.chain.specification`.
+the chain, the edition flags and each strategy's defaults are in `consensus.chain.specification`. The default strategy
+is `consensus.chain.genesis.DEFAULT_RULE`.
 """
 
 from collections.abc import Mapping

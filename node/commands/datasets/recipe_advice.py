@@ -15,7 +15,7 @@ def build_advice(error: "ModelBuildError", given: Mapping[str, Any]) -> str:
     steps += [f"provide {name}, outside the node's home and datasets" for name in error.absent]
     if error.readable:
         command = _add_command(given, error.readable)
-        steps.append(f"if it may read the paths that the sandbox hides, run `{command}`")
+        steps.append(f"let it read the files that the sandbox hides, if you agree: `{command}`")
     elif steps:
         steps.append("repeat this command")
     advice = ", then ".join(steps) or "correct the cause in its output, such as a missing base model"

@@ -394,7 +394,7 @@ def mention_export(found: "learning_types.Model") -> None:
     paragraph(
         with_home(
             f"The file has only weights. `bflnode model export --task {found['task'][:12]}` writes the model in "
-            "service, with its classes and preprocessing."
+            "service, with its classes and preprocessing. With --described, this file gets them."
         )
     )
 

@@ -1,7 +1,7 @@
 """Calls of a recipe whose model bflnode trains. The recipe's code shares that process, so every result is checked."""
 
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
@@ -38,12 +38,29 @@ class Measured:
 
 @dataclass(frozen=True, slots=True)
 class TrainedRound:
-    """The result of a round. `models` has `trained`, and with personalisation `personal` and `average`."""
+    """The result of a round. `models` has `trained`, and with personalisation `personal` and `average`.
+
+    After a `Deferral`, a classifier's `post` is empty.
+    """
 
     models: Mapping[str, Tensors]
     received: Measured
     training: Measured
     post: Measured
+    generators: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Deferral:
+    """Leaves a classifier's personalisation and its test to `request_personalisation`.
+
+    Attributes:
+        outputs: the names of the models that the round returns.
+        returns_generators: whether it returns the states of the global random generators; never with a secret seed.
+    """
+
+    outputs: Sequence[str]
+    returns_generators: bool
 
 
 def run_on_module(
@@ -84,24 +101,26 @@ def request_round(
     age: int = 1,
     store: StoreModels | None = None,
     on_steps: OnSteps | None = None,
+    deferral: Deferral | None = None,
 ) -> TrainedRound:
     """Call `own_site.run_round` on `start`, with the optional `before` and `average`; raises `RecipeError`.
 
     With `store`, the new models go there as they arrive, and the result has none.
     """
-    outputs = ("trained", "personal", "average") if training.personalises else ("trained",)
+    outputs: Sequence[str] = ("trained", "personal", "average") if training.personalises else ("trained",)
+    arguments = {"settings": asdict(training), "share": share, "age": age, "is_consumed": True}
+    if deferral is not None:
+        outputs, arguments["deferral"] = deferral.outputs, asdict(deferral)
     sent = {name: piecewise(model) for name, model in models.items() if model is not None}
 
     def parse(response: dict[str, Any], arrays: Any) -> TrainedRound:
         require_like(arrays, bundled(dict.fromkeys(outputs, sent["start"])), Fault.TENSORS)
-        stages = [_measured(response.get(stage)) for stage in ("received", "training", "post")]
-        if store is None:
-            return TrainedRound(unbundled(finite_tensors(arrays)), *stages)
-        try:
-            store(_received_parts(arrays))
-        except InvalidWeights as error:
-            raise Failure(Fault.NOT_FINITE, f"The {error.detail}: try a lower learning rate.") from error
-        return TrainedRound({}, *stages)
+        received, trained, post = (_measured(response.get(stage)) for stage in ("received", "training", "post"))
+        generators = str(response.get("generators", "")) if deferral and deferral.returns_generators else ""
+        if store is not None:
+            _store_models(store, arrays)
+        returned = unbundled(finite_tensors(arrays)) if store is None else {}
+        return TrainedRound(returned, received, trained, post, generators)
 
     request = Request(
         "train",
@@ -109,11 +128,49 @@ def request_round(
         config,
         bundled(sent),
         function=f"{OWN_SITE}:run_round",
-        arguments={"settings": asdict(training), "share": share, "age": age, "is_consumed": True},
+        arguments=arguments,
         is_piecewise=store is not None,
         on_steps=on_steps,
     )
     return call(learner.installation, request, parse)
+
+
+def request_personalisation(
+    learner: RecipeLearner,
+    models: Mapping[str, Tensors],
+    data: Path,
+    config: RecipeConfig,
+    training: SiteTraining,
+    *,
+    generators: str,
+    store: StoreModels,
+) -> Measured:
+    """Call `own_site.run_personalisation` on `start` and `average`, and store `personal`; raises `RecipeError`."""
+    sent = {name: piecewise(model) for name, model in models.items()}
+
+    def parse(response: dict[str, Any], arrays: Any) -> Measured:
+        require_like(arrays, bundled({"personal": sent["start"]}), Fault.TENSORS)
+        measured = _measured(response)
+        _store_models(store, arrays)
+        return measured
+
+    request = Request(
+        "personalise",
+        data,
+        config,
+        bundled(sent),
+        function=f"{OWN_SITE}:run_personalisation",
+        arguments={"settings": asdict(training), "generators": generators},
+        is_piecewise=True,
+    )
+    return call(learner.installation, request, parse)
+
+
+def _store_models(store: StoreModels, arrays: Mapping[str, PiecewiseArray]) -> None:
+    try:
+        store(_received_parts(arrays))
+    except InvalidWeights as error:
+        raise Failure(Fault.NOT_FINITE, f"The {error.detail}: try a lower learning rate.") from error
 
 
 def _received_parts(arrays: Mapping[str, PiecewiseArray]) -> Iterator[tuple[str, Part, Tensors]]:

@@ -12,6 +12,9 @@ import numpy as np
 from bflnode.fl.tensors.arithmetic import shifted
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
+DECAY = 0.6
+"""The weight that the moving average of a site's trained models keeps per round. Tuned on Fashion-MNIST."""
+
 INTERPOLATION = 0.5
 """What clients of the rule `prior-rows` go towards after training."""
 
@@ -27,6 +30,11 @@ def share_of_training(interpolation: float, number: int) -> float:
         number: of the learning round, from 1.
     """
     return interpolation + (1 - interpolation) / number
+
+
+def continued_average(trained: Tensors, previous: Tensors, age: int) -> dict[str, Tensor]:
+    """The moving average after a round, from the one that is `age` rounds old; see `personal`."""
+    return between(trained, previous, DECAY**age)
 
 
 def between(received: Tensors, trained: Tensors, share: float) -> dict[str, Tensor]:

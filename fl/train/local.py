@@ -7,9 +7,9 @@ Importing this module imports torch.
 import logging
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial, wraps
-from math import prod
+from math import nan, prod
 from time import perf_counter
 from typing import Literal
 
@@ -91,6 +91,7 @@ def measured_round(
     before: Tensors | None = None,
     share: float = 1.0,
     average: MovingAverage | None = None,
+    defers_personalisation: bool = False,
 ) -> TrainingResult:
     """Train a classifier for one round, and evaluate it before and after; deterministic on one machine.
 
@@ -103,12 +104,17 @@ def measured_round(
         share: the model evaluated after training lies this fraction of the way from `base` to the trained model. The
             returned model is the trained one.
         average: the moving average that personalisation continues. Personalisation ignores `share`.
+        defers_personalisation: end after training, and leave the rest to `measured_personalisation`. `post` is None.
 
     Raises:
         TrainingError: the data does not fit the architecture, the device is unavailable, or training diverged.
     """
     started, start = perf_counter(), bounded(site.architecture, base)
     classifier, received = measured_start(site, start, before, test)
+    if defers_personalisation:
+        trained, losses = trained_update(site, classifier, start, on_progress)
+        seconds = perf_counter() - started
+        return TrainingResult(serialize(trained), received.accuracy, nan, losses, len(site.data), seconds, received)
     models, losses, post = measured_training(site, classifier, start, test, on_progress, share=share, average=average)
     files = {name: serialize(tensors) for name, tensors in models.items()}
     return TrainingResult(
@@ -165,6 +171,27 @@ def measured_training(
         elif share != 1:
             _interpolate(classifier, start, share)
         return models, outcome.losses, measure(outcome.model, test)
+
+
+def trained_update(
+    site: SiteRound, classifier: Classifier, start: Tensors, on_progress: ProgressCallback | None = None
+) -> tuple[Tensors, Losses]:
+    """The part of `measured_training` that the update needs. `measured_personalisation` does the rest later."""
+    update_only = replace(site, training=replace(site.training, personalises=False))
+    with repeatable_torch(site.config.threads):
+        (outcome,) = together([update_only.work(classifier, start, None, on_progress)])
+        require_finite(outcome.trained, outcome.losses, site.config)
+    return outcome.trained, outcome.losses
+
+
+def measured_personalisation(
+    site: SiteRound, start: Tensors, average: Tensors, test: LabelledData
+) -> tuple[Tensors, Evaluation]:
+    """The personalised model and its test, from the `bounded` weights `start` and the round's new moving average."""
+    with repeatable_torch(site.config.threads):
+        classifier = load_classifier(site.architecture, start).to(choose_device(site.config.device))
+        site.personalise(classifier, start, average)
+        return get_tensors(classifier), measure(site.predictor(classifier), test)
 
 
 def require_finite(trained: Tensors, losses: Losses, config: TrainingConfig) -> None:

@@ -3,7 +3,9 @@
 They only unpack arguments and pack results. Training is that of `site_round`. Importing this imports torch.
 """
 
-from collections.abc import Mapping
+import json
+import random
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, replace
 from math import nan
@@ -32,7 +34,14 @@ from bflnode.fl.tensors.weights import Tensors
 from .clipping import bounded
 from .fitting import TrainingConfig, together
 from .interpolation import between
-from .local import measure, measured_start, measured_training, require_finite
+from .local import (
+    measure,
+    measured_personalisation,
+    measured_start,
+    measured_training,
+    require_finite,
+    trained_update,
+)
 from .own_data import batch_order, evaluation_batches, lazy_data
 from .personal import MovingAverage
 from .prior import with_site_rates
@@ -95,12 +104,21 @@ def train_round(
 
 
 def run_round(
-    site: OwnSite, tensors: Tensors, *, settings: dict[str, Any], share: float, age: int, is_consumed: bool = False
+    site: OwnSite,
+    tensors: Tensors,
+    *,
+    settings: dict[str, Any],
+    share: float,
+    age: int,
+    is_consumed: bool = False,
+    deferral: dict[str, Any] | None = None,
 ) -> Response:
     """One round, from the bundled models `start`, `before` and `average` to `trained`, `personal` and `average`.
 
     `settings` has the fields of `SiteTraining`; `share` is as in `measured_round`; `age` is the moving average's.
     With `is_consumed`, `tensors` is a dict that is emptied, so that `before` takes no memory during training.
+
+    `deferral` has the fields of `own_model.Deferral`, and leaves a classifier's rest to `run_personalisation`.
     """
     test, train, models = site.data("test"), site.data("train"), unbundled(tensors)
     if is_consumed:
@@ -111,20 +129,66 @@ def run_round(
         site.warn(f"training uses the DataLoader's batch size {order.batch_size}, not the task's batch_size")
     if network.head is None:
         received, _ = evaluate_model(site, models.pop("before", start))
-        return _measured_by_own_loss(site, current, start, received, share)
+        reports, outputs = _measured_by_own_loss(site, current, start, received, share)
+        return reports, _in_file_order({name: outputs[name] for name in deferral["outputs"]} if deferral else outputs)
     classifier, evaluation = measured_start(current, start, models.get("before"), test)
     if not site.has_evaluate:
         models.pop("before", None)
-    average = MovingAverage(models["average"], age) if "average" in models else None
-    outputs, losses, after = measured_training(current, classifier, start, test, share=share, average=average)
+    after: Evaluation | None = None
+    response: dict[str, Any] = {"post": {"metrics": {}, "samples": 0}}
+    if deferral is None:
+        average = MovingAverage(models["average"], age) if "average" in models else None
+        outputs, losses, after = measured_training(current, classifier, start, test, share=share, average=average)
+    else:
+        trained, losses = trained_update(current, classifier, start)
+        outputs = {"trained": trained}
+        response["generators"] = _generator_states() if deferral["returns_generators"] else ""
     del classifier  # before another copy is loaded
-    received, post = _report(evaluation), _report(after)
+    response["training"] = {"metrics": {"loss": losses[-1]}, "samples": len(train)}
+    response["received"] = _with_own_metrics(site, evaluation, lambda: models.get("before", start), current.training)
+    if after is not None:
+        response["post"] = _with_own_metrics(
+            site, after, lambda: outputs.get("personal") or between(start, outputs["trained"], share), current.training
+        )
+    return response, _in_file_order(outputs)
+
+
+def run_personalisation(site: OwnSite, tensors: Tensors, *, settings: dict[str, Any], generators: str) -> Response:
+    """The rest of a deferred `run_round`: from the bundled `start` and the new `average` to `personal` and its test.
+
+    `generators` is from that round's response. The passes over augmented data then draw the numbers that follow.
+    """
+    test, train, models = site.data("test"), site.data("train"), unbundled(tensors)
+    current = SiteRound(site.network, train, site.config, SiteTraining(**settings))
+    start = bounded(site.network, models["start"])
+    if generators:
+        _restore_generators(generators)
+    personal, evaluation = measured_personalisation(current, start, models["average"], test)
+    report = _with_own_metrics(site, evaluation, lambda: personal, current.training)
+    return report, _in_file_order({"personal": personal})
+
+
+def _generator_states() -> str:
+    """The global generators of Python, NumPy and PyTorch's CPU, which random augmentation draws from, as JSON."""
+    states = random.getstate(), np.random.get_state(), torch.get_rng_state()
+    return json.dumps(states, default=lambda array: array.tolist())
+
+
+def _restore_generators(text: str) -> None:
+    (version, words, gaussian), of_numpy, of_torch = json.loads(text)
+    random.setstate((version, tuple(words), gaussian))
+    np.random.set_state(tuple(of_numpy))
+    torch.set_rng_state(torch.tensor(of_torch, dtype=torch.uint8))
+
+
+def _with_own_metrics(
+    site: OwnSite, evaluation: Evaluation, weights: Callable[[], Tensors], training: SiteTraining
+) -> dict[str, Any]:
+    """A classifier's report, with the metrics of any `evaluate`; only that needs the weights."""
+    report = _report(evaluation)
     if site.has_evaluate:
-        predicting = outputs.get("personal") or between(start, outputs["trained"], share)
-        for report, weights in ((received, models.get("before", start)), (post, predicting)):
-            report["metrics"] = _own_metrics(site, _loaded(site, weights), current.training) | report["metrics"]
-    training = {"metrics": {"loss": losses[-1]}, "samples": len(train)}
-    return {"received": received, "training": training, "post": post}, _in_file_order(outputs)
+        report["metrics"] = _own_metrics(site, _loaded(site, weights()), training) | report["metrics"]
+    return report
 
 
 def evaluate_model(
@@ -235,7 +299,7 @@ def _in_file_order(models: Mapping[str, Tensors]) -> Tensors:
 
 def _measured_by_own_loss(
     site: OwnSite, current: SiteRound, start: Tensors, received: dict[str, Any], share: float
-) -> Response:
+) -> tuple[dict[str, Any], dict[str, Tensors]]:
     """A round with the user's own loss, which gets no label prior. `received` is the test before training."""
     module, personalises = _loaded(site, start), current.training.personalises
     with repeatable_torch(site.config.threads):
@@ -248,7 +312,7 @@ def _measured_by_own_loss(
     post, _ = evaluate_model(site, personal if personalises else between(start, trained, share))
     outputs = {"trained": trained} | dict.fromkeys(("personal", "average") if personalises else (), personal)
     training = {"metrics": logged | {"loss": losses[-1]}, "samples": len(current.data)}
-    return {"received": received, "training": training, "post": post}, _in_file_order(outputs)
+    return {"received": received, "training": training, "post": post}, outputs
 
 
 def _logged(site: OwnSite, module: OwnClassifier) -> Metrics:

@@ -24,14 +24,13 @@ from bflnode.fl.tensors.weights import Tensors
 from .batch_norm import calibration_order, estimate_statistics
 from .fine_tuning import MAX_SAMPLES
 from .fitting import TrainingConfig, follows_pytorch
-from .interpolation import between
+from .interpolation import DECAY as DECAY
+from .interpolation import between, continued_average
 from .prior import WithPrior
 
-DECAY = 0.6
-"""The weight that the moving average keeps per round. This and the next three were tuned on Fashion-MNIST."""
-
 MAX_MISFIT = 1.5
-"""The largest test statistic at which the shared model fits. Sampling noise alone gives about 1."""
+"""The largest test statistic at which the shared model fits. Sampling noise alone gives about 1.
+This and the next two were tuned on Fashion-MNIST."""
 
 RIDGE = 0.1
 """The L2 penalty on the change of the head, for embeddings with a total variance of 1."""
@@ -144,7 +143,7 @@ def personalise(
         trained: a copy of the model's weights, if the caller has one. It may be returned as the average.
     """
     trained = trained or get_tensors(model.classifier)
-    average = trained if previous is None else between(trained, previous.tensors, DECAY**previous.age)
+    average = trained if previous is None else continued_average(trained, previous.tensors, previous.age)
     passes = _Passes(model, data, config)
     # Absurd received weights overflow. The statistic is then NaN, and the refit is discarded.
     with np.errstate(all="ignore"):

@@ -90,9 +90,7 @@ class SiteRound:
         Raises:
             TrainingError: the settings do not suit the inputs, or training diverged.
         """
-        order = batch_order(self.data) if isinstance(self.architecture, OwnNetwork) else None
-        config = self.config if order is None else replace(self.config, batch_size=order.batch_size)
-        config = self.training.configured(config, self.architecture, len(self.data))
+        config = self._configured()
         if present := self._restricted_classes():
             return (yield from self._restricted_work(cast(OwnClassifier, module), present, config, on_progress))
         model = self._learner(module)
@@ -105,6 +103,23 @@ class SiteRound:
         smooths = self.training.smooths_rates
         average = personalise(model, start, previous, self.data, config, smooths_rates=smooths, trained=trained)
         return RoundOutcome(trained, self.predictor(module), losses, average)
+
+    def personalise(self, module: Classifier, start: Tensors, average: Tensors) -> None:
+        """The last step of `work` alone: give a classifier, whatever its weights, those of the personalised model.
+
+        Args:
+            module: is on the training device, and is changed in place.
+            start: the weights from which the round has trained.
+            average: the moving average that includes this round's trained model.
+        """
+        model, smooths = self._learner(module), self.training.smooths_rates
+        assert isinstance(model, WithPrior), "the personalised model is fitted with the prior"
+        personalise(model, start, None, self.data, self._configured(), smooths_rates=smooths, trained=average)
+
+    def _configured(self) -> TrainingConfig:
+        order = batch_order(self.data) if isinstance(self.architecture, OwnNetwork) else None
+        config = self.config if order is None else replace(self.config, batch_size=order.batch_size)
+        return self.training.configured(config, self.architecture, len(self.data))
 
     def _restricted_classes(self) -> list[bool]:
         """For each class, whether it stays in the softmax of an own loss; empty if the softmax is not restricted.

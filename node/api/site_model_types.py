@@ -136,6 +136,8 @@ class SiteModels(TypedDict):
     baseline_rounds_left: NotRequired[int]
     """The rounds that the local-only baseline has yet to train. The status stays `pending` until it has, even if
     `scores` already has the federated models."""
+    is_personalising: NotRequired[bool]
+    """Present while the personalised model of a settled round is still to come; `memory` is then an earlier one."""
     no_baseline_reason: NotRequired[str]
     """With the status `scored`: why the task has no local-only model, as a clause with any remedy."""
     verdict: NotRequired[Verdict | None]

@@ -43,6 +43,7 @@ _DUTIES = {
 
 _JOBS = {
     "TrainJob": "training",
+    "PersonalJob": "personalising its model",
     "LabelJob": "checking labels",
     "ScoreJob": "scoring the model",
     "CompressJob": "compressing its update",

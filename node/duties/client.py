@@ -1,7 +1,7 @@
 """A client's duties: it registers a dataset, computes an update in each round, commits to it and reveals it.
 
 The update passes the steps in `output_steps`, then the privacy gate. An update that was computed before a restart is
-found again through the journal and the privacy ledger.
+found again through the journal and the privacy ledger. The personalised model follows in `personalisation`.
 """
 
 import logging
@@ -44,20 +44,14 @@ from bflnode.node.privacy.disclosure.objections import record_objections, site_r
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.held import ensure_folder, own_model_path
-from bflnode.node.privacy.outputs.personal_models import (
-    discard_averages,
-    discard_averages_before,
-    keep_personal_model,
-    latest_average,
-)
+from bflnode.node.privacy.outputs.personal_models import discard_averages, discard_averages_before, latest_average
 from bflnode.node.privacy.owner.enrolment import register_by_node, registered_dataset
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.model_sources import may_have_trained
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import Personalisation, UpdateFormat, describes_module, site_training, task_profile
 from bflnode.node.workers.aggregation_jobs import stored_memory
-from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.worker_protocol import LookAhead, Memory, PersonalFiles, StatisticJob, TrainJob
+from bflnode.node.workers.worker_protocol import LookAhead, Memory, PersonalFiles, StatisticJob, TrainJob, TrainResult
 from bflnode.storage.errors import MissingError, QuotaError, disk_errors
 
 from .base_choice import BaseChoice
@@ -66,6 +60,7 @@ from .errors import CannotFulfilError
 from .label_check import LabelChecking
 from .models import complete_training, fetch_sum_round, fetch_task_model
 from .output_steps import Output, OutputSteps, Step
+from .personalisation import Personaliser
 from .reporting import Reporting
 
 _log = logging.getLogger(__name__)
@@ -96,6 +91,7 @@ class ClientWork(Work):
         self._reporting = Reporting(replace(tools, gate=self._gate))
         self._labels = LabelChecking(replace(tools, gate=self._gate))
         self._choice = BaseChoice(replace(tools, gate=self._gate))
+        self.personaliser = Personaliser(replace(tools, gate=self._gate))
         self._pipelines: dict[UpdateFormat, tuple[_Source, tuple[Step, ...]]] = {
             UpdateFormat.MODEL: (self._trained_model, ()),
             UpdateFormat.COMPRESSED: (self._trained_model, (steps.zero_check,)),
@@ -173,9 +169,12 @@ class ClientWork(Work):
             last: this site's record in the previous settled round, for momentum and memory.
         """
         await self.data_of(duty)  # fails early if the dataset may not be used
-        if task_profile(duty.specification, duty.terms).update_format is UpdateFormat.MASKED_VECTOR:
-            return await self._commit_to_masking_key(duty, last)
-        return await self._commit_to_update(duty, last)
+        try:
+            if task_profile(duty.specification, duty.terms).update_format is UpdateFormat.MASKED_VECTOR:
+                return await self._commit_to_masking_key(duty, last)
+            return await self._commit_to_update(duty, last)
+        finally:
+            self.personaliser.wake()  # not earlier, since the label check needs the same worker
 
     async def _commit_to_update(self, assigned: Train, last: SettledClient | None) -> Commit:
         """The ordinary case: the commitment binds the site to the update's id, which REVEAL opens."""
@@ -193,7 +192,7 @@ class ClientWork(Work):
                 await self._discard_averages(duty.slot, before=duty.slot.number)
             # 4. Check the site's labels against the other sites' joint model.
             await self._labels.check(duty)
-        # 5. Commit.
+        # 5. Commit. The personalised model is made afterwards.
         commitment = await self._commitment(duty.slot, update, report)
         return commit_body(duty.slot, commitment, given=assigned.base, chosen=duty.base)
 
@@ -237,6 +236,7 @@ class ClientWork(Work):
         await trio.to_thread.run_sync(self._tools.discard_scratch, context)
         await trio.to_thread.run_sync(discard_averages, self._gate.store.home, context)
         await self._steps.discard_finished()
+        self.personaliser.wake()  # a chain that is fetched again may know a pending round's task by now
 
     async def _commitment(self, slot: Slot, blob: BlobId, report: bytes = b"") -> Hash:
         salt = await self.derive_salt("commit", slot)
@@ -357,9 +357,10 @@ class ClientWork(Work):
     async def _run_training(
         self, duty: Train, last: SettledClient | None, output: Path
     ) -> tuple[Plan, dict[str, object]]:
-        """Train into a file that is not released yet; returns the plan and the journal's `MEASURED` fields."""
+        """Train into a file that is not released yet; returns the plan and the fields that the journal still lacks."""
         tools, slot = self._tools, duty.slot
         await tools.exchange.fetch(duty.base, max_bytes=duty.specification.model_bytes)
+        await self.personaliser.finish(slot.task)  # this round continues the previous round's moving average
         name = duty.specification.name
         _log.info("learning round %d: training from %s for task %r", slot.number, duty.base.hex()[:12], name)
         base, ahead = await self._path(duty.base), await self._ahead(duty, last)
@@ -374,6 +375,15 @@ class ClientWork(Work):
             job = await self._with_site_training(job, duty, last, plan)
         training = await complete_training(tools, duty, job, plan)
         result = await tools.trainer.run(training.job)
+        self._log_training(slot, result)
+        measured = _journal_fields(result, reports_metrics=training.reports_metrics)
+        if job.personal is None:
+            return training.plan, measured
+        await self.personaliser.note(self._task(slot.task, duty.specification, duty.terms)[1], slot, plan, job, result)
+        tools.journal.update(slot, **measured)  # the personalised model will predict even if the update is never sent
+        return training.plan, {}
+
+    def _log_training(self, slot: Slot, result: TrainResult) -> None:
         before, after = dict(result.received_metrics), dict(result.post_metrics)
         changes = "".join(f", {name} {before[name]:.3f} -> {after[name]:.3f}" for name in after if name in before)
         _log.info("learning round %d: trained in %.1f s%s", slot.number, result.seconds, changes)
@@ -381,29 +391,14 @@ class ClientWork(Work):
             self.recipe_warnings[slot.task] = result.warnings
         for warning in result.warnings:
             _log.warning("learning round %d: %s", slot.number, warning)
-        reported = {"received": before, "training": dict(result.training_metrics), "post": after}
-        if result.post is not None and after == metrics_of(result.post):
-            del reported["training"]  # which marks custom metrics, and a plain classifier has none
-        measured: dict[str, object] = {
-            "received_accuracy": result.received_accuracy,
-            "post_accuracy": result.post_accuracy,
-            "loss": result.loss,
-            "training_s": result.seconds,
-            "received": result.received,
-            "post": result.post,
-            "reported": reported if training.reports_metrics else None,
-        }
-        if job.personal is not None:
-            await self._keep_personal_model(duty, plan, job.personal, output)
-            tools.journal.update(slot, **measured)  # the model predicts from now on, even if the update is never sent
-        return training.plan, measured
 
     async def _with_site_training(self, job: TrainJob, duty: Train, last: SettledClient | None, plan: Plan) -> TrainJob:
         """The job with the task's training techniques, and the files of earlier rounds that those need."""
         slot, training = duty.slot, site_training(duty.specification, duty.terms)
         job = replace(job, training=training)
         if task_profile(duty.specification, duty.terms).personalisation is Personalisation.LAST_MODEL:
-            return replace(job, personal=PersonalFiles(str(self._tools.scratch_file("personal", slot)), ""))
+            files = PersonalFiles(str(self._tools.scratch_file("personal", slot)), "")
+            return replace(job, personal=files, defers_personalisation=True)
         if not training.has_prior:
             return job
         if not training.personalises:
@@ -417,23 +412,10 @@ class ClientWork(Work):
         await self._discard_averages(slot, before=number)
         model, average = (str(self._tools.scratch_file(purpose, slot)) for purpose in ("personal", "average"))
         files = PersonalFiles(model, "" if _is_last_round(duty) else average, previous, age=slot.number - number)
-        return replace(job, personal=files)
+        return replace(job, personal=files, defers_personalisation=True)
 
     async def _discard_averages(self, slot: Slot, *, before: int) -> None:
         await trio.to_thread.run_sync(discard_averages_before, self._gate.store.home, slot.task, before)
-
-    async def _keep_personal_model(self, duty: Train, plan: Plan, files: PersonalFiles, update: Path) -> None:
-        """Store a job's personalised model. If that is refused, delete all that the job has written."""
-
-        def keep() -> None:
-            try:
-                keep_personal_model(self._gate.store, duty.slot, plan.entry, files)
-            except BaseException:
-                remove_results([*map(Path, filter(None, (files.model_path, files.average_path))), update])
-                raise
-
-        with trio.CancelScope(shield=True):
-            await look_at_data(duty.specification, keep)
 
     async def _ahead(self, duty: Train, last: SettledClient | None) -> LookAhead | None:
         """The momentum step before training; None without momentum, or without the previous round's base model."""
@@ -474,6 +456,24 @@ class ClientWork(Work):
         await self._tools.exchange.bundles.offer(model)
         labels = await self._labels.report(duty.slot)
         return reveal_body(duty.slot, model, self._tools.blobs.size(model), salt, report, label_report=labels)
+
+
+def _journal_fields(result: TrainResult, *, reports_metrics: bool) -> dict[str, object]:
+    """The `MEASURED` fields. Those after training are empty if the personalisation is still to come."""
+    before, after = dict(result.received_metrics), dict(result.post_metrics)
+    reported = {"received": before, "training": dict(result.training_metrics), "post": after}
+    evaluation, named = (result.received, before) if result.needs_personal_job else (result.post, after)
+    if evaluation is not None and named == metrics_of(evaluation):
+        del reported["training"]  # which marks custom metrics, and a plain classifier has none
+    return {
+        "received_accuracy": result.received_accuracy,
+        "post_accuracy": result.post_accuracy,
+        "loss": result.loss,
+        "training_s": result.seconds,
+        "received": result.received,
+        "post": result.post,
+        "reported": reported if reports_metrics else None,
+    }
 
 
 def _is_last_round(duty: Train) -> bool:

@@ -37,6 +37,7 @@ from bflnode.node.privacy.outputs.final_scores import (
     site_task,
 )
 from bflnode.node.privacy.outputs.label_warnings import record_check, remedy_text
+from bflnode.node.privacy.outputs.pending_personalisation import load_pending
 from bflnode.node.privacy.outputs.personal_models import RESTORE_ADVICE, DamagedModelError, copy_model
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.results import best_model, description_files
@@ -132,7 +133,9 @@ class FinalScorer:
                 self._done_early.clear()
         self._stamps, is_complete = stamps, True
         for task in reversed(ended):
-            if self._controls is not None and self._controls.is_busy(task.id):
+            if task.id not in self._done and load_pending(self._store.home, task.id) is not None:
+                self._done_early.discard(task.id)  # its last personalised model is still to come
+            elif self._controls is not None and self._controls.is_busy(task.id):
                 is_complete &= await self._score_early(task, self._controls)
             elif task.id not in self._done:
                 is_complete &= await self._score_finally(task)

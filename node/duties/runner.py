@@ -81,6 +81,7 @@ from .errors import CannotFulfilError, DatasetUnusableError, RecipeUnusableError
 from .failures import FailureLog, is_disk_failure, is_enrolled, is_learning, task_of
 from .handlers import DutyWork
 from .local_baseline import Controls, Trained
+from .personalisation import Personaliser
 from .requester import SealKeys
 from .valuation import Valuer
 
@@ -215,6 +216,11 @@ class DutyRunner:
         """Names of the duties in progress."""
         return tuple(type(duty).__name__ for duty in self._running)
 
+    @property
+    def personaliser(self) -> Personaliser:
+        """Makes the personalised models after the commitments."""
+        return self._work.personaliser
+
     def context(self) -> Context:
         """The chain facts and settings for the gate, as of the last block."""
         return replace(
@@ -255,6 +261,7 @@ class DutyRunner:
             if self._controls is not None:
                 nursery.start_soon(self._controls.run)
             nursery.start_soon(self._discard_held_files)
+            nursery.start_soon(self.personaliser.run)
             has_data = bool(self._work.data.state())
             if (self.is_client and has_data) or self._key.account in current_validators(self._chain.tree):
                 nursery.start_soon(self._warm_up)

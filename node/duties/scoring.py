@@ -26,6 +26,7 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.datasets.rebuilt_home import load_origin
 from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
 from bflnode.node.privacy.outputs.final_scores import is_update_withdrawn
+from bflnode.node.privacy.outputs.pending_personalisation import load_pending
 from bflnode.node.privacy.outputs.personal_models import latest_model, personal_memory
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.task_history import recent_tasks
@@ -95,6 +96,9 @@ class Scorer:
         """Fetch and evaluate what is new; False if something has to be tried again."""
         is_complete = True
         for task, last, model in list(self._pending()):
+            if load_pending(self._gate.store.home, task.id) is not None:  # the comparison needs the personalised model
+                is_complete = False
+                continue
             try:
                 if not await self._fetch(task, model):
                     is_complete = False

@@ -65,11 +65,15 @@ IDLE_S = 30.0
 
 
 def current_model(reader: Reader, **choice: Any) -> Model:
-    """The model that the node trains from next. A running node gets some time to fetch it."""
+    """The model that the node trains from next. A running node gets some time to fetch and to personalise it."""
     deadline = time.monotonic() + FETCH_WAIT_S
     while (found := reader.model(**choice))["path"] is None and reader.is_running and time.monotonic() < deadline:
         ask_peers(reader, found)
         time.sleep(POLL_S)
+    deadline = time.monotonic() + SCORING_S
+    while "is_personalising" in found.get("site", ()) and reader.is_running and time.monotonic() < deadline:
+        time.sleep(POLL_S)
+        found = reader.model(**choice)
     if found["path"] is None and reader.is_running:
         for download in reader.status().get("downloads", ()):
             if download["id"] == found["id"]:
@@ -218,7 +222,7 @@ class _SiteWait:
                 return None
             if self.rounds_left:
                 self._trained_s = self._worked_s = now_s
-            elif _may_be_scoring(reader):
+            elif "is_personalising" in site or _may_be_scoring(reader):
                 self._worked_s = now_s
             elif self._is_idle():
                 return f"its node is not working on them: {evaluation_failure(reader) or 'see its log'}"

@@ -57,6 +57,7 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, public_json
 from bflnode.node.privacy.outputs.final_scores import site_task
 from bflnode.node.privacy.outputs.lost_records import lost_approval, lost_approval_text, removed_keys
+from bflnode.node.privacy.outputs.pending_personalisation import load_pending
 from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state.journal import Journal, RoundEntry, thinned
@@ -172,7 +173,7 @@ class Inspector:
         tip = self._store.tip()
         record = ACCOUNTS.get(self._state, self.account_id)
         validators = current_validators(self._state)
-        released = (one for one in self._sources.journal.entries() if not one.is_unreleased)
+        released = filter(self._is_complete, self._sources.journal.entries())
         latest = latest_entry(self._sources.state, released)
         return {
             "chain": self._store.genesis.name,
@@ -595,7 +596,7 @@ class Inspector:
             InspectionError: there is none with this number.
         """
         found, owner = self.find_round(number, task)
-        released = (one for one in self._sources.journal.entries() if not one.is_unreleased)
+        released = filter(self._is_complete, self._sources.journal.entries())
         journal = [entry for entry in released if _is_of(entry.task, entry.number, found)]
         told = epsilons_told(self._state, owner, found.slot.number)
         answer = inspection_rounds.round_json(found, owner, told, journal)
@@ -841,9 +842,19 @@ class Inspector:
         return [inspection_rounds.entry_json(entry) for entry in thinned(entries) if not self._awaits_release(entry)]
 
     def _awaits_release(self, entry: RoundEntry) -> bool:
-        """Whether an entry is of a running round, between training and the release of its model."""
+        """Whether an entry is between training and the release of its model in a running round, or lacks scores yet."""
         is_known = entry.is_unreleased and self._store.archives.has(Hash(bytes.fromhex(entry.task)))
-        return is_known and settled_height(self._state, entry) is None
+        return (is_known and settled_height(self._state, entry) is None) or self._awaits_scores(entry)
+
+    def _is_complete(self, entry: RoundEntry) -> bool:
+        return not (entry.is_unreleased or self._awaits_scores(entry))
+
+    def _awaits_scores(self, entry: RoundEntry) -> bool:
+        """Whether the round's personalisation is pending. Released programs expect its scores in every entry."""
+        if entry.post is not None or entry.received is None or (home := self._sources.home) is None:
+            return False
+        pending = load_pending(home, Hash(bytes.fromhex(entry.task)))
+        return pending is not None and pending.number == entry.number
 
 
 def _is_of(task: str, number: int, found: LearningRound | SettledRound) -> bool:

@@ -278,6 +278,8 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
     files, task = site_files(store, part), part.task
     if files.has_withdrawn_update:
         found = {**found, "memory": None}
+    elif files.personal is not None and profile_of(task).keeps_personal_model:  # it may have been stored just now
+        found = {**found, "memory": {"path": str(files.personal.path), "share": 1.0}}
     stored = load_scores(store.home, files)
     scores = SiteScores() if stored is None else stored.scores
     used = UsedData(store, task.id, part.commitment)
@@ -306,7 +308,9 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         site["untested_classes"] = class_labels(scores.untested_classes, found["class_names"])
     if files.baseline_rounds_left:
         site["baseline_rounds_left"] = files.baseline_rounds_left
-    is_provisional = files.baseline_rounds_left > 0 and site["status"] == "scored"
+    if files.is_personalising:
+        site["is_personalising"] = True
+    is_provisional = files.is_personalising or (files.baseline_rounds_left > 0 and site["status"] == "scored")
     if files.version and not has_stopped_training(task):
         site["status"] = "training"
     elif files.version and part.round and (stored is None or is_provisional):
@@ -414,6 +418,8 @@ def _warnings(site: SiteModels, task: Task) -> list[str]:
 def _cautions(used: UsedData, files: SiteFiles, found: Model) -> list[str]:
     """Sentences if the stored personalised model is not the one that the task's last round made."""
     part, personal = files.part, files.personal
+    if files.is_personalising:
+        return ["The latest personalised model is not finished yet: a running node finishes it, also after a restart."]
     if files.has_withdrawn_update:
         return [_deleted_model_caution(used), *_cluster_cautions(part)]
     if personal is not None and has_stopped_training(part.task) and used.precedes_withdrawal:

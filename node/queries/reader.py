@@ -15,7 +15,14 @@ from threading import Event, Thread
 from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
 
 from bflnode.node.api.chain_types import Audit, Snapshot, Status, Verification
-from bflnode.node.api.errors import NOT_FOUND, ElsewhereError, InspectionError, RpcError, UnreachableError
+from bflnode.node.api.errors import (
+    NOT_FOUND,
+    ElsewhereError,
+    InspectionError,
+    QuestionError,
+    RpcError,
+    UnreachableError,
+)
 from bflnode.node.api.learning_types import ENDED, NO_CLIENT, Rewards, RoundPayout, SettledRound, Task
 from bflnode.node.api.methods import Questions
 from bflnode.node.config.home import Home, HomeError, expanded
@@ -107,6 +114,9 @@ class Reader(Questions, Protocol):
                 if number < owner["round"] or owner["status"] in ENDED:
                     found = self.round(number, owner["id"])
                     if found["status"] != "running":
+                        if found.get("own") == [] and self.is_running:  # its entry may await the personalised model
+                            self._await_personalisation(owner["id"], deadline)
+                            found["own"] = self.round(number, owner["id"])["own"]
                         return found
                 if not self.is_running:
                     raise UnreachableError(
@@ -119,6 +129,11 @@ class Reader(Questions, Protocol):
                     )
                 time.sleep(ROUND_POLL_S)
                 owner = self.task(owner["id"])
+
+    def _await_personalisation(self, task: str, deadline: float) -> None:
+        with suppress(QuestionError):  # the task has no model
+            while "is_personalising" in self.model(task=task).get("site", ()) and time.monotonic() < deadline:
+                time.sleep(ROUND_POLL_S)
 
 
 def _task_stage(task: Task) -> str:

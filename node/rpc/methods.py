@@ -63,6 +63,9 @@ IN_THREAD = frozenset({"block", "blockchain"})
 READING_THREADS = 4
 """Threads that read the disk for callers: others are left for the signer's log and the chain."""
 
+SCORES_PATIENCE_S = 5.0
+"""How long a query waits for the scores of a round that has ended before its personalisation; clients wait 10 s."""
+
 RESULT_PATIENCE_S = 5.0
 """How long one call waits for a task's result; what has come stays, so callers ask again."""
 
@@ -155,6 +158,9 @@ class RpcMethods:
 
     async def call_for_owner(self, method: str, params: dict[str, Any]) -> Any:
         """`call` for the owner's programs, whose polling starts a deferred baseline. An open dashboard must not."""
+        if method in ("journal", "round"):
+            with trio.move_on_after(SCORES_PATIENCE_S):
+                await self._node.participant.personaliser.caught_up()
         answer = await self.call(method, params)
         if method == "model" and params.get("task", "") != "" and "baseline_rounds_left" in answer.get("site", ()):
             self._node.participant.note_baseline_poll(Hash(bytes.fromhex(answer["task"])))

@@ -271,7 +271,8 @@ class Watch:
                 if not self._is_removed():
                     self._tell(() if self._node.applicant.obstacle else diagnose(facts))
                 screening.follow(self._node.chain.tree, self._node.key.account)
-                rounds.follow(self._node.chain.tree)
+                if not node.participant.personaliser.is_behind():  # a round's line has the personalised model's score
+                    rounds.follow(self._node.chain.tree)
                 if self._is_time_to_ask(facts):
                     validators = current_validators(self._node.chain.tree)
                     peers = [peer for peer in self._node.peers.all() if peer.account in validators]

@@ -420,7 +420,7 @@ class Node:
 
     def evaluation_problems(self) -> list[str]:
         """Why local metrics are missing; for the owner only."""
-        parts = (self.scorer, self._controls, self.final_scorer)
+        parts = (self.participant.personaliser, self.scorer, self._controls, self.final_scorer)
         problems = [part.problem for part in parts if part is not None and part.problem]
         unreported = (self._report_problems.get(task.id) for task in open_tasks(self.chain.tree))
         return [*problems, *filter(None, unreported)]

@@ -16,7 +16,7 @@ from bflnode.fl.support.dependencies import is_installed
 from bflnode.fl.support.devices import GPU_OUT_OF_MEMORY, DeviceUse, gpu_error
 
 from .learners import has_external_learner, may_use_gpu
-from .worker_protocol import Job, LabelJob, ScoreJob, SiteScoreJob, TrainJob, WarmUpJob
+from .worker_protocol import Job, LabelJob, PersonalJob, ScoreJob, SiteScoreJob, TrainJob, WarmUpJob
 
 NO_TORCH = DeviceUse("cpu", "torch is not installed")
 PRIVATE_TRAINING = DeviceUse("cpu", "training with differential privacy always runs on the CPU")
@@ -28,7 +28,7 @@ def device_used(job: Job) -> DeviceUse | None:
         return _missing_gpu()
     if isinstance(job, TrainJob) and job.noise is not None:
         return PRIVATE_TRAINING
-    if not isinstance(job, (TrainJob, LabelJob, ScoreJob, SiteScoreJob)) or not may_use_gpu(job):
+    if not isinstance(job, (TrainJob, PersonalJob, LabelJob, ScoreJob, SiteScoreJob)) or not may_use_gpu(job):
         return None
     if has_external_learner(job):
         return last_device()

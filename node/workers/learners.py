@@ -24,7 +24,7 @@ from bflnode.fl.data.splitting import held_out
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.recipes.declaration import logged_alerts
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, RecipeLearner, recipe_learner
-from bflnode.fl.recipes.own_model import evaluate_model, request_round
+from bflnode.fl.recipes.own_model import Deferral, Measured, evaluate_model, request_personalisation, request_round
 from bflnode.fl.recipes.runner.apps import split_received
 from bflnode.fl.recipes.validation import unpack_validation, validation_arrays
 from bflnode.fl.scoring.evaluation import MICRONATS
@@ -33,17 +33,23 @@ from bflnode.fl.scoring.site_metric import bounded_metric, exact_metric
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.sums.private.predictions import held_out_predictions
 from bflnode.fl.support.devices import FIXED_BATCHING, Batching, batching, cpu_fallback
-from bflnode.fl.tensors.parts import ComputedModel, Part, part_of
-from bflnode.fl.tensors.weights import Tensors, parse, tensor_views
+from bflnode.fl.tensors.parts import ComputedModel, Part, part_of, parts
+from bflnode.fl.tensors.weights import Tensors, parse, serialize, tensor_views
+from bflnode.fl.train.clipping import bounded
+from bflnode.fl.train.interpolation import continued_average
 from bflnode.node.wait_notices import long_step
 
 from .job_files import (
     combined_model,
+    in_memory,
     lazily_combined,
     mapped_models,
     read_prior,
     read_samples,
     read_tensors,
+    repeat_result,
+    write_models,
+    write_parts,
     write_result,
     write_trained,
     write_trained_parts,
@@ -57,6 +63,7 @@ from .worker_protocol import (
     LabelJob,
     LookAhead,
     PersonalFiles,
+    PersonalJob,
     RecipeRun,
     ScoreJob,
     ScoreResult,
@@ -66,6 +73,7 @@ from .worker_protocol import (
 )
 
 if TYPE_CHECKING:
+    from bflnode.fl.train.fitting import TrainingConfig
     from bflnode.fl.train.personal import MovingAverage
 
 _log = logging.getLogger(__name__)
@@ -106,7 +114,7 @@ class Learner(Protocol):
         """Load an unsealed validation set, to compute losses on it."""
 
 
-def learner_for(job: TrainJob | EvaluateJob | CoalitionsJob) -> Learner:
+def learner_for(job: TrainJob | PersonalJob | EvaluateJob | CoalitionsJob) -> Learner:
     """The learner for a job's model.
 
     Raises:
@@ -121,7 +129,7 @@ def learner_for(job: TrainJob | EvaluateJob | CoalitionsJob) -> Learner:
     return learner(model, model.manifest.recipe, job.recipe)
 
 
-def has_external_learner(job: TrainJob | LabelJob | ScoreJob | SiteScoreJob) -> bool:
+def has_external_learner(job: TrainJob | PersonalJob | LabelJob | ScoreJob | SiteScoreJob) -> bool:
     """Whether a recipe's own process does the job, and so reports its device and any GPU error itself."""
     return job.recipe is not None
 
@@ -130,9 +138,30 @@ def may_use_gpu(job: Job) -> bool:
     """Whether a job asks for a GPU. DP-SGD, and everything that other nodes recompute, runs on the CPU."""
     if isinstance(job, TrainJob):
         return job.device != "cpu" and job.noise is None
-    if isinstance(job, LabelJob):
+    if isinstance(job, PersonalJob | LabelJob):
         return job.device != "cpu"
     return isinstance(job, ScoreJob | SiteScoreJob) and job.device != "cpu" and has_external_learner(job)
+
+
+def run_personalisation(job: PersonalJob, threads: int) -> EvaluateResult:
+    """Do a `PersonalJob`: continue the moving average, and make the personalised model from it."""
+    learner = learner_for(job)
+    if not isinstance(learner, BuiltInLearner | ModuleLearner):
+        raise ValueError("a recipe with its own training loop has no separate personalised model")
+    model, files = learner.model, job.personal
+    average = trained = lazily_combined(job.trained_path, None, model)
+    if (previous := _previous_average(files, model)) is not None:
+        average = ComputedModel(
+            model.table, lambda part: continued_average(part_of(trained, part), part_of(previous, part), files.age)
+        )
+    if files.average_path:
+        path = Path(files.average_path)
+        if previous is None:
+            repeat_result(Path(job.trained_path), path)
+        else:
+            write_models([path], model.table, ((part, [part_of(average, part)]) for part in parts(model.table)))
+            average = lazily_combined(files.average_path, None, model)
+    return learner.personalise(job, average, threads)
 
 
 def run_score(job: ScoreJob, threads: int) -> ScoreResult:
@@ -195,21 +224,11 @@ class BuiltInLearner:
     def train(self, job: TrainJob, report: Report, threads: int) -> TrainResult:
         """Train with Adam, or with DP-SGD if the job has noise."""
         from bflnode.fl.dp.dp_sgd import Privacy, train_privately
-        from bflnode.fl.train.fitting import TrainingConfig, counting_steps
+        from bflnode.fl.train.fitting import counting_steps
         from bflnode.fl.train.local import measured_round
         from bflnode.fl.train.site_round import SiteRound
 
-        if job.device not in DEVICES:
-            raise ValueError(f"{job.device!r} is not a valid device: use one of {', '.join(DEVICES)}")
-        config = TrainingConfig(
-            learning_rate=job.learning_rate,
-            batch_size=job.batch_size,
-            epochs=job.epochs,
-            seed=job.seed,
-            device=cast(Literal["auto", "cpu", "cuda"], job.device),
-            threads=threads,
-        )
-
+        config = _built_in_config(job, threads)
         losses: list[float] = []
 
         def report_epoch(epoch: int, epochs: int, loss: float) -> None:
@@ -241,13 +260,15 @@ class BuiltInLearner:
                     report_epoch,
                     before=None if predicts_with_start else parse(before, chosen.table),
                     share=job.share,
-                    average=self._moving_average(job.personal),
+                    average=None if job.defers_personalisation else self._moving_average(job.personal),
+                    defers_personalisation=job.defers_personalisation,
                 )
-                if job.personal is not None:
+                if job.personal is not None and not job.defers_personalisation:
                     files = {job.personal.model_path: trained.personal, job.personal.average_path: trained.average}
                     for path in filter(None, files):
                         write_result(Path(path), files[path])
-        write_trained(job, chosen, tensor_views(trained.model, chosen.table))
+        with _trained_copies(job, is_wanted=job.defers_personalisation) as copies:
+            write_trained(job, chosen, tensor_views(trained.model, chosen.table), copies)
         return TrainResult(
             received_accuracy=trained.received_accuracy,
             post_accuracy=trained.post_accuracy,
@@ -258,11 +279,25 @@ class BuiltInLearner:
             post=trained.post,
             received_metrics=tuple(metrics_of(trained.received).items()),
             post_metrics=tuple(metrics_of(trained.post).items()),
+            needs_personal_job=job.defers_personalisation,
         )
 
-    def _batching(self, job: TrainJob) -> Batching:
+    def personalise(self, job: PersonalJob, average: Tensors, threads: int) -> EvaluateResult:
+        """Make, test and write the personalised model, given the round's new moving average."""
+        from bflnode.fl.train.local import measured_personalisation
+        from bflnode.fl.train.site_round import SiteRound
+
+        model, shard = self.model, load_shard(Path(job.shard_path), exact=False)
+        site = SiteRound(model.network, shard.train, _built_in_config(job, threads), job.training)
+        with combined_model(job.base_path, job.ahead, model) as weights, batching(self._batching(job)):
+            start = bounded(model.network, parse(weights, model.table))
+            personal, found = measured_personalisation(site, start, in_memory(average, model), shard.test)
+        write_result(Path(job.personal.model_path), serialize(personal))
+        return EvaluateResult(found.accuracy, found.loss, found.samples, found, tuple(metrics_of(found).items()))
+
+    def _batching(self, job: TrainJob | PersonalJob) -> Batching:
         """DP-SGD's clipping needs float32, and dense networks train by kernels that have no other precision."""
-        if job.noise is not None or not any(len(spec.shape) == 4 for spec in self.model.table.tensors):
+        if _is_private(job) or not any(len(spec.shape) == 4 for spec in self.model.table.tensors):
             return FIXED_BATCHING
         if job.device == "auto" and job.precision != "float32":
             from bflnode.fl.train.local import choose_device, last_gpu_test
@@ -330,7 +365,8 @@ class ExternalLearner:
             received, training = split_received(training)
         report(0.9, "evaluating")
         post = evaluate(tensors, data, config)
-        write_trained(job, self.model, tensors, [] if job.personal is None else [Path(job.personal.model_path)])
+        with _trained_copies(job) as copies:
+            write_trained(job, self.model, tensors, copies)
         return TrainResult(
             received_accuracy=received.get("accuracy", math.nan),
             post_accuracy=post.get("accuracy", math.nan),
@@ -343,8 +379,8 @@ class ExternalLearner:
             warnings=logged_alerts(Path(self.run.installation.log)),
         )
 
-    def _training_config(self, job: TrainJob, threads: int) -> RecipeConfig:
-        if job.noise is not None:
+    def _training_config(self, job: TrainJob | PersonalJob, threads: int) -> RecipeConfig:
+        if _is_private(job):
             raise ValueError("a recipe cannot train with differential privacy")
         return RecipeConfig(
             round=self.run.round,
@@ -421,27 +457,35 @@ class ModuleLearner(ExternalLearner):
 
     def train(self, job: TrainJob, report: Report, threads: int) -> TrainResult:
         """Train with secret batches, dropout and augmentation. Only this process reads and writes the home's files."""
-        config = replace(self._training_config(job, threads), seed=secrets.randbits(SEED_BITS))
-        if job.is_repeatable:
-            config = replace(config, seed=job.seed, entropy=str(job.seed))
-        started_s, files = monotonic(), job.personal
+        config = self._seeded_config(job, threads, is_repeatable=job.is_repeatable)
+        started_s, files, has_classes = monotonic(), job.personal, bool(self.model.roles.class_rows)
         predicts_with_start = job.ahead is None and job.memory is None
         models = {
             "start": lazily_combined(job.base_path, job.ahead, self.model),
             "before": None if predicts_with_start else lazily_combined(job.base_path, job.memory, self.model),
-            "average": _previous_average(files, self.model) if self.model.roles.class_rows else None,
         }
-        paths: dict[str, Path] = {}
-        if files is not None:
-            if not job.site_training.personalises:
-                raise ValueError("the job names the files of a personalised model, but its training makes none")
-            named = {"average": files.average_path, "personal": files.model_path}
-            paths = {name: Path(path) for name, path in named.items() if path}
+        if files is not None and not job.site_training.personalises:
+            raise ValueError("the job names the files of a personalised model, but its training makes none")
+        if has_classes and not job.defers_personalisation:
+            models["average"] = _previous_average(files, self.model)
+        named = {} if files is None else {"average": files.average_path, "personal": files.model_path}
+        paths = {name: Path(path) for name, path in named.items() if path}
+        outputs = None
+        if job.defers_personalisation:  # up to edition 7, a model with an own loss may be trained further for its site
+            is_trained_further = job.site_training.is_first_version and not has_classes
+            paths = {"personal": paths["personal"]} if is_trained_further else {}
+            outputs = ["trained", *paths]
 
         def store(received: Iterator[tuple[str, Part, Tensors]]) -> None:
-            names = ["trained", *paths]
-            wanted = ((names.index(name), part, tensors) for name, part, tensors in received if name in names)
-            write_trained_parts(job, self.model, list(paths.values()), wanted)
+            with _trained_copies(job, is_wanted=outputs == ["trained"]) as copies:
+                names = ["trained", *paths, *["trained"] * len(copies)]
+                wanted = (
+                    (index, part, tensors)
+                    for name, part, tensors in received
+                    for index, kept in enumerate(names)
+                    if kept == name
+                )
+                write_trained_parts(job, self.model, [*paths.values(), *copies], wanted)
 
         report(0.0, f"loading {self.model.label}")
         found = request_round(
@@ -454,6 +498,7 @@ class ModuleLearner(ExternalLearner):
             age=1 if files is None else files.age,
             store=store,
             on_steps=lambda done, steps: report(done / steps, f"step {done} of {steps}"),
+            deferral=None if outputs is None else Deferral(outputs, returns_generators=job.is_repeatable),
         )
         return TrainResult(
             received_accuracy=found.received.metrics.get("accuracy", math.nan),
@@ -467,7 +512,33 @@ class ModuleLearner(ExternalLearner):
             post_metrics=tuple(found.post.metrics.items()),
             training_metrics=tuple(found.training.metrics.items()),
             warnings=logged_alerts(Path(self.run.installation.log)),
+            needs_personal_job=job.defers_personalisation and has_classes,
+            generators=found.generators,
         )
+
+    def personalise(self, job: PersonalJob, average: Tensors, threads: int) -> EvaluateResult:
+        """Make, test and write the personalised model, given the round's new moving average."""
+
+        def store(received: Iterator[tuple[str, Part, Tensors]]) -> None:
+            pieces = ((0, part, tensors) for _, part, tensors in received)
+            write_parts([Path(job.personal.model_path)], self.model.table, pieces)
+
+        found = request_personalisation(
+            self._learner,
+            {"start": lazily_combined(job.base_path, job.ahead, self.model), "average": average},
+            Path(job.shard_path),
+            self._seeded_config(job, threads, is_repeatable=bool(job.generators)),
+            job.training,
+            generators=job.generators,
+            store=store,
+        )
+        return _evaluate_result(found)
+
+    def _seeded_config(self, job: TrainJob | PersonalJob, threads: int, *, is_repeatable: bool) -> RecipeConfig:
+        config = self._training_config(job, threads)
+        if is_repeatable:
+            return replace(config, seed=job.seed, entropy=str(job.seed))
+        return replace(config, seed=secrets.randbits(SEED_BITS))
 
     def evaluate(self, job: EvaluateJob) -> EvaluateResult:
         """Evaluate on the data that the job names, which also gives the label prior."""
@@ -475,9 +546,40 @@ class ModuleLearner(ExternalLearner):
             raise ValueError("a recipe reads one dataset at a time: evaluate on the task's dataset, or without a prior")
         tensors, data = lazily_combined(job.model_path, job.memory, self.model), Path(job.data_path)
         config = self.run.site_config("cpu", threads=1)
-        found = evaluate_model(self._learner, tensors, data, config, has_prior=bool(job.prior_path))
-        accuracy, loss = (found.metrics.get(name, math.nan) for name in ("accuracy", "loss"))
-        return EvaluateResult(accuracy, loss, found.samples, found.evaluation, tuple(found.metrics.items()))
+        return _evaluate_result(evaluate_model(self._learner, tensors, data, config, has_prior=bool(job.prior_path)))
+
+
+def _evaluate_result(found: Measured) -> EvaluateResult:
+    accuracy, loss = (found.metrics.get(name, math.nan) for name in ("accuracy", "loss"))
+    return EvaluateResult(accuracy, loss, found.samples, found.evaluation, tuple(found.metrics.items()))
+
+
+def _is_private(job: TrainJob | PersonalJob) -> bool:
+    return isinstance(job, TrainJob) and job.noise is not None
+
+
+def _built_in_config(job: TrainJob | PersonalJob, threads: int) -> "TrainingConfig":
+    from bflnode.fl.train.fitting import TrainingConfig
+
+    if job.device not in DEVICES:
+        raise ValueError(f"{job.device!r} is not a valid device: use one of {', '.join(DEVICES)}")
+    return TrainingConfig(
+        learning_rate=job.learning_rate,
+        batch_size=job.batch_size,
+        epochs=job.epochs,
+        seed=job.seed,
+        device=cast(Literal["auto", "cpu", "cuda"], job.device),
+        threads=threads,
+    )
+
+
+@contextmanager
+def _trained_copies(job: TrainJob, *, is_wanted: bool = True) -> Iterator[list[Path]]:
+    """Give `personal.model_path` the trained model: the block writes it only if the output is compressed."""
+    paths = [Path(job.personal.model_path)] if is_wanted and job.personal is not None else []
+    yield paths if job.compresses else []
+    for path in [] if job.compresses else paths:
+        repeat_result(Path(job.output_path), path)
 
 
 def _previous_average(files: PersonalFiles | None, model: TaskModel) -> Tensors | None:

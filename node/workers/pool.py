@@ -23,6 +23,7 @@ from .worker_protocol import (
     EvaluateJob,
     Job,
     LabelJob,
+    PersonalJob,
     Result,
     ScoreJob,
     SiteScoreJob,
@@ -60,6 +61,7 @@ class Lane(Enum):
 _LANES: dict[type, Lane] = {
     TrainJob: Lane.TRAINING,
     ScoreJob: Lane.TRAINING,  # shares a recipe's process
+    PersonalJob: Lane.TRAINING,
     LabelJob: Lane.TRAINING,
     SiteScoreJob: Lane.TRAINING,
     CompressJob: Lane.STATISTICS,

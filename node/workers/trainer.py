@@ -51,6 +51,7 @@ from .worker_protocol import (
     MatrixResult,
     OwnProbeJob,
     OwnProbeResult,
+    PersonalJob,
     PredictJob,
     PredictResult,
     Progress,
@@ -195,6 +196,8 @@ class JobRunner(ABC):
     @overload
     async def run(self, job: TrainJob, on_progress: OnProgress | None = None) -> TrainResult: ...
     @overload
+    async def run(self, job: PersonalJob, on_progress: OnProgress | None = None) -> EvaluateResult: ...
+    @overload
     async def run(self, job: CompressJob, on_progress: OnProgress | None = None) -> CompressResult: ...
     @overload
     async def run(self, job: StatisticJob, on_progress: OnProgress | None = None) -> StatisticResult: ...
@@ -305,7 +308,7 @@ class Trainer(JobRunner):
             self._is_kept_warm |= isinstance(job, WarmUpJob)
             try:
                 await self._gpus.discover()
-                if isinstance(job, (TrainJob, LabelJob, ScoreJob, SiteScoreJob)) and may_use_gpu(job):
+                if isinstance(job, (TrainJob, PersonalJob, LabelJob, ScoreJob, SiteScoreJob)) and may_use_gpu(job):
                     answer = await self._run_on_gpu(job, on_progress)
                 else:
                     answer = await self._run_once(job, self._gpu or self._gpus.choose(None), on_progress)
@@ -316,7 +319,7 @@ class Trainer(JobRunner):
         return answer.result
 
     async def _run_on_gpu(
-        self, job: TrainJob | LabelJob | ScoreJob | SiteScoreJob, on_progress: OnProgress | None
+        self, job: TrainJob | PersonalJob | LabelJob | ScoreJob | SiteScoreJob, on_progress: OnProgress | None
     ) -> JobDone | JobRefused:
         """Try `GPU_ATTEMPTS` processes, and then the CPU if the job's device is "auto"."""
         failed, fault = None, ""

@@ -38,7 +38,7 @@ from .job_files import (
     write_result,
     write_trained,
 )
-from .learners import Report, learner_for, run_score
+from .learners import Report, learner_for, run_personalisation, run_score
 from .optimiser_jobs import take_step
 from .scoring_jobs import run_comparison, run_label_check, run_site_scores
 from .sum_jobs import run_statistic, run_sum, run_sum_coalitions
@@ -60,6 +60,7 @@ from .worker_protocol import (
     MatrixResult,
     OwnProbeJob,
     OwnProbeResult,
+    PersonalJob,
     PredictJob,
     PredictResult,
     ProbeSamples,
@@ -106,6 +107,8 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
     match job:
         case TrainJob():
             return _train(job, report, threads)
+        case PersonalJob():
+            return run_personalisation(job, threads)
         case CompressJob():
             return _compress(job)
         case StatisticJob():

@@ -159,6 +159,9 @@ class TrainJob:
         task: the id of the task, whose training and baseline take turns.
         is_repeatable: whether an own model trains with `seed` instead of a secret, as in a seeded testnet.
         compresses: whether `output_path` gets the compressed update instead of the trained model.
+        defers_personalisation: a classifier's personalisation is left to a `PersonalJob`. `personal.model_path` then
+            gets the uncompressed trained model, which for any other model is the personalised one. No average is
+            read or written.
     """
 
     architecture_id: str
@@ -186,6 +189,7 @@ class TrainJob:
     task: bytes = b""
     is_repeatable: bool = False
     compresses: bool = False
+    defers_personalisation: bool = False
 
     @property
     def site_training(self) -> SiteTraining:
@@ -205,6 +209,11 @@ class TrainResult:
 
     With the prior, before training with the memory, and after it at the job's `share`. A recipe reports named metrics
     instead: its accuracies and loss are NaN unless they are among them, and `samples` is 0.
+
+    Attributes:
+        needs_personal_job: the job has deferred its personalisation, and has no scores after training.
+        generators: the states of a recipe's global random generators after such a training. Empty unless the job
+            `is_repeatable`: a secret state must not leave the recipe's process.
     """
 
     received_accuracy: float
@@ -218,6 +227,38 @@ class TrainResult:
     post_metrics: MetricPairs = ()
     training_metrics: MetricPairs = ()
     warnings: tuple[str, ...] = ()
+    needs_personal_job: bool = False
+    generators: str = field(default="", repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class PersonalJob:
+    """Make and test a classifier's personalised model after a deferring `TrainJob`, whose settings it repeats.
+
+    The result is an `EvaluateResult`.
+
+    Attributes:
+        trained_path: the uncompressed trained model.
+        personal: the results' files, and the moving average so far.
+        generators: see `TrainResult.generators`. Without them, a recipe gets a fresh secret seed.
+    """
+
+    architecture_id: str
+    base_path: str
+    trained_path: str
+    shard_path: str
+    personal: PersonalFiles
+    training: SiteTraining
+    ahead: LookAhead | None = None
+    epochs: int = 5
+    batch_size: int = 64
+    learning_rate: float = 0.001
+    seed: int = 0
+    generators: str = field(default="", repr=False)
+    device: str = "cpu"
+    precision: str = "float32"
+    manifest: bytes = field(default=b"", repr=False)
+    recipe: RecipeRun | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -751,6 +792,7 @@ Job = (
     | CoalitionsJob
     | SumJob
     | CompressJob
+    | PersonalJob
     | ScreenJob
 )
 Result = (
@@ -857,7 +899,7 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(CompareJob, CompareResult, Comparison, Score, CalibrationBin, BestAlone),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation, Sandbox),
-    *(SiteRules, DeviceUse, PersonalFiles, StopRecipe),
+    *(SiteRules, DeviceUse, PersonalFiles, PersonalJob, StopRecipe),
     *(LabelJob, JointModel, OwnContribution, Influence, LabelCheck),
     *(Start, ScreenJob, ScreenResult, Clip),
     *(SumTask, SumRound, SumJob, SumResult, StatisticJob, StatisticResult, CompressJob, CompressResult),

@@ -24,6 +24,7 @@ from bflnode.node.bft import quorum_wait as gathering
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.daemon import _started, _write_address_file
+from bflnode.node.privacy.outputs.pending_personalisation import load_pending
 from bflnode.node.rpc import server as rpc
 from bflnode.node.runtime.node import Node, open_node
 from bflnode.node.testnets.folder import Testnet, TestnetOptions
@@ -31,6 +32,7 @@ from bflnode.node.testnets.homes import make_testnet
 from bflnode.storage.chain_store import ChainStore
 from tests.fork_server import forking
 from tests.node.command_line import run
+from tests.node.networks import eventually
 from tests.waiting import DEADLINE_S
 
 GATHERING_S = 0.5
@@ -93,13 +95,15 @@ async def until(node: Node, condition: Callable[[], bool], patience_s: float = D
 
 
 async def until_done(nodes: Sequence[Node], patience_s: float = DEADLINE_S) -> None:
-    """Wait until all tasks have ended at all nodes."""
+    """Wait until all tasks have ended at all nodes, and their last rounds are personalised."""
 
     def is_done(node: Node) -> bool:
         return all(task.status is TaskStatus.DONE for task in all_tasks(node.chain.tree))
 
     for node in nodes:
         await until(node, partial(is_done, node), patience_s)
+    places = [(node.home, task.id) for node in nodes for task in all_tasks(node.chain.tree)]
+    await eventually(lambda: not any(load_pending(*place) for place in places), patience_s)
 
 
 async def send(node: Node, body: Body) -> TransactionId:

@@ -30,12 +30,13 @@ from bflnode.node.privacy.datasets.used_data import UsedData
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.held import ensure_folder
 from bflnode.node.state.results import final_outputs
-from bflnode.node.state.served_task import last_successful_round
+from bflnode.node.state.served_task import has_stopped_training, last_successful_round
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
 from .pending_baselines import pending_rounds
+from .pending_personalisation import load_pending
 from .personal_models import StoredModel, copy_model, latest_model, stored_models
 
 
@@ -110,6 +111,8 @@ class SiteFiles:
     baseline_rounds_left: int = field(default=0, compare=False)
     has_withdrawn_update: bool = False
     """Whether the personalised model would have to be made from an update that precedes a withdrawal."""
+    is_personalising: bool = False
+    """Whether the personalised model of a settled round is still to come."""
 
     @property
     def default(self) -> str:
@@ -140,9 +143,11 @@ def site_files(store: DatasetStore, part: SiteTask) -> SiteFiles:
             version = store.recipe_version(dataset)
     rounds_left = len(pending_rounds(store.home, key))
     local = None if rounds_left else latest_model(store.home, LOCAL_ONLY, key)
+    pending = load_pending(store.home, part.task.id)  # first, because the model is stored before this is removed
     personal = latest_model(store.home, PERSONALISED, key)
     is_withdrawn = personal is None and is_update_withdrawn(store, part.task, part.last, part.commitment)
-    return SiteFiles(part, dataset, version, personal, local, rounds_left, is_withdrawn)
+    is_personalising = pending is not None and (pending.number <= part.round or has_stopped_training(part.task))
+    return SiteFiles(part, dataset, version, personal, local, rounds_left, is_withdrawn, is_personalising)
 
 
 def is_update_withdrawn(

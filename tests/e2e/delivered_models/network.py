@@ -115,7 +115,8 @@ class Network(Consortium):
         self.wait_for_death(SITE)
         Path("early").mkdir(exist_ok=True)
         for file in Path(SITE, "data/own").glob(f"{task}*"):
-            shutil.copy(file, "early")
+            if ".pending-new-" not in file.name:  # the dying worker may still rename such a file
+                shutil.copy(file, "early")
         self.start(SITE)
         assert self.wait_for_end(task)["status"] == "done"
         self.first_scores[name] = self.models(name)["scores"]

@@ -20,7 +20,7 @@ from bflnode.node.api.comparison_text import lead_text, score_and_baseline, verd
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.config.home import Home
 from bflnode.node.diagnosis.data_faults import data_faults
-from bflnode.node.duties import client, final_scoring
+from bflnode.node.duties import final_scoring, personalisation
 from bflnode.node.operations.local_models import own_data
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.label_warnings import record_check
@@ -72,15 +72,15 @@ async def train(folder):
     settings = shlex.split(f"--outcome outcome --unit patient --rounds {ROUNDS} {LINEAR_TASK}")
     made = run("testnet", "init", "--sites", folder / "sites", *settings, "-o", folder / "net")
     assert made.exit_code == 0, made.output
-    home, keep = Home(folder / "net" / "east"), client.keep_personal_model
+    home, keep = Home(folder / "net" / "east"), personalisation.keep_personal_model
 
     def keep_and_back_up(store, slot, *arguments):
         keep(store, slot, *arguments)
         if (store.home, slot.number) == (home, 1):
-            shutil.copytree(home.own_models, folder / "backup")
+            shutil.copytree(home.own_models, folder / "backup", ignore=shutil.ignore_patterns("*.pending*"))
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(client, "keep_personal_model", keep_and_back_up)
+        patch.setattr(personalisation, "keep_personal_model", keep_and_back_up)
         async with running([home, Home(folder / "net" / "west")]) as nodes:
             await until_done(nodes)
             await scored(nodes[0])

@@ -170,7 +170,8 @@ async def test_rejected_training_leaves_the_average_and_is_served_only_with_a_wa
             return await execute(job, on_progress)
 
         monkeypatch.setattr(nodes[0].trainer, "_execute", diverging)
-        monkeypatch.setattr("bflnode.node.duties.client.discard_averages", lambda *_: None)  # at the task's end
+        for module in ("client", "personalisation"):  # at the task's end
+            monkeypatch.setattr(f"bflnode.node.duties.{module}.discard_averages", lambda *_: None)
         async with going(nodes):
             await until_done(nodes)
         exclusions = [client_of(settled, nodes[0].key.account).exclusion for settled in settled_rounds(nodes[0])]
@@ -196,6 +197,7 @@ async def test_the_average_counts_each_round_once_and_only_on_the_same_data(tmp_
             base = node.blobs.put(MLP.initial_weights(10 * number + attempt))
             specification = replace(duties[0].specification, momentum_permille=0)
             await train(replace(duties[0], slot=slot, base=base, specification=specification), None)
+            await work.personaliser.finish(slot.task)
             update = simulated(node, replace(REGULARISED, momentum=0), slot, base, kept)
             assert stored_model(home).read_bytes() == MLP.dump(update.model.classifier)
             return update.kept

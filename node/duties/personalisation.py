@@ -1,0 +1,252 @@
+"""Makes a site's personalised model after its commitment, while it waits for the aggregation.
+
+    duties       train -> `note` -> gate -> label check -> COMMIT -> REVEAL -> ... -> `finish` -> train
+    background                                             personalise, score, hash and store
+
+The update does not depend on the personalised model, so no other node waits for it. A task has at most one pending
+round, because the next round's training first finishes it: that round continues its moving average.
+"""
+
+import logging
+from collections import defaultdict
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from bflnode.consensus.chain.task import MAX_ATTEMPTS, TaskStatus
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.models.task_model import manifest_bytes
+from bflnode.node.config.home import HomeError
+from bflnode.node.data.datasets import recipe_input
+from bflnode.node.privacy.context import TaskView
+from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
+from bflnode.node.privacy.gate import Plan
+from bflnode.node.privacy.outputs.pending_personalisation import (
+    PendingFile,
+    PendingPersonalisation,
+    discard_pending,
+    load_pending,
+    pending_file,
+    store_pending,
+    tasks_with_pending_files,
+)
+from bflnode.node.privacy.outputs.personal_models import discard_averages, keep_personal_model
+from bflnode.node.task_profile import site_training
+from bflnode.node.workers.job_files import remove_results, repeat_result
+from bflnode.node.workers.trainer import JOB_TASK, TrainerError
+from bflnode.node.workers.worker_protocol import (
+    EvaluateResult,
+    LookAhead,
+    PersonalFiles,
+    PersonalJob,
+    TrainJob,
+    TrainResult,
+)
+
+from .context import Tools, Work, look_at_data
+from .failures import error_line, is_disk_failure
+from .models import approved_recipe, fetch_task_model
+from .scoring import MAX_FAILURES, PAUSE_S
+
+_log = logging.getLogger(__name__)
+
+POLL_S = 0.02
+
+
+class Personaliser(Work):
+    """Finishes the pending rounds of one site.
+
+    Attributes:
+        problem: why the last round has no personalised model, for the owner only; otherwise empty.
+    """
+
+    def __init__(self, tools: Tools) -> None:
+        super().__init__(tools)
+        self.problem = ""
+        self._store = self._gate.store
+        self._locks: dict[Hash, trio.Lock] = defaultdict(trio.Lock)
+        self._woken = trio.Event()
+        self._rounds: dict[Hash, int] = {}
+        """The pending round of each task, as far as this process has seen it."""
+
+    async def note(self, task: TaskView, slot: Slot, plan: Plan, job: TrainJob, result: TrainResult) -> None:
+        """Make a finished training job's round pending. If that is refused, delete all that the job has written.
+
+        Raises:
+            CannotFulfilError: people were withdrawn during training.
+        """
+        files, ahead = job.personal, job.ahead
+        assert files is not None, "the task keeps a personalised model"
+        pending = PendingPersonalisation(
+            slot.number,
+            slot.attempt,
+            plan.entry.dataset,
+            plan.entry.version,
+            needs_job=result.needs_personal_job,
+            seed=job.seed,
+            momentum=None if ahead is None else ahead.share,
+            previous_name=Path(files.previous_path).name,
+            age=files.age,
+            keeps_average=result.needs_personal_job and bool(files.average_path),
+            generators=result.generators,
+        )
+        paths: dict[PendingFile, str] = {"trained": files.model_path}
+        if pending.needs_job:
+            paths |= {"base": job.base_path, "earlier": ahead.path if ahead else "", "previous": files.previous_path}
+
+        def store() -> None:
+            try:
+                store_pending(self._store, task.id, pending, {name: Path(path) for name, path in paths.items() if path})
+            except BaseException:
+                remove_results([Path(job.output_path)])
+                raise
+            finally:
+                remove_results([Path(files.model_path)])
+
+        with trio.CancelScope(shield=True):
+            async with self._locks[task.id]:
+                await look_at_data(task.specification, store)
+                self._rounds[task.id] = slot.number
+
+    def wake(self) -> None:
+        """Let `run` look for pending rounds. Call this once the commitment needs no worker any more."""
+        self._woken.set()
+
+    def is_behind(self) -> bool:
+        """Whether a round that has ended is still pending."""
+        tasks = ((self._tools.context().task(key.hex()), number) for key, number in self._rounds.items())
+        return any(task and (task.status is not TaskStatus.RUNNING or number < task.round) for task, number in tasks)
+
+    async def caught_up(self) -> None:
+        """Wait while `is_behind`."""
+        while self.is_behind():  # noqa: ASYNC110 - it follows both the chain and the jobs
+            await trio.sleep(POLL_S)
+
+    async def run(self) -> None:
+        """Finish pending rounds, first those from before a restart, until cancelled."""
+        while True:
+            self._woken = trio.Event()
+            for task in await trio.to_thread.run_sync(tasks_with_pending_files, self._store.home):
+                JOB_TASK.set(task)
+                await self.finish(task)
+            await self._woken.wait()
+
+    async def finish(self, task: Hash) -> None:
+        """Personalise a task's pending round, if it has one. Only a failing disk raises; other errors set `problem`."""
+        home = self._store.home
+        async with self._locks[task]:
+            if (pending := await trio.to_thread.run_sync(load_pending, home, task)) is not None:
+                if (view := self._tools.context().task(task.hex())) is None:
+                    return  # the chain is being fetched again
+                self._rounds[task] = pending.number
+                await self._try_round(view, pending)
+                # The task may have ended meanwhile.
+                await trio.to_thread.run_sync(discard_averages, home, self._tools.context())
+            await trio.to_thread.run_sync(discard_pending, home, task)
+            self._rounds.pop(task, None)
+
+    async def _try_round(self, task: TaskView, pending: PendingPersonalisation) -> None:
+        try:
+            await self._personalise(task, pending)
+            self.problem = ""
+        except Exception as error:
+            if await trio.to_thread.run_sync(self._has_lost_data, task, pending):  # a withdrawal deletes its files
+                _log.warning("learning round %d is not personalised: its dataset has changed", pending.number)
+            elif is_disk_failure(error):
+                raise
+            else:
+                self.problem = f"the personalised model of round {pending.number}: {error_line(error)}"
+                _log.warning("learning round %d is not personalised: %s", pending.number, error)
+
+    def _has_lost_data(self, task: TaskView, pending: PendingPersonalisation) -> bool:
+        """Whether a withdrawal has deleted the record, or the owner has replaced or removed the dataset."""
+        try:
+            is_replaced = self._store.version(pending.dataset) != pending.version
+        except (DatasetError, HomeError):
+            return True
+        return is_replaced or load_pending(self._store.home, task.id) is None
+
+    async def _personalise(self, task: TaskView, pending: PendingPersonalisation) -> None:
+        slot, path = Slot(task.id, pending.number, pending.attempt), partial(pending_file, self._store.home, task.id)
+        files = PersonalFiles(
+            str(path("new-model")),
+            str(path("new-average")) if pending.keeps_average else "",
+            str(path("previous")) if pending.previous_name else "",
+            pending.age,
+        )
+        result = await self._run(await self._job(task, slot, pending, files)) if pending.needs_job else None
+        continued = str(self._store.home.own_models / pending.previous_name) if pending.previous_name else ""
+
+        def keep() -> None:
+            if result is None:  # with a second name, this step can be repeated after a kill
+                with self._store.ledger.locked():
+                    check_withdrawals(self._store, pending.entry)
+                    repeat_result(path("trained"), path("new-model"))
+            keep_personal_model(self._store, slot, pending.entry, replace(files, previous_path=continued))
+
+        await trio.to_thread.run_sync(keep)
+        if result is not None:
+            self._record(slot, result)
+
+    async def _job(
+        self, task: TaskView, slot: Slot, pending: PendingPersonalisation, files: PersonalFiles
+    ) -> PersonalJob:
+        tools, specification, path = self._tools, task.specification, partial(pending_file, self._store.home, task.id)
+
+        def training_data() -> Path:
+            check_withdrawals(self._store, pending.entry)
+            if self._has_lost_data(task, pending):
+                raise DatasetError(f"dataset {pending.dataset} has changed since training")
+            return self._store.view(pending.dataset, task.terms)
+
+        data = await trio.to_thread.run_sync(training_data)
+        model = await fetch_task_model(tools, specification, task.terms)
+        if (recipe := await approved_recipe(tools, task.id, model, pending.dataset)) is not None:
+            timeout_s = 2 * MAX_ATTEMPTS * specification.deadlines.commit_ms / 1000  # as for the training
+            recipe = replace(recipe, round=slot.number, rounds=specification.rounds, timeout_s=timeout_s)
+            recipe = replace(recipe, is_published=task.profile.colluders is None)
+            data = await trio.to_thread.run_sync(recipe_input, data)
+        return PersonalJob(
+            specification.architecture,
+            base_path=str(path("base")),
+            trained_path=str(path("trained")),
+            shard_path=str(data),
+            personal=files,
+            training=site_training(specification, task.terms),
+            ahead=None if pending.momentum is None else LookAhead(str(path("earlier")), pending.momentum),
+            epochs=specification.epochs,
+            batch_size=specification.batch_size,
+            learning_rate=specification.learning_rate_micro / 10**6,
+            seed=pending.seed,
+            generators=pending.generators,
+            device=tools.device,
+            precision=tools.precision,
+            manifest=manifest_bytes(model),
+            recipe=recipe,
+        )
+
+    async def _run(self, job: PersonalJob) -> EvaluateResult:
+        """A worker or a recipe's process that is killed must not cost the site its model."""
+        for _ in range(MAX_FAILURES - 1):
+            try:
+                return await self._tools.trainer.run(job)
+            except TrainerError as error:
+                _log.warning("personalisation starts again: %s", error)
+                await trio.sleep(PAUSE_S)
+        return await self._tools.trainer.run(job)
+
+    def _record(self, slot: Slot, result: EvaluateResult) -> None:
+        """Add the scores to the attempt's journal entry, and to later attempts that have copied its metrics."""
+        journal, metrics = self._tools.journal, dict(result.metrics)
+        training_s = journal.entry(slot).training_s
+        for entry in journal.entries(task=slot.task):
+            if entry.number == slot.number and training_s is not None and entry.training_s == training_s:
+                reported = None if entry.reported is None else {**entry.reported, "post": metrics}
+                attempt = replace(slot, attempt=entry.attempt)
+                journal.update(attempt, post_accuracy=result.accuracy, post=result.evaluation, reported=reported)
+        scores = "".join(f", {name} {value:.3f}" for name, value in metrics.items())
+        _log.info("learning round %d: personalised the model%s", slot.number, scores)

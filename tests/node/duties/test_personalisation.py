@@ -1,0 +1,169 @@
+"""Nobody waits for a site's personalisation, and its model survives a stop but not a withdrawal."""
+
+import logging
+import shlex
+
+import pytest
+import trio
+
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.fl.data.samples import load_shard
+from bflnode.fl.train.local import measure
+from bflnode.node.config.home import Home
+from bflnode.node.privacy.outputs.pending_personalisation import tasks_with_pending_files
+from bflnode.node.privacy.outputs.personal_models import stored_models
+from bflnode.node.queries.reader import open_reader
+from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.runtime.round_log import ROUND_LOGGER
+from bflnode.node.workers.trainer import TrainerError
+from bflnode.node.workers.worker_protocol import PersonalJob
+from tests.node.command_line import read, run
+from tests.node.duties.test_final_scoring import LINEAR_TASK, scored, write_table
+from tests.node.duties.test_personal_models import MLP, REGULARISED, network, replayed, stored_model
+from tests.node.networks import eventually
+from tests.node.nodes import by_command, client_of, going, opened, running, settled_rounds, until, until_done
+
+pytestmark = pytest.mark.slow
+
+
+def hold_personalisation(node, monkeypatch, number, *, runs_first=False):
+    """Hold the node's job of one round, before or after it computes. Returns the events `is_held` and `may_go`."""
+    execute, is_held, may_go, jobs = node.trainer._execute, trio.Event(), trio.Event(), []
+
+    async def held(job, on_progress):
+        jobs.append(type(job))
+        if not isinstance(job, PersonalJob) or jobs.count(PersonalJob) != number:
+            return await execute(job, on_progress)
+        result = await execute(job, on_progress) if runs_first else None
+        is_held.set()
+        await may_go.wait()
+        return result or await execute(job, on_progress)
+
+    monkeypatch.setattr(node.trainer, "_execute", held)
+    return is_held, may_go
+
+
+async def until_ended(node):
+    await until(node, lambda: all_tasks(node.chain.tree)[0].status is TaskStatus.DONE)
+
+
+async def test_the_task_ends_without_it_and_a_restarted_node_makes_the_same_final_model(tmp_path, monkeypatch):
+    homes = network(tmp_path, rounds=3)
+    async with opened(homes) as nodes:
+        is_held, _ = hold_personalisation(nodes[0], monkeypatch, 3)
+        async with going(nodes):
+            await until_ended(nodes[0])
+            await eventually(is_held.is_set)
+            assert client_of(settled_rounds(nodes[0])[-1], nodes[0].key.account).gross > 0
+            await scored(nodes[1])
+            site = (await RpcMethods(nodes[0], "").call("model", {}))["site"]
+            assert (site["status"], site["scores"], site["is_personalising"]) == ("pending", [], True)
+            expected, last = replayed(nodes[0], REGULARISED).model, settled_rounds(nodes[0])[-1]
+            assert nodes[0].journal.entry(last.slot).post is None
+            shown = await RpcMethods(nodes[0], "").call("journal", {})
+            assert [(one["number"], one["post_accuracy"] > 0) for one in shown] == [(1, True), (2, True)]
+            own = client_of(last, nodes[0].key.account)
+            pruned = [nodes[0].blobs.path(blob) for blob in (own.base, own.revealed.model)]
+    home = homes[0]
+    assert "not finished yet" in read("model", "eval", "--prior", "--home", home.root)["cautions"][0]
+    for path in pruned:
+        path.unlink()
+    async with running(homes) as nodes:
+        assert (await scored(nodes[0]))["status"] == "scored"
+        assert nodes[0].journal.entry(last.slot).post == measure(expected, load_shard(home.shard).test)
+    assert stored_model(home).read_bytes() == MLP.dump(expected.classifier)
+    assert sorted(path.suffix for path in home.own_models.iterdir() if path.suffix != ".labels") == [
+        ".personal",
+        ".scores",
+    ]
+
+
+async def test_the_next_round_the_log_and_a_command_wait_for_it(tmp_path, monkeypatch, caplog):
+    caplog.set_level(logging.INFO, ROUND_LOGGER.name)
+    async with opened(network(tmp_path, validators=1, rounds=2)) as [node]:
+        _, may_go = hold_personalisation(node, monkeypatch, 1)
+        answers, call = [], RpcMethods.call
+
+        async def counted(self, method, *arguments, **options):
+            answers.append(method)
+            if answers.count("model") == 3:
+                assert "Train" in node.participant.activity
+                assert [entry.number for entry in node.journal.entries()] == [1]
+                may_go.set()
+            return await call(self, method, *arguments, **options)
+
+        async with going([node]):
+            await until(node, lambda: settled_rounds(node) and "Train" in node.participant.activity)
+            monkeypatch.setattr(RpcMethods, "call", counted)
+            result = await by_command(node, "model", "eval", "--prior")
+            assert (result.exit_code, may_go.is_set(), "not finished" in result.output) == (0, True, False)
+            await until_done([node])
+            await eventually(lambda: "digits round 2: " in caplog.text)
+        assert stored_model(node.home).read_bytes() == MLP.dump(replayed(node, REGULARISED).model.classifier)
+    assert caplog.text.count(": accuracy ") == 2
+
+
+async def test_a_program_that_waits_for_a_round_gets_its_scores(tmp_path, monkeypatch):
+    async with opened(network(tmp_path, validators=1, rounds=1)) as [node]:
+        _, may_go = hold_personalisation(node, monkeypatch, 1)
+        call = RpcMethods.call
+
+        async def releasing(self, method, params):
+            answer = await call(self, method, params)
+            if method == "model":
+                may_go.set()
+            return answer
+
+        def wait():
+            with open_reader(node.home) as reader:
+                return reader.wait_for_round(1)
+
+        monkeypatch.setattr(RpcMethods, "call", releasing)
+        monkeypatch.setattr("bflnode.node.rpc.methods.SCORES_PATIENCE_S", 0.1)
+        monkeypatch.setattr("tests.node.nodes.run", lambda *_: wait())
+        async with going([node]):
+            found = await by_command(node)
+        assert [one["post_accuracy"] for one in found["own"]] == [node.journal.entries()[0].post.accuracy]
+
+
+async def test_a_lost_worker_is_replaced_and_a_lasting_failure_is_reported(tmp_path, monkeypatch):
+    async with opened(network(tmp_path, validators=1, rounds=2)) as [node]:
+        execute, fails = node.trainer._execute, iter([True, False])
+
+        async def failing(job, on_progress):
+            if isinstance(job, PersonalJob) and next(fails, True):
+                raise TrainerError("the trainer process was killed")
+            return await execute(job, on_progress)
+
+        monkeypatch.setattr(node.trainer, "_execute", failing)
+        async with going([node]):
+            await until_done([node])
+            assert (await scored(node))["status"] == "scored"
+        assert node.evaluation_problems() == ["the personalised model of round 2: the trainer process was killed"]
+    assert [one.round for one in stored_models(node.home, "personalised")] == [1]
+
+
+@pytest.mark.parametrize("runs_first", [False, True], ids=["before the job", "after the job"])
+async def test_a_withdrawal_after_the_commitment_leaves_no_personalised_model(tmp_path, monkeypatch, runs_first):
+    (tmp_path / "sites").mkdir()
+    for seed, name in enumerate(["east", "west"], 1):
+        write_table(tmp_path / "sites" / f"{name}.csv", 200, seed)
+    settings = shlex.split(f"--outcome outcome --unit patient --rounds 2 {LINEAR_TASK}")
+    assert run("testnet", "init", "--sites", tmp_path / "sites", *settings, "-o", tmp_path / "net").exit_code == 0
+    home = Home(tmp_path / "net" / "east")
+    async with opened([home, Home(tmp_path / "net" / "west")], training={"control": False}) as nodes:
+        is_held, may_go = hold_personalisation(nodes[0], monkeypatch, 2, runs_first=runs_first)
+        async with going(nodes):
+            await until_ended(nodes[0])
+            await eventually(is_held.is_set)
+            result = await by_command(nodes[0], "data", "withdraw", "P1-0", "--yes")
+            assert result.exit_code == 0, result.output
+            assert list(home.own_models.iterdir()) == []
+            may_go.set()
+            await eventually(lambda: not nodes[0].participant.personaliser.is_behind())
+            site = await scored(nodes[0])
+            assert (site["default"], nodes[0].evaluation_problems()) == ("shared", [])
+            assert "A withdrawal has deleted" in site["cautions"][0]
+    assert (stored_models(home, "personalised"), tasks_with_pending_files(home)) == ([], [])
+    assert list(home.own_models.glob("*.average")) == []

@@ -1,15 +1,20 @@
-"""Undoes a trial's changes to the user's variables, which would give a repeated call another recipe and task."""
+"""The state of the user's process that a recipe does not contain: changed variables, and patched libraries.
+
+A trial's changes to variables are undone, since they would give a repeated call another recipe and task.
+"""
 
 import copy
 import dis
 import inspect
+import sys
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
-from types import ModuleType
+from functools import cache
+from types import FunctionType, ModuleType
 from typing import Any
 
 from .recipe_values import is_a, is_array, is_equal
-from .source_lookup import library_path, plain_function
+from .source_lookup import function_definition, is_installed, library_path, plain_function
 
 
 @contextmanager
@@ -55,3 +60,27 @@ def _restore(contents: Any, saved: Any) -> None:
         contents.update(saved)
     else:
         contents[slice(None) if isinstance(contents, list) else ...] = saved
+
+
+def library_patches() -> list[str]:
+    """The attributes of third-party modules and classes that now hold a function of the user, by their full names."""
+    is_library = cache(is_installed)
+
+    def is_own(member: Any) -> bool:
+        found = member.__func__ if type(member) in (staticmethod, classmethod) else member
+        if type(found) is not FunctionType or is_library(str(found.__globals__.get("__name__")).partition(".")[0]):
+            return False
+        # Libraries also generate functions without a module. Those have a library's file, or no source.
+        return "-packages/" not in found.__code__.co_filename and function_definition(found) is not None
+
+    patches = []
+    for name, module in list(sys.modules.items()):
+        package = name.partition(".")[0]
+        if package == "bflnode" or package in sys.stdlib_module_names or not issubclass(type(module), ModuleType):
+            continue
+        members = dict(vars(module)) if is_library(package) else {}
+        for key, value in list(members.items()):
+            if issubclass(type(value), type) and vars(value).get("__module__") == name:
+                members |= {f"{key}.{attribute}": one for attribute, one in vars(value).items()}
+        patches += [f"{name}.{key}" for key, value in members.items() if is_own(value)]
+    return sorted(patches)

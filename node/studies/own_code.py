@@ -2,6 +2,7 @@
 
 import copy
 import inspect
+import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -10,7 +11,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from .errors import SettingsError
-from .live_state import preserved
+from .live_state import library_patches, preserved
 from .recipe_source import HOOKS, WrittenRecipe, class_list, write_recipe
 from .recipe_values import is_a, is_equal
 
@@ -97,7 +98,8 @@ class OwnCode:
     def written(self) -> WrittenRecipe:
         """The source code; raises `SettingsError`."""
         recipe = write_recipe(self.functions, self.constants, self.include)
-        return replace(recipe, notes=(*self.notes, *recipe.notes))
+        patches = _patch_warnings(recipe.text) if self.has_own_loop else ()  # other code is compared by its loss
+        return replace(recipe, notes=(*self.notes, *recipe.notes, *patches))
 
     @contextmanager
     def live(self, recipe: WrittenRecipe) -> Iterator[SimpleNamespace]:
@@ -136,6 +138,17 @@ def own_code(model: Callable[[], Any], arguments: Mapping[str, Any], classes: ob
         constants["SEND_FROZEN"] = list(_items(arguments["send_frozen"], str, 'send_frozen=["ema"]'))
     include = _items(arguments.get("include", ()), str, 'include=["vocabulary"]')
     return OwnCode(functions, constants, include, tuple(notes))
+
+
+def _patch_warnings(recipe: str) -> Iterator[str]:
+    """A recipe has the definitions that the functions need, but not the script's other statements."""
+    for patch in library_patches():
+        attribute = re.escape(patch.rpartition(".")[2])
+        if not re.search(rf"(?<!self)\.{attribute} = |setattr\(.*['\"]{attribute}['\"]", recipe):
+            yield (
+                f"Warning: your code has replaced {patch}, but the sites will run the library's own: if training "
+                "needs that patch, make it inside the function that builds the model."
+            )
 
 
 def _require_one_loop(arguments: Mapping[str, Any]) -> None:

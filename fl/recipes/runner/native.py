@@ -32,6 +32,11 @@ _FUNCTIONS = ("build_model", "train")
 LARGE_MODEL_BYTES = 2**24
 """From this size on, a model or its optimiser is worth a full garbage collection, which takes about 0.2 s."""
 
+_CHANGED_LAYERS = (
+    "Your code has removed or renamed the model's tensor {}: change layers only in the function that builds the model. "
+    "For a trainer's peft_config=, call get_peft_model there instead."
+)
+
 _UNREPEATABLE_BASE = (
     "build_model gives other frozen weights in each call, so the task cannot check that all sites have the same: load "
     "them from a file, or draw them from torch's global generator, which bflnode seeds"
@@ -239,6 +244,8 @@ class NativeRecipe:
             weights = self._code.get_weights(self._model)
         elif self._is_module:
             state = self._model.state_dict()
+            if lost := [name for name in self._names if name not in state]:
+                raise Failure(Fault.TENSORS, _CHANGED_LAYERS.format(lost[0]))
             weights = {name: state[name] for name in self._names}
         if not isinstance(weights, Mapping):
             raise Failure(Fault.INTERFACE, "build_model must return a torch.nn.Module, or get_weights a dict.")

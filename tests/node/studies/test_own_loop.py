@@ -216,6 +216,49 @@ def test_the_trial_takes_few_samples_unless_the_loop_needs_more(config, tmp_path
     assert tried(500) == ([64, 160], False, ["learning_rate"])
 
 
+PATCH = """
+import torch
+from torch import nn
+
+def quick(self, x):
+    return x * torch.sigmoid(1.702 * x)
+
+def patch():
+    {}
+
+def build():
+    {}
+    return nn.GELU()
+"""
+
+
+@pytest.mark.parametrize(
+    ("statement", "name"),
+    [
+        ("nn.GELU.forward = quick", "torch.nn.modules.activation.GELU.forward"),
+        ("setattr(nn.GELU, 'forward', staticmethod(quick))", "torch.nn.modules.activation.GELU.forward"),
+        ("nn.functional.gelu = quick", "torch.nn.functional.gelu"),
+    ],
+)
+def test_a_library_patch_is_named_unless_the_recipe_makes_it(statement, name, monkeypatch):
+    def named(in_build):
+        cell = notebook(PATCH.format(statement, in_build))
+        cell["patch"]()
+        return [name in note for note in own_code(cell["build"], {"train": descend}).written().notes]
+
+    for owner, attribute in ((nn.GELU, "forward"), (nn.functional, "gelu")):
+        monkeypatch.setattr(owner, attribute, getattr(owner, attribute))  # restores it afterwards
+
+    assert (named("pass"), named("patch()")) == ([True], [])
+
+
+def test_a_loop_that_replaces_layers_is_told_where_to_do_that(config, tmp_path):
+    recipe, initial = started(config, train=lambda model, *_: nn.utils.parametrizations.weight_norm(model))
+
+    with pytest.raises(Failure, match="renamed the model's tensor weight: change layers only in the function"):
+        recipe.train(initial, stored(tmp_path, (X, Y)), config)
+
+
 def test_the_trial_evaluates_before_it_trains_as_a_site_does(config, tmp_path):
     models = []
     functions = {

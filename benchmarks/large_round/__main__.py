@@ -12,7 +12,8 @@ accuracy is that of the delivered model, on 160 questions that no site holds.
 
 Plain PyTorch runs one site's steps on one thread. Its round is that CPU time for four sites, divided among the cores.
 With --against, runs alternate with those of another installation. With --kill, one site's processes get SIGKILL while
-it trains in round 2. It is restarted, must take part in the last round, and then re-executes the chain.
+it trains in round 2, or with --kill-personalising after that round's commitment. It is restarted, must take part in
+the last round, and then re-executes the chain.
 """
 
 import json
@@ -61,15 +62,18 @@ LABELS = {
 class Disturbance:
     """Kills a site in the middle of round 2, and restarts its node."""
 
-    def __init__(self, python: str, stack: ExitStack) -> None:
-        self._python, self._stack = python, stack
+    def __init__(self, python: str, stack: ExitStack, *, is_late: bool = False) -> None:
+        self._python, self._stack, self._is_late = python, stack, is_late
         self._kill_at_s: float | None = None
         self.has_happened = False
 
     def __call__(self, site: SiteUsage) -> None:
         log = site.home / "run" / "node.log"
         if self._kill_at_s is None and log.exists() and "round 2: training" in log.read_text():
-            self._kill_at_s = time.monotonic() + KILL_AFTER_S
+            if not self._is_late:
+                self._kill_at_s = time.monotonic() + KILL_AFTER_S
+            elif any(Home(site.home).own_models.glob("*.pending-new-*")):
+                self._kill_at_s = time.monotonic()
         if self.has_happened or self._kill_at_s is None or time.monotonic() < self._kill_at_s:
             return
         for pid in site.processes:
@@ -105,10 +109,10 @@ def run_job(python: str, arguments: Sequence[str], folder: Path, watch: Callable
     return {**json.loads((folder / "result.json").read_text()), "script_s": time.monotonic() - started_s}
 
 
-def measure(python: str, data: Path, folder: Path, *, kills: bool) -> Figures:
+def measure(python: str, data: Path, folder: Path, *, kills: bool, is_late: bool = False) -> Figures:
     sites, samples = [SiteUsage(folder / "net" / f"node{index}") for index in range(SITES)], count()
     with ExitStack() as stack:
-        disturb = Disturbance(python, stack)
+        disturb = Disturbance(python, stack, is_late=is_late)
 
         def watch(pid: int) -> None:
             if next(samples) % SAMPLES_PER_SEARCH == 0:
@@ -162,8 +166,9 @@ def show(ours: Sequence[Figures], theirs: Sequence[Figures]) -> None:
 @click.option("--repeats", type=click.IntRange(1), default=1, show_default=True, help="Runs of each installation.")
 @click.option("--against", type=click.Path(exists=True, dir_okay=False), help="The Python of another installation.")
 @click.option("--kill", is_flag=True, help="Kill and restart a site, and re-execute the chain.")
+@click.option("--kill-personalising", "is_late", is_flag=True, help="The same during its personalisation.")
 @click.option("--keep", type=click.Path(path_type=Path), help="Keep testnets and logs below this new folder.")
-def main(*, folder: Path, repeats: int, against: str | None, kill: bool, keep: Path | None) -> None:
+def main(*, folder: Path, repeats: int, against: str | None, kill: bool, is_late: bool, keep: Path | None) -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     os.environ["OMP_NUM_THREADS"] = "1"
     ours: list[Figures] = []
@@ -172,10 +177,10 @@ def main(*, folder: Path, repeats: int, against: str | None, kill: bool, keep: P
         with TemporaryDirectory(prefix="bflnode-bench-") as temporary:
             root = (keep or Path(temporary)).resolve() / str(repeat)
             plain = {"plain_round_s": plain_round_s(folder, root / "plain")}
-            ours.append(measure(sys.executable, folder, root / "ours", kills=kill) | plain)
+            ours.append(measure(sys.executable, folder, root / "ours", kills=kill or is_late, is_late=is_late) | plain)
             click.echo(json.dumps(ours[-1]), err=True)
             if against:
-                theirs.append(measure(str(Path(against).absolute()), folder, root / "other", kills=kill))
+                theirs.append(measure(str(Path(against).absolute()), folder, root / "other", kills=kill or is_late))
                 click.echo(json.dumps(theirs[-1]), err=True)
     show(ours, theirs)
 

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cache
+from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any
 
@@ -65,13 +66,14 @@ def _restore(contents: Any, saved: Any) -> None:
 def library_patches() -> list[str]:
     """The attributes of third-party modules and classes that now hold a function of the user, by their full names."""
     is_library = cache(is_installed)
+    folders = tuple(f"{one}/" for one in map(Path, sys.path) if any(one.glob("*.dist-info")))
 
     def is_own(member: Any) -> bool:
         found = member.__func__ if type(member) in (staticmethod, classmethod) else member
         if type(found) is not FunctionType or is_library(str(found.__globals__.get("__name__")).partition(".")[0]):
             return False
         # Libraries also generate functions without a module. Those have a library's file, or no source.
-        return "-packages/" not in found.__code__.co_filename and function_definition(found) is not None
+        return not found.__code__.co_filename.startswith(folders) and function_definition(found) is not None
 
     patches = []
     for name, module in list(sys.modules.items()):

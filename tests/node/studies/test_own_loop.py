@@ -252,6 +252,15 @@ def test_a_library_patch_is_named_unless_the_recipe_makes_it(statement, name, mo
     assert (named("pass"), named("patch()")) == ([True], [])
 
 
+def test_a_wrapper_from_a_package_outside_site_packages_is_no_patch(tmp_path, monkeypatch):
+    (tmp_path / "wrappers-1.dist-info").mkdir()
+    (tmp_path / "wrappers.py").write_text("def forward(self, x):\n    return x\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(nn.GELU, "forward", __import__("wrappers").forward)
+
+    assert own_code(line, {"train": descend}).written().notes == ()
+
+
 def test_a_loop_that_replaces_layers_is_told_where_to_do_that(config, tmp_path):
     recipe, initial = started(config, train=lambda model, *_: nn.utils.parametrizations.weight_norm(model))
 

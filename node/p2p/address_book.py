@@ -93,12 +93,14 @@ class AddressBook:
     Args:
         now_ms: the wall clock.
         path: where they are kept; None keeps them in memory only.
+        landmark: a path that exists until the home is deleted; by default the folder of `path`.
     """
 
-    def __init__(self, now_ms: Callable[[], int], path: Path | None = None) -> None:
+    def __init__(self, now_ms: Callable[[], int], path: Path | None = None, landmark: Path | None = None) -> None:
         self._now_ms = now_ms
         self._path = path
-        self._had_folder = path is not None and path.parent.is_dir()
+        landmark = landmark or (path and path.parent)
+        self._landmark = landmark if landmark and landmark.exists() else None
         self._entries: dict[PeerId, Entry] = {}
         self._hosts: Counter[str] = Counter()
         self._sources: Counter[str] = Counter()
@@ -209,7 +211,7 @@ class AddressBook:
             "members": {peer: asdict(node) for peer, node in self.members.items()},
         }
         try:
-            if self._path.parent.is_dir() or not self._had_folder:  # a stopping node must not recreate a deleted home
+            if self._landmark is None or self._landmark.exists():  # a stopping node must not recreate a deleted home
                 write_json(self._path, content)
         except OSError as error:
             self._is_saved = False

@@ -600,7 +600,7 @@ def make_peers(network: Network, own: OwnSide, home: Home, configuration: Config
     Raises:
         HomeError: a configured address is malformed.
     """
-    book = AddressBook(now_ms, home.address_book_file)
+    book = AddressBook(now_ms, home.address_book_file, home.genesis_file)
     settings = DiscoverySettings(configuration.p2p.bootstrap)
     try:
         return Peers(network, own, lambda peers: Discovery(network, book, settings, peers.ids))

@@ -52,6 +52,19 @@ def test_what_was_met_is_there_after_a_restart(tmp_path: Path) -> None:
     assert (len(again), again.proven, again.proven_addresses(10)) == (2, 1, (address(1),))
 
 
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_nothing_is_saved_into_a_deleted_home_whose_folder_a_job_has_made_again(tmp_path, is_deleted):
+    (genesis := tmp_path / "genesis.json").touch()
+    known = AddressBook(Clock(), tmp_path / "peers.json", genesis)
+    known.met(peer(1), address(1))
+    if is_deleted:
+        genesis.unlink()
+
+    known.save()
+
+    assert (tmp_path / "peers.json").exists() is not is_deleted
+
+
 def test_what_was_met_last_and_failed_least_comes_first() -> None:
     known = book()
     for number in (1, 2, 3):

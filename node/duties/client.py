@@ -170,7 +170,8 @@ class ClientWork(Work):
         """
         await self.data_of(duty)  # fails early if the dataset may not be used
         try:
-            if task_profile(duty.specification, duty.terms).update_format is UpdateFormat.MASKED_VECTOR:
+            _, steps = self._pipelines[task_profile(duty.specification, duty.terms).update_format]
+            if self._steps.masking in steps:
                 return await self._commit_to_masking_key(duty, last)
             return await self._commit_to_update(duty, last)
         finally:

@@ -44,21 +44,23 @@ def draw(path: Path, means: pd.DataFrame, metrics: dict[str, str]) -> None:
             for axes in (numbers, bars):
                 axes.axhspan(row - 0.5, row + 0.5, color=SHADE, linewidth=0, zorder=0)
         own = runs[runs["case"] == name]
-        colour = gain_colour((own["served"] - own["alone"]).mean())
+        colour = gain_colour(own["served"] - own["alone"])
         _write_scores(numbers, row, own, metrics[name], colour)
         _draw_gains(bars, row, own, colour)
     _label(numbers, bars, len(lines))
     figure.suptitle("A site's score with default settings", x=0, ha="left", weight="bold", size=13, color=INK)
     figure.supxlabel(
-        f"Means over {runs['split'].nunique()} splits; whiskers show the gain's standard deviation. "
+        f"Means over {runs['split'].nunique()} splits; whiskers show the gain's standard deviation, within which it is a tie.\n"
         "Shaded: confirmation cases, on which no default was chosen.",
         x=0, ha="left", size=9, color=GREY,
     )  # fmt: skip
     figure.savefig(path, dpi=130, bbox_inches="tight", pad_inches=0.2, metadata={"Software": None})
 
 
-def gain_colour(gain: float) -> str:
-    if abs(gain) < TIE_POINTS:
+def gain_colour(gains: pd.Series) -> str:
+    """A mean within the splits' standard deviation is a tie."""
+    gain = gains.mean()
+    if abs(gain) < TIE_POINTS or abs(gain) < gains.std():
         return INK
     return GAIN if gain > 0 else LOSS
 

@@ -50,8 +50,8 @@ def draw(path: Path, means: pd.DataFrame, metrics: dict[str, str]) -> None:
     _label(numbers, bars, len(lines))
     figure.suptitle("A site's score with default settings", x=0, ha="left", weight="bold", size=13, color=INK)
     figure.supxlabel(
-        f"Means over {runs['split'].nunique()} splits; whiskers show the gain's standard deviation, within which it is a tie.\n"
-        "Shaded: confirmation cases, on which no default was chosen.",
+        f"Means over {runs['split'].nunique()} splits; whiskers show the gain's standard deviation, "
+        "within which it is a tie.\nShaded: confirmation cases, on which no default was chosen.",
         x=0, ha="left", size=9, color=GREY,
     )  # fmt: skip
     figure.savefig(path, dpi=130, bbox_inches="tight", pad_inches=0.2, metadata={"Software": None})

@@ -35,6 +35,7 @@ from benchmarks.network import read_rounds
 from benchmarks.result_tables import table
 from bflnode.node.config.home import Home
 
+from .cells import cell, compared_cells
 from .usage import SiteUsage, assign_processes
 
 JOB = Path(__file__).with_name("job.py")
@@ -149,14 +150,10 @@ def plain_round_s(data: Path, folder: Path) -> float:
 
 def show(ours: Sequence[Figures], theirs: Sequence[Figures]) -> None:
     """Print medians and ranges."""
-
-    def cell(values: Sequence[float]) -> str:
-        return f"{median(values):.3g} ({min(values):.3g} to {max(values):.3g})"
-
     rows = []
     for key, label in LABELS.items():
         own, other = [run[key] for run in ours], [run[key] for run in theirs if key in run]
-        compared = [cell(other), cell([a / b for a, b in zip(own, other, strict=True)])] if other else ["", ""]
+        compared = compared_cells(own, other) or ["", ""]
         rows.append([label, cell(own), *(compared if theirs else ())])
     click.echo(table(("", "this version", *(("other", "ratio") if theirs else ())), rows))
 

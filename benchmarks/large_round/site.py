@@ -25,7 +25,8 @@ from bflnode.consensus.chain.transaction import Commit
 from bflnode.node.config.home import Home
 from bflnode.storage.chain_store import ChainStore
 
-from .validator import Run, cell, check_out, processor
+from .cells import cell, compared_cells
+from .validator import Run, check_out, processor
 
 JOB = Path(__file__).with_name("site_job.py")
 
@@ -68,8 +69,7 @@ def show(ours: Sequence[Run], theirs: Sequence[Run]) -> None:
     rows = []
     for key, label in LABELS.items():
         own, other = ([run[key] for run in runs] for runs in (ours, theirs))
-        compared = [cell(other), cell([a / b for a, b in zip(own, other, strict=True)])] if other else []
-        rows.append([label, cell(own), *compared])
+        rows.append([label, cell(own), *compared_cells(own, other)])
     click.echo(table(("", "this version", *(("other", "ratio") if theirs else ())), rows))
     click.echo(f"different final personalised models: {len({run['personal_model'] for run in (*ours, *theirs)})}")
 

@@ -29,6 +29,8 @@ from bflnode.fl.models.task_model import task_model
 from bflnode.fl.support.cores import usable_cores
 from bflnode.fl.tensors.weights import parse, serialize
 
+from .cells import cell, compared_cells
+
 JOB = Path(__file__).with_name("validator_job.py")
 ESTIMATED_CORES = 16
 
@@ -82,17 +84,12 @@ def run_job(arguments: Sequence[object], variables: Mapping[str, str], prefix: S
     return run
 
 
-def cell(values: Sequence[float]) -> str:
-    return f"{median(values):.3g} ({min(values):.3g} to {max(values):.3g})"
-
-
 def show(ours: Sequence[Run], alone: Sequence[Run], theirs: Sequence[Run]) -> None:
     """Print medians and ranges."""
     rows = []
     for key, label in LABELS.items():
         own, single, other = ([run[key] for run in runs] for runs in (ours, alone, theirs))
-        compared = [cell(other), cell([a / b for a, b in zip(own, other, strict=True)])] if other else []
-        rows.append([label, cell(single), cell(own), *compared])
+        rows.append([label, cell(single), cell(own), *compared_cells(own, other)])
     cores = usable_cores()
     click.echo(table(("", "one core", f"{cores} cores", *(("other", "ratio") if theirs else ())), rows))
     if cores > 1:

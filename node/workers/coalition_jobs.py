@@ -28,7 +28,7 @@ class UnusableError(ValueError):
 
 
 def open_validation(sealed: bytes, key: Hash, model: TaskModel) -> bytes:
-    """Like `open_samples`, for every kind of model: a recipe's validation set holds named arrays."""
+    """The file in a sealed validation set; a recipe's holds named arrays. Raises `UnusableError`."""
     try:
         opened = open_sealed(sealed, key)
         check_validation_set(opened, model)

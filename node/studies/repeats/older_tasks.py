@@ -33,6 +33,7 @@ from bflnode.fl.tensors.sketch import is_same_fingerprint
 from bflnode.node.api.learning_types import Task
 from bflnode.node.config.home import Home
 from bflnode.node.studies.errors import SettingsError
+from bflnode.node.studies.recipe_source import write_recipe
 from bflnode.node.studies.recipe_values import COPIES_AMP_STATE
 from bflnode.node.task_profile import profile_of, task_profile
 from bflnode.node.tasks.publish import Draft
@@ -223,10 +224,12 @@ class OlderTasks:
     @cached_property
     def _later_recipe(self) -> dict[str, str]:
         """Likewise for versions 0.6.0 and 0.7.0, which copied the attributes of a `GradScaler` or an `autocast`."""
+        if (code := self._call.code) is None:
+            return {}
         context = copy_context()
         context.run(COPIES_AMP_STATE.set, True)
         with suppress(SettingsError):  # they refused this code
-            return _by_architecture(context.run(self._call.code.written).text) if self._call.code else {}
+            return _by_architecture(context.run(write_recipe, code.functions, code.constants, code.include).text)
         return {}
 
     def _file(self, blob: BlobId) -> bytes:

@@ -1,14 +1,15 @@
 """How long is a round of DistilBERT on four nodes, and how much memory and disk does a site need?
 
     python -m benchmarks.large_round FOLDER --repeats 3
-    python -m benchmarks.large_round FOLDER --against OTHER/bin/python --repeats 3
+    python -m benchmarks.large_round FOLDER --against OTHER/bin/python --repeats 3 --short
     python -m benchmarks.large_round FOLDER --kill
 
 FOLDER has banking77-train.csv and banking77-test.csv (Casanueva et al. 2020). Four sites fine-tune all 67 million
 weights (268 MB) for four steps per round, with the default method and a local-only baseline; see `job.py`. The time of
 a round is the median after the first round, by the chain's clock. The whole script also starts the nodes, publishes the
 task, waits for the baselines, and loads the model. Memory and disk use are the peaks of the site that needs most. The
-accuracy is that of the delivered model, on 160 questions that no site holds.
+accuracy is that of the delivered model, on 160 questions that no site holds. With --short, the script ends before the
+baselines, which halves its time and changes no round.
 
 Plain PyTorch runs one site's steps on one thread. Its round is that CPU time for four sites, divided among the cores.
 With --against, runs alternate with those of another installation. With --kill, one site's processes get SIGKILL while
@@ -24,6 +25,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
+from functools import partial
 from itertools import count, pairwise
 from pathlib import Path
 from statistics import median
@@ -110,7 +112,7 @@ def run_job(python: str, arguments: Sequence[str], folder: Path, watch: Callable
     return {**json.loads((folder / "result.json").read_text()), "script_s": time.monotonic() - started_s}
 
 
-def measure(python: str, data: Path, folder: Path, *, kills: bool, is_late: bool = False) -> Figures:
+def measure(python: str, data: Path, folder: Path, *, kills: bool, is_short: bool, is_late: bool = False) -> Figures:
     sites, samples = [SiteUsage(folder / "net" / f"node{index}") for index in range(SITES)], count()
     with ExitStack() as stack:
         disturb = Disturbance(python, stack, is_late=is_late)
@@ -125,7 +127,7 @@ def measure(python: str, data: Path, folder: Path, *, kills: bool, is_late: bool
             if kills:
                 disturb(sites[KILLED])
 
-        figures = run_job(python, [str(data), str(ROUNDS + kills)], folder, watch)
+        figures = run_job(python, [str(data), str(ROUNDS + kills), *["short"] * is_short], folder, watch)
     rounds = read_rounds(Home(sites[0].home))[0]
     click.echo(f"sites in each round: {[len(settled.included) for settled in rounds]}", err=True)
     if kills != disturb.has_happened or any(len(one.included) < SITES for one in (rounds[-1:] if kills else rounds)):
@@ -164,20 +166,24 @@ def show(ours: Sequence[Figures], theirs: Sequence[Figures]) -> None:
 @click.option("--against", type=click.Path(exists=True, dir_okay=False), help="The Python of another installation.")
 @click.option("--kill", is_flag=True, help="Kill and restart a site, and re-execute the chain.")
 @click.option("--kill-personalising", "is_late", is_flag=True, help="The same during its personalisation.")
+@click.option("--short", "is_short", is_flag=True, help="Do not wait for the local-only baselines.")
 @click.option("--keep", type=click.Path(path_type=Path), help="Keep testnets and logs below this new folder.")
-def main(*, folder: Path, repeats: int, against: str | None, kill: bool, is_late: bool, keep: Path | None) -> None:
+def main(
+    *, folder: Path, repeats: int, against: str | None, kill: bool, is_late: bool, is_short: bool, keep: Path | None
+) -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     os.environ["OMP_NUM_THREADS"] = "1"
     ours: list[Figures] = []
     theirs: list[Figures] = []
+    run = partial(measure, kills=kill or is_late, is_short=is_short)
     for repeat in range(repeats):
         with TemporaryDirectory(prefix="bflnode-bench-") as temporary:
             root = (keep or Path(temporary)).resolve() / str(repeat)
             plain = {"plain_round_s": plain_round_s(folder, root / "plain")}
-            ours.append(measure(sys.executable, folder, root / "ours", kills=kill or is_late, is_late=is_late) | plain)
+            ours.append(run(sys.executable, folder, root / "ours", is_late=is_late) | plain)
             click.echo(json.dumps(ours[-1]), err=True)
             if against:
-                theirs.append(measure(str(Path(against).absolute()), folder, root / "other", kills=kill or is_late))
+                theirs.append(run(str(Path(against).absolute()), folder, root / "other"))
                 click.echo(json.dumps(theirs[-1]), err=True)
     show(ours, theirs)
 

@@ -1,9 +1,9 @@
 """A user's script that fine-tunes all of DistilBERT with the default method. It runs on any release since 0.6.0.
 
-    python job.py FOLDER ROUNDS [plain]
+    python job.py FOLDER ROUNDS [plain | short]
 
 It writes the testnet and `result.json` into the working directory. With `plain`, it only trains one site's rounds
-in plain PyTorch.
+in plain PyTorch. With `short`, it does not wait for the local-only baselines, which train after the task.
 """
 
 import json
@@ -54,7 +54,8 @@ def federate(folder: Path, rounds: int) -> dict[str, float]:
         task = net.train(build_model, rounds=rounds, epochs=1, batch_size=BATCH_SIZE, learning_rate=LEARNING_RATE)
         results = task.wait()
         result_s = time.monotonic() - started_s
-        report(results.accuracy())
+        if sys.argv[3:] != ["short"]:
+            report(results.accuracy())
     test, asked_s = read(folder, "test"), time.monotonic()
     classifier = results.model().classifier
     model_s = time.monotonic() - asked_s

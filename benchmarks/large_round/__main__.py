@@ -8,8 +8,8 @@ FOLDER has banking77-train.csv and banking77-test.csv (Casanueva et al. 2020). F
 weights (268 MB) for four steps per round, with the default method and a local-only baseline; see `job.py`. The time of
 a round is the median after the first round, by the chain's clock. The whole script also starts the nodes, publishes the
 task, waits for the baselines, and loads the model. Memory and disk use are the peaks of the site that needs most. The
-accuracy is that of the delivered model, on 160 questions that no site holds. With --short, the script ends before the
-baselines, which halves its time and changes no round.
+accuracy is that of the delivered model, on 160 questions that no site holds. With --short, the sites train
+no baselines, which would follow the last round and double the time.
 
 Plain PyTorch runs one site's steps on one thread. Its round is that CPU time for four sites, divided among the cores.
 With --against, runs alternate with those of another installation. With --kill, one site's processes get SIGKILL while
@@ -166,7 +166,7 @@ def show(ours: Sequence[Figures], theirs: Sequence[Figures]) -> None:
 @click.option("--against", type=click.Path(exists=True, dir_okay=False), help="The Python of another installation.")
 @click.option("--kill", is_flag=True, help="Kill and restart a site, and re-execute the chain.")
 @click.option("--kill-personalising", "is_late", is_flag=True, help="The same during its personalisation.")
-@click.option("--short", "is_short", is_flag=True, help="Do not wait for the local-only baselines.")
+@click.option("--short", "is_short", is_flag=True, help="Train no local-only baselines.")
 @click.option("--keep", type=click.Path(path_type=Path), help="Keep testnets and logs below this new folder.")
 def main(
     *, folder: Path, repeats: int, against: str | None, kill: bool, is_late: bool, is_short: bool, keep: Path | None

@@ -3,7 +3,7 @@
     python job.py FOLDER ROUNDS [plain | short]
 
 It writes the testnet and `result.json` into the working directory. With `plain`, it only trains one site's rounds
-in plain PyTorch. With `short`, it does not wait for the local-only baselines, which train after the task.
+in plain PyTorch. With `short`, the sites train no local-only baselines, which would follow the task.
 """
 
 import json
@@ -50,12 +50,12 @@ def federate(folder: Path, rounds: int) -> dict[str, float]:
     def report(line: object) -> None:
         print(f"{time.monotonic() - started_s:4.0f} s  {line}", flush=True)
 
-    with start_testnet(read(folder, "train"), sites=SITES, alpha=100, directory="net", report=report) as net:
+    data, config = read(folder, "train"), {"training": {"control": sys.argv[3:] != ["short"]}}
+    with start_testnet(data, sites=SITES, alpha=100, config=config, directory="net", report=report) as net:
         task = net.train(build_model, rounds=rounds, epochs=1, batch_size=BATCH_SIZE, learning_rate=LEARNING_RATE)
         results = task.wait()
         result_s = time.monotonic() - started_s
-        if sys.argv[3:] != ["short"]:
-            report(results.accuracy())
+        report(results.accuracy())
     test, asked_s = read(folder, "test"), time.monotonic()
     classifier = results.model().classifier
     model_s = time.monotonic() - asked_s

@@ -127,6 +127,21 @@ async def test_a_program_that_waits_for_a_round_gets_its_scores(tmp_path, monkey
         assert [one["post_accuracy"] for one in found["own"]] == [node.journal.entries()[0].post.accuracy]
 
 
+async def test_a_cancelled_task_keeps_the_model_of_its_last_round(tmp_path, monkeypatch):
+    async with opened(network(tmp_path, validators=1, rounds=3)) as [node]:
+        _, may_go = hold_personalisation(node, monkeypatch, 1)
+        async with going([node]):
+            await until(node, lambda: settled_rounds(node) and "Train" in node.participant.activity)
+            result = await by_command(node, "task", "cancel", "digits")
+            assert result.exit_code == 0, result.output
+            assert stored_models(node.home, "personalised") == []
+            may_go.set()
+            assert (await scored(node))["status"] == "scored"
+            await eventually(lambda: not tasks_with_pending_files(node.home))
+        assert stored_model(node.home).read_bytes() == MLP.dump(replayed(node, REGULARISED).model.classifier)
+    assert list(node.home.own_models.glob("*.average")) == []
+
+
 async def test_a_lost_worker_is_replaced_and_a_lasting_failure_is_reported(tmp_path, monkeypatch):
     async with opened(network(tmp_path, validators=1, rounds=2)) as [node]:
         execute, fails = node.trainer._execute, iter([True, False])

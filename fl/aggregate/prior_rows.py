@@ -1,6 +1,7 @@
 """The aggregation strategy `prior-rows`. Its clients' side is in `fl.train.prior`."""
 
 from collections.abc import Sequence
+from functools import cached_property
 from math import prod
 
 import numpy as np
@@ -36,9 +37,12 @@ class PriorRowsAveraging(ClusterAveraging):
         }
         self._unheld = set(classes) - set(self._combines)
         self._of_members: dict[tuple[int, ...], PriorRowsAveraging] = {}
-        self._mean_rows: dict[str, Tensor] = {}
-        if self._unheld and len(self._combines) >= 2:
-            self._mean_rows = {name: self._mean_row(name) for name in self._widths}
+
+    @cached_property
+    def _mean_rows(self) -> dict[str, Tensor]:
+        """Computed on demand, because `own_model` does not need those of a cluster."""
+        is_needed = self._unheld and len(self._combines) >= 2
+        return {name: self._mean_row(name) for name in self._widths} if is_needed else {}
 
     def global_model(self, part: Part, entries: Sequence[Contribution]) -> dict[str, Tensor]:
         """One part of the global model."""

@@ -15,6 +15,8 @@ METHOD_NOT_FOUND = -32601
 INVALID_PARAMS = -32602
 """JSON-RPC's code for parameters that a method does not take."""
 
+NO_TASKS = "this chain has no tasks yet: publish one with `bflnode task publish`, or start the node if it is behind"
+
 
 class QuestionError(Exception):
     """A node was asked, and there is no answer: any of the errors below."""

@@ -22,8 +22,8 @@ NEW_SPLIT_WARNING = (
 )
 
 UNSCORED_WARNING = (
-    "This site's models are not scored yet. Once they are, a task of edition 7 or later switches to a clearly better "
-    "model, so this result may change: wait for the scores in `bflnode model list`, or choose a model with --which."
+    "This site's models are not scored yet. Once they are, the site may switch to a clearly better model, which "
+    "changes this result: wait for the scores in `bflnode model list`, or choose a model with --which."
 )
 
 MAX_NAMED_CLASSES = 3

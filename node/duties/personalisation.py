@@ -9,6 +9,7 @@ round, because the next round's training first finishes it: that round continues
 
 import logging
 from collections import defaultdict
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -46,6 +47,7 @@ from bflnode.node.workers.worker_protocol import (
     TrainJob,
     TrainResult,
 )
+from bflnode.storage.errors import StorageError
 
 from .context import Tools, Work, look_at_data
 from .failures import error_line, is_disk_failure
@@ -71,7 +73,11 @@ class Personaliser(Work):
         self._locks: dict[Hash, trio.Lock] = defaultdict(trio.Lock)
         self._woken = trio.Event()
         self._rounds: dict[Hash, int] = {}
-        """The pending round of each task, as far as this process has seen it."""
+        """The pending round of each task, also from before a restart."""
+        with suppress(StorageError):  # `run` reads the same files, and reports a failing disk
+            for task in tasks_with_pending_files(self._store.home):
+                if (pending := load_pending(self._store.home, task)) is not None:
+                    self._rounds[task] = pending.number
 
     async def note(self, task: TaskView, slot: Slot, plan: Plan, job: TrainJob, result: TrainResult) -> None:
         """Make a finished training job's round pending. If that is refused, delete all that the job has written.

@@ -64,13 +64,15 @@ IDLE_S = 30.0
 """A node that shows no work on pending scores for this long is not awaited. It pauses for twelve seconds at most."""
 
 
-def current_model(reader: Reader, **choice: Any) -> Model:
+def current_model(reader: Reader, notify: Notify = ignore, **choice: Any) -> Model:
     """The model that the node trains from next. A running node gets some time to fetch and to personalise it."""
     deadline = time.monotonic() + FETCH_WAIT_S
     while (found := reader.model(**choice))["path"] is None and reader.is_running and time.monotonic() < deadline:
         ask_peers(reader, found)
         time.sleep(POLL_S)
     deadline = time.monotonic() + SCORING_S
+    if "is_personalising" in found.get("site", ()) and reader.is_running:
+        notify("waiting for the node to personalise its model")
     while "is_personalising" in found.get("site", ()) and reader.is_running and time.monotonic() < deadline:
         time.sleep(POLL_S)
         found = reader.model(**choice)

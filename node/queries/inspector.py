@@ -48,7 +48,7 @@ from bflnode.consensus.store.tables import (
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.validators.staking import standing
 from bflnode.node.api import chain_types, learning_types
-from bflnode.node.api.errors import InspectionError
+from bflnode.node.api.errors import NO_TASKS, InspectionError
 from bflnode.node.api.selection_types import BEST
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.formatting import SHORT_ID
@@ -491,7 +491,7 @@ class Inspector:
         """
         tasks = all_tasks(self._state)
         if not tasks:
-            raise InspectionError("this chain has no tasks yet: publish one with `bflnode task publish`")
+            raise InspectionError(NO_TASKS)
         if not reference:
             return min(tasks, key=lambda task: (MOST_WANTED.index(task.status), -task.number))
         return find_task(reference, tasks, self.account_id)

@@ -1,5 +1,6 @@
 """Which model a person means, and what this node adds to it: for the verbs that measure models and predict."""
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -59,7 +60,7 @@ def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learnin
 
     is_next = not choice["identifier"] and not choice["client"] and choice["cluster"] is None
     with reading(home) as reader:
-        found = current_model(reader, **choice) if is_next else reader.model(**choice)
+        found = current_model(reader, partial(click.echo, err=True), **choice) if is_next else reader.model(**choice)
         if is_next and not choice["number"]:
             _mention_best(reader, found)
     path_of(found)

@@ -48,7 +48,7 @@ SHOWN_ROUNDS, SHOWN_TASKS = 8, 3
 SHOWN_TABLE_ROUNDS = 4
 """A tabular task needs more lines for its headings, its verdict and the privacy cost of trees."""
 
-_NO_ROUNDS = "this node has not trained in any learning round yet"
+_NO_ROUNDS = "this node has no learning round to show yet: a round appears after its training and personalisation"
 
 
 @click.command(

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.api.errors import QuestionError, UnreachableError
+from bflnode.node.api.errors import NO_TASKS, QuestionError, UnreachableError
 from bflnode.node.api.learning_types import ENDED
 from bflnode.node.api.selection_types import BEST, NO_REPORTS, Selection, selection_facts
 from bflnode.node.commands.console.members import Labels, chosen_task, labels_of
@@ -282,7 +282,7 @@ def _latest_own(reader: "Reader") -> str:
         return tasks[0]["id"]
     if not mine:
         if not reader.tasks():
-            raise CommandError("this chain has no tasks yet: publish one with `bflnode task publish`")
+            raise CommandError(NO_TASKS)
         raise CommandError("you have published no task: name one, `bflnode task list` shows them")
     latest: str = mine[-1]["id"]
     return latest

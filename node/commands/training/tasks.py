@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.api.errors import NO_TASKS
 from bflnode.node.api.learning_types import ENDED
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.members import labels_of
@@ -94,7 +95,7 @@ def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
             )
             for entry in tasks
         ],
-        empty="this chain has no tasks yet: publish one with `bflnode task publish`",
+        empty=NO_TASKS,
     )
 
 

@@ -69,6 +69,8 @@ async def test_the_task_ends_without_it_and_a_restarted_node_makes_the_same_fina
     assert "not finished yet" in read("model", "eval", "--prior", "--home", home.root)["cautions"][0]
     for path in pruned:
         path.unlink()
+    async with opened(homes) as nodes:
+        assert nodes[0].participant.personaliser.is_behind()  # the round's log line waits from the start
     async with running(homes) as nodes:
         assert (await scored(nodes[0]))["status"] == "scored"
         assert nodes[0].journal.entry(last.slot).post == measure(expected, load_shard(home.shard).test)
@@ -98,6 +100,7 @@ async def test_the_next_round_the_log_and_a_command_wait_for_it(tmp_path, monkey
             monkeypatch.setattr(RpcMethods, "call", counted)
             result = await by_command(node, "model", "eval", "--prior")
             assert (result.exit_code, may_go.is_set(), "not finished" in result.output) == (0, True, False)
+            assert "waiting for the node to personalise" in result.stderr
             await until_done([node])
             await eventually(lambda: "digits round 2: " in caplog.text)
         assert stored_model(node.home).read_bytes() == MLP.dump(replayed(node, REGULARISED).model.classifier)

@@ -23,7 +23,7 @@ NEW_SPLIT_WARNING = (
 
 UNSCORED_WARNING = (
     "This site's models are not scored yet. Once they are, the site may switch to a clearly better model, which "
-    "changes this result: wait for the scores in `bflnode model list`, or choose a model with --which."
+    "changes this result: repeat this once `bflnode model list` has the scores, or choose a model with --which."
 )
 
 MAX_NAMED_CLASSES = 3

@@ -24,10 +24,10 @@ def digest(text: str, wanted: str) -> Hash:
 
 def by_prefix(text: str, known: Sequence[bytes], what: str, other_names: str = "") -> bytes:
     """The one identifier that starts with these digits; `other_names` says by what else it may be named."""
-    if text.strip("0123456789abcdef") or len(text) < MIN_PREFIX:
+    if text.lower().strip("0123456789abcdef") or len(text) < MIN_PREFIX:
         remedy = f"give at least {MIN_PREFIX} hex digits of its id{other_names}"
         raise InspectionError(f"{_shown(text)} names no {what}: {remedy}")
-    found = list(dict.fromkeys(identifier for identifier in known if identifier.hex().startswith(text)))
+    found = list(dict.fromkeys(identifier for identifier in known if identifier.hex().startswith(text.lower())))
     if not found:
         raise InspectionError(f"there is no {what} {_shown(text)} on this chain")
     if len(found) > 1:
@@ -61,7 +61,7 @@ def find_account(reference: str, names: Mapping[str, str], known: Sequence[Accou
         some = ", ".join(map(short, found[:4]))
         raise InspectionError(f"{_shown(text)} matches {len(found)} accounts ({some}): give more digits of the id")
     if not found and len(text) <= 64:
-        return AccountId(by_prefix(text.lower(), known, "account", ", or a name from `bflnode account list`"))
+        return AccountId(by_prefix(text, known, "account", ", or a name from `bflnode account list`"))
     try:
         return parse_account(found[0] if found else text.lower())
     except ValueError as error:
@@ -89,7 +89,7 @@ def find_task(reference: str, tasks: Sequence[Task], account: AccountId) -> Task
         or (len(digits) >= MIN_PREFIX and task.id.hex().startswith(digits))
     ]
     if not found:
-        return by_id[by_prefix(digits, [task.id for task in tasks], "task", ", its name or its number").hex()]
+        return by_id[by_prefix(reference, [task.id for task in tasks], "task", ", its name or its number").hex()]
     if all(task.repeats for task in found) and found[-1].specification.name == reference:
         return found[-1]
     is_name = all(task.specification.name == reference for task in found)

@@ -78,9 +78,9 @@ def test_help_shows_no_range_without_ends() -> None:
 
 
 def test_a_task_that_isnt_there_may_be_named_in_three_ways(learned: Home) -> None:
-    said = complaint(run("task", "show", "nope", "--home", learned.root), 1)
+    said = complaint(run("task", "show", "Nope", "--home", learned.root), 1)
 
-    assert "'nope' names no task: give at least 4 hex digits of its id, its name or its number" in said
+    assert "'Nope' names no task: give at least 4 hex digits of its id, its name or its number" in said
 
 
 def test_no_blocks_below_a_height_isnt_no_blocks(learned: Home) -> None:

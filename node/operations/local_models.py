@@ -70,10 +70,11 @@ def current_model(reader: Reader, notify: Notify = ignore, **choice: Any) -> Mod
     while (found := reader.model(**choice))["path"] is None and reader.is_running and time.monotonic() < deadline:
         ask_peers(reader, found)
         time.sleep(POLL_S)
-    deadline = time.monotonic() + SCORING_S
-    if "is_personalising" in found.get("site", ()) and reader.is_running:
-        notify("waiting for the node to personalise its model")
+    deadline, has_notified = time.monotonic() + SCORING_S, False
     while "is_personalising" in found.get("site", ()) and reader.is_running and time.monotonic() < deadline:
+        if not has_notified:
+            notify("waiting for the node to personalise its model")
+            has_notified = True
         time.sleep(POLL_S)
         found = reader.model(**choice)
     if found["path"] is None and reader.is_running:

@@ -283,7 +283,7 @@ def _can_share(installation: Installation, module: ModuleSpec | None) -> bool:
 def site_model_file(home: Home, task: str, which: str, notify: Notify) -> bytes:
     """The described file of a model exactly as the site predicts with it, so with the site's class rates."""
     with open_reader(home) as reader:
-        found = current_model(reader, task=task)
+        found = current_model(reader, notify, task=task)
     for caution in found.get("cautions", ()):
         notify(caution)
     if not found["defines_inputs"] and own_module(found) is None:

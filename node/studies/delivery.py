@@ -298,7 +298,7 @@ class Delivery:
 
     def _received(self, home: Home) -> Model:
         with open_reader(home) as reader:
-            return current_model(reader, task=self._task["id"])
+            return current_model(reader, self._report, task=self._task["id"])
 
     def _result(self, home: Home, best: bool, cluster: int | None = None) -> Model:
         with open_reader(home) as reader:

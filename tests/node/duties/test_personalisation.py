@@ -6,6 +6,7 @@ import shlex
 import pytest
 import trio
 
+from bflnode import load_model
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.fl.data.samples import load_shard
@@ -105,6 +106,26 @@ async def test_the_next_round_the_log_and_a_command_wait_for_it(tmp_path, monkey
             await eventually(lambda: "digits round 2: " in caplog.text)
         assert stored_model(node.home).read_bytes() == MLP.dump(replayed(node, REGULARISED).model.classifier)
     assert caplog.text.count(": accuracy ") == 2
+
+
+async def test_a_program_that_loads_the_model_is_told_once_that_it_waits(tmp_path, monkeypatch, caplog):
+    async with opened(network(tmp_path, validators=1, rounds=1)) as [node]:
+        is_held, may_go = hold_personalisation(node, monkeypatch, 1)
+        answers, call = [], RpcMethods.call
+
+        async def counted(self, method, params):
+            answers.append(method)
+            if answers.count("model") == 4:
+                may_go.set()
+            return await call(self, method, params)
+
+        monkeypatch.setattr("tests.node.nodes.run", lambda *_: load_model(node.home.root))
+        async with going([node]):
+            await until_ended(node)
+            await eventually(is_held.is_set)
+            monkeypatch.setattr(RpcMethods, "call", counted)
+            await by_command(node)
+    assert caplog.text.count("waiting for the node to personalise") == 1
 
 
 async def test_a_program_that_waits_for_a_round_gets_its_scores(tmp_path, monkeypatch):

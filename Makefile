@@ -24,6 +24,8 @@ MEMORY = $(shell grep -qs ' /dev/shm .*noexec' /proc/mounts || df -Pk /dev/shm 2
 export OMP_NUM_THREADS ?= 1
 # Keeps the checkout's root off sys.path, where `import consensus` would load a second copy of every class.
 export PYTHONSAFEPATH := 1
+# Otherwise pip 23.0 runs a setup.py directly, and PYTHONSAFEPATH hides the modules beside it (python-baseconv).
+export PIP_USE_PEP517 := 1
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start hundreds of processes, each of which would compile the sources anew.
 unexport PYTHONDONTWRITEBYTECODE

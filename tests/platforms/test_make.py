@@ -68,3 +68,20 @@ def test_an_environment_without_pip_gets_torch_from_the_chosen_index(tmp_path):
     installed = {path.stem for path in prefix.glob("lib/*/site-packages/torch*")}
     assert installed == {f"{name}-{version}+cpu" for name, version in pins}
     assert "pip install" not in run(*command).stdout
+
+
+@pytest.mark.slow
+def test_a_dependency_whose_setup_script_imports_its_own_module_is_installed(tmp_path):
+    """libp2p needs such a package, python-baseconv. CI installs it with uv, so only this test gives one to pip."""
+    prefix, source = tmp_path / "venv", tmp_path / "source"
+    venv.create(prefix, symlinks=True)
+    source.mkdir()
+    (source / "legacy.py").write_text('VERSION = "1.2"')
+    (source / "setup.py").write_text(
+        "import legacy, setuptools\nsetuptools.setup(name='legacy', version=legacy.VERSION, py_modules=['legacy'])"
+    )
+
+    result = run("make", "install", f"install=$(BIN)/python -m pip install {source}", f"VENV={prefix}")
+
+    assert result.returncode == 0, result.stderr
+    assert list(prefix.glob("lib/*/site-packages/legacy.py"))

@@ -1,4 +1,4 @@
-"""Measure the default task's choice of clusters against edition 6, which always has two.
+"""Measure the default task's choice of clusters against edition 8, whose groups keep no models of their own.
 
     python -m benchmarks.cluster_choice OUTPUT [--cases WORD...] [--datasets NAME...] [--seeds N...]
 
@@ -25,6 +25,7 @@ import tomli_w
 from sklearn.metrics import adjusted_rand_score
 
 from benchmarks.default_method import Result, halved
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.fl.data.samples import LabelledData, Shard, as_float
 from bflnode.fl.methods.method import Sent
 from bflnode.fl.simulation.client_round import ClientResult
@@ -186,7 +187,7 @@ def main() -> None:
     parser.add_argument("--cases", nargs="+", default=list(CASES), help=f"prefixes of: {', '.join(CASES)}")
     parser.add_argument("--datasets", nargs="+", default=DATASETS, choices=DATASETS)
     parser.add_argument("--seeds", nargs="+", type=int, default=[1, 2, 3])
-    parser.add_argument("--editions", nargs="+", type=int, default=[6, 7])
+    parser.add_argument("--editions", nargs="+", type=int, default=[8, LATEST_EDITION])
     options = parser.parse_args()
     names = [name for name in CASES if name.startswith(tuple(options.cases))]
     if not names:

@@ -160,7 +160,12 @@ def chosen_kind(found: Model, which: str, notify: Notify) -> str:
 
 
 def global_model(home: Home, found: Model, notify: Notify) -> Model:
-    """The result of a model's task, on this disk."""
+    """The result of a model's task, on this disk. If the sites formed groups, `notify` learns which of them it fits."""
+    if "has_group_model" in found.get("site", ()):
+        with open_reader(home) as reader:
+            result = reader.result(task=found["task"])
+        for note in result["notes"] if result["groups"] else ():
+            notify(note)
     if "site" in found and found["site"]["result"] == found["id"]:
         return {**found, "origin": f"global model of round {found['round']}"}
     with open_reader(home) as reader:

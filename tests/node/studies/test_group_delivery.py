@@ -89,6 +89,12 @@ def check_stopped_homes(homes, monkeypatch):
         assert read("model", "list", "--scores", "--home", home.root)["has_group_model"] is not own["is_result"]
         advised = read("model", "predict", "new.npz", "--no-prior", "--home", home.root)
         assert advised["applied"]["id"] == own["model"]
+        for command in (("predict", "new.npz"), ("eval",), ("export", "-o", "out.safetensors"), ("get", "-o", "got")):
+            shown = run("model", *command, "--which", "global", "--home", home.root)
+            assert (shown.exit_code, " ".join(shown.stderr.split()).count("`clusters = 1`")) == (0, 1), shown.output
+            if "-o" in command:
+                Path(command[-1]).unlink()
+        assert "`clusters = 1`" not in run("model", "eval", "--which", "personalised", "--home", home.root).output
 
     home = next(one for one in homes if one.root.name in minority["names"])
     shutil.rmtree(home.own_models)  # as a withdrawal does, which needs identifiers that these images lack

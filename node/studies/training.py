@@ -121,7 +121,7 @@ class TrainingTask(PublishedTask):
             if not problem and trains_baseline and _lacks_baseline(reader, self.id):
                 problem = evaluation_failure(reader) or _BASELINE_LOST
             if reader.journal(1, self.id):
-                current_model(reader, task=self.id)
+                current_model(reader, self._report, task=self.id)
         return problem
 
     def _scoring_text(self) -> str:

@@ -151,10 +151,15 @@ def finish_late(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
 
 async def by_command(node: Node, *arguments: object) -> Result:
     """Run a verb against a node of this process."""
+    return await by_program(node, lambda: run(*arguments, "--home", node.home.root))
+
+
+async def by_program(node: Node, program: Callable[[], Any]) -> Any:
+    """Call a function in a thread while a node of this process serves RPC."""
     async with trio.open_nursery() as nursery:
         address: str = await nursery.start(rpc.serve, node)
         _write_address_file(node.home, _started(node, address))
-        result = await trio.to_thread.run_sync(lambda: run(*arguments, "--home", node.home.root))
+        result = await trio.to_thread.run_sync(program)
         nursery.cancel_scope.cancel()
     return result
 

@@ -17,13 +17,25 @@ from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime.round_log import ROUND_LOGGER
+from bflnode.node.studies.sites import Sites
+from bflnode.node.studies.training import TrainingResults
 from bflnode.node.workers.trainer import TrainerError
 from bflnode.node.workers.worker_protocol import PersonalJob
 from tests.node.command_line import read, run
 from tests.node.duties.test_final_scoring import LINEAR_TASK, scored, write_table
 from tests.node.duties.test_personal_models import MLP, REGULARISED, network, replayed, stored_model
 from tests.node.networks import eventually
-from tests.node.nodes import by_command, client_of, going, opened, running, settled_rounds, until, until_done
+from tests.node.nodes import (
+    by_command,
+    by_program,
+    client_of,
+    going,
+    opened,
+    running,
+    settled_rounds,
+    until,
+    until_done,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -108,7 +120,15 @@ async def test_the_next_round_the_log_and_a_command_wait_for_it(tmp_path, monkey
     assert caplog.text.count(": accuracy ") == 2
 
 
-async def test_a_program_that_loads_the_model_is_told_once_that_it_waits(tmp_path, monkeypatch, caplog):
+def load_from_results(folder):
+    sites = Sites(Home(folder), logging.warning)
+    with open_reader(sites.home) as reader:
+        results = TrainingResults(sites, reader.task(), logging.warning, None)
+    return results.model(*sites.homes)
+
+
+@pytest.mark.parametrize("load", [load_model, load_from_results])
+async def test_a_program_that_loads_the_model_is_told_once_that_it_waits(tmp_path, monkeypatch, caplog, load):
     async with opened(network(tmp_path, validators=1, rounds=1)) as [node]:
         is_held, may_go = hold_personalisation(node, monkeypatch, 1)
         answers, call = [], RpcMethods.call
@@ -119,12 +139,11 @@ async def test_a_program_that_loads_the_model_is_told_once_that_it_waits(tmp_pat
                 may_go.set()
             return await call(self, method, params)
 
-        monkeypatch.setattr("tests.node.nodes.run", lambda *_: load_model(node.home.root))
         async with going([node]):
             await until_ended(node)
             await eventually(is_held.is_set)
             monkeypatch.setattr(RpcMethods, "call", counted)
-            await by_command(node)
+            await by_program(node, lambda: load(node.home.root))
     assert caplog.text.count("waiting for the node to personalise") == 1
 
 
@@ -145,9 +164,8 @@ async def test_a_program_that_waits_for_a_round_gets_its_scores(tmp_path, monkey
 
         monkeypatch.setattr(RpcMethods, "call", releasing)
         monkeypatch.setattr("bflnode.node.rpc.methods.SCORES_PATIENCE_S", 0.1)
-        monkeypatch.setattr("tests.node.nodes.run", lambda *_: wait())
         async with going([node]):
-            found = await by_command(node)
+            found = await by_program(node, wait)
         assert [one["post_accuracy"] for one in found["own"]] == [node.journal.entries()[0].post.accuracy]
 
 

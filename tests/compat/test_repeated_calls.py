@@ -162,9 +162,9 @@ def test_the_column_global_has_the_score_of_the_model_also_without_class_rates(f
     assert row.get("global_site", row["global"]) == pytest.approx(
         loss(results.model("north", which="global")), rel=1e-4
     )
-    assert read("model", "eval", "--task", "tuned", "--class-rates", "equal", "--home", home)["loss"] == pytest.approx(
-        row["global_equal"]
-    )
+    evaluated = read("model", "eval", "--task", "tuned", "--class-rates", "equal", "--home", home)
+    # The stored score may come from another processor, whose float32 sums round differently.
+    assert evaluated["loss"] == pytest.approx(row["global_equal"], rel=1e-5)
 
 
 def test_this_versions_calls_are_recorded_and_outlast_an_upgrade_and_new_defaults(frozen, short_path, monkeypatch):

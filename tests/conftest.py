@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, settings
 
 from tests import fork_server
 from tests.installation import Installation, build_wheel, install_wheel
+from tests.ready_python import RECIPE_IMPORTS, starting_at_once
 
 pytest_plugins = ["tests.required_tools", "tests.seeded_keys"]
 
@@ -123,6 +124,13 @@ def short_path() -> Iterator[Path]:
     """A folder of its own whose path is short enough for the sockets of a testnet below it, wherever tests run."""
     with tempfile.TemporaryDirectory(prefix="t") as folder:
         yield Path(folder)
+
+
+@pytest.fixture(scope="module")
+def forked_recipes() -> Iterator[None]:
+    """Fork the module's recipes and testnets with torch imported. Not for tests of the sandbox or of a clean start."""
+    with starting_at_once(*RECIPE_IMPORTS):
+        yield
 
 
 @pytest.fixture(scope="session")

@@ -5,6 +5,7 @@ Nothing of ours is imported before it serves or becomes a program: it does so fo
 
 import contextlib
 import ctypes
+import gc
 import importlib
 import marshal
 import os
@@ -34,8 +35,11 @@ pidfd_open = runpy.run_path(str(Path(__file__).parents[1] / "storage/system_call
 def serve(arguments: Sequence[str]) -> NoReturn:
     """Fork a program for each caller. SIGTERM ends this process and all that it has forked."""
     callers: dict[int, socket.socket] = {}
+    gc.disable()
     for module in arguments[1:]:
         importlib.import_module(module)
+    gc.freeze()  # a collection in a forked program would copy every page that it visits
+    gc.enable()
 
     def end(*_: object) -> None:
         for process in callers:
@@ -185,6 +189,7 @@ def main() -> NoReturn:
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
     runtime, launcher = (importlib.import_module(f"bflnode.{name}") for name in ("fl.runtime", "node.workers.launcher"))
     runtime.preload()
+    gc.disable()  # until `serve` has frozen the imported objects
     for name in (*launcher.PRELOADED_MODULES, "bflnode.node.daemon", "bflnode.node.cli"):
         importlib.import_module(name)
     list(sys.modules["bflnode.node.cli"].bflnode.commands.values())  # imports every command's module

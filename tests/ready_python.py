@@ -24,6 +24,9 @@ from tests import program_server
 from tests.fork_server import fork_server
 from tests.waiting import SOON_S, eventually
 
+RECIPE_IMPORTS = ("bflnode.fl.train.own_trial", "torch._dynamo")
+"""The slow imports of most recipes that the fork server lacks."""
+
 CALLER = """\
 #!{python} -IS
 import array, marshal, os, signal, socket, sys

@@ -237,8 +237,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except (LauncherError, OSError) as error:
         _log.error("%s", error)
         return 1
+    runtime.preload()  # leaves the collector enabled
     gc.disable()  # importing makes little garbage, and looks for it again and again
-    runtime.preload()
     for name in PRELOADED_MODULES:
         importlib.import_module(name)
     if importlib.util.find_spec("bflnode.node.daemon") is not None:

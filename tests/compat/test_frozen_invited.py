@@ -23,6 +23,7 @@ from tests.node.command_line import read
 from tests.node.invitations.test_joining import approve, codes, command, join, until_decided
 from tests.node.networks import eventually
 from tests.node.nodes import running, until
+from tests.ready_python import RECIPE_IMPORTS, ready_python
 
 from .answers import answer_changes, describe_outputs
 from .archives import awake, recorded, unpack
@@ -140,7 +141,8 @@ def test_a_notebooks_stored_results_are_the_same(archive, task, tmp_path):
 @pytest.mark.parametrize("number", FORMATS)
 def test_a_notebook_program_runs_unchanged(number, short_path, tmp_path):
     before = json.loads((unpack(f"{number}/notebook", tmp_path) / "program.json").read_text())
-    program = [sys.executable, Path(__file__).with_name(f"released_program_{number}.py"), short_path]
+    python = sys.executable if number == 8 else ready_python(*RECIPE_IMPORTS)  # one clean start suffices
+    program = [python, Path(__file__).with_name(f"released_program_{number}.py"), short_path]
 
     finished = subprocess.run(program, capture_output=True, text=True, check=False)
 

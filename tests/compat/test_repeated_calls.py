@@ -25,7 +25,7 @@ from .archives import awake, unpack, upgrade
 from .repeated_calls import CALLS, Network, findings, smoothed_loss
 from .test_frozen_studies import assert_same_values
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_recipes")]
 
 
 @pytest.fixture(scope="module", params=["6/calls", "7/calls", "8/calls"])

@@ -20,11 +20,9 @@ from tests.e2e.plain_fedavg.network import Network
 from tests.e2e.plain_fedavg.recipes.site_samples import LOG_VARIABLE
 from tests.e2e.plain_fedavg.reference import SEED, Job, federated_averaging
 from tests.installation import ROOT
-from tests.ready_python import starting_at_once
+from tests.ready_python import RECIPE_IMPORTS, starting_at_once
 
 RECIPES = Path(__file__).with_name("recipes")
-
-COMMON_IMPORTS = ("bflnode.fl.train.own_trial", "torch._dynamo")
 
 TOLERANCE = 1e-4
 """For any value. It allows for other orders of float32 sums, and is a two-hundredth of one step of Adam."""
@@ -92,7 +90,7 @@ def documented_settings() -> dict:
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Network]:
     libraries = sorted({CASES[name].library for name in chosen_cases()} - {""})
     folder = tmp_path_factory.mktemp("fedavg")
-    with pytest.MonkeyPatch.context() as patch, starting_at_once(*COMMON_IMPORTS, *libraries):
+    with pytest.MonkeyPatch.context() as patch, starting_at_once(*RECIPE_IMPORTS, *libraries):
         patch.setenv(LOG_VARIABLE, str(log := folder / "batches.jsonl"))
         network = Network(folder, log)
         with network.testnet:

@@ -20,6 +20,8 @@ from tests.node.experiments.test_module_run import SMALL, last_rounds
 from tests.node.experiments.test_recipe_run import make, run
 from tests.node.studies.test_recipe_source import notebook
 
+pytestmark = pytest.mark.usefixtures("forked_recipes")
+
 MODEL = """
 import copy, torch
 from torch import nn

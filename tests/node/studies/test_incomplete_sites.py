@@ -9,6 +9,8 @@ from tests.node.command_line import run
 from tests.node.duties.test_own_models import write_recipe
 from tests.node.studies.test_delivery import patients
 
+pytestmark = pytest.mark.usefixtures("forked_recipes")
+
 
 @pytest.mark.slow
 def test_an_interrupted_site_is_named_and_not_awaited():

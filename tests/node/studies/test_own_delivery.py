@@ -17,7 +17,7 @@ from bflnode.node.operations import own_predictor
 from bflnode.studies import StudyError, connect, start_testnet
 from tests.node.command_line import complaint, read, run
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_recipes")]
 
 
 class Net(nn.Module):

@@ -15,6 +15,7 @@ from bflnode.node.studies import task as task_module
 from bflnode.node.testnets import processes
 from bflnode.studies import UnreachableError, start_testnet
 from tests.node.command_line import complaint, read, run
+from tests.ready_python import starting_at_once
 
 pytestmark = pytest.mark.slow
 
@@ -59,6 +60,7 @@ def test_a_seed_gives_the_same_models_even_if_the_waiting_node_is_killed():
     assert events == []
 
 
+@starting_at_once()
 def test_the_command_that_waits_for_a_result_outlasts_a_restart_but_not_a_node_that_stays_away(tmp_path, monkeypatch):
     def notify(line):
         if events and events[0][0] in line:
@@ -91,6 +93,7 @@ def test_a_seed_repeats_the_split_of_tables_but_not_privacy_noise(tmp_path):
     assert Home(tmp_path / "moved").load_testnet_seed() == b"" != net.home.load_testnet_seed()
 
 
+@starting_at_once()
 def test_an_unseeded_testnet_has_no_seed_and_a_wait_ends_if_the_node_stays_away(monkeypatch):
     def report(line):
         if line.startswith("linear: "):

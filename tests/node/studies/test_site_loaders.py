@@ -13,6 +13,8 @@ from bflnode.node.studies.sites import SiteLoaders
 from bflnode.node.testnets.site_data import read_sites
 from bflnode.studies import SettingsError, start_testnet
 
+pytestmark = pytest.mark.usefixtures("forked_recipes")
+
 ROWS = TensorDataset(torch.arange(120.0).reshape(40, 3), torch.arange(40) % 2)
 
 

@@ -151,7 +151,7 @@ def best_cautions(state: StateReader, found: ProvenResult, account: AccountId) -
     ):
         cautions.append(
             "The sites scored their cluster models, and this global model may be much worse: write those with "
-            f"`bflnode model get --task {task.number} --round {found.round} --cluster N -o FILE`."
+            f"`bflnode model get --task {task.number} --round {found.round} --cluster N --described -o FILE`."
         )
     return cautions
 

@@ -112,11 +112,12 @@ def group_cautions(task: Task, number: int, groups: Sequence[Group], *, is_last:
 
 def _advice(task: Task, number: int, is_last: bool) -> str:
     if is_last:
-        return f"`bflnode task result {task.number} --cluster N -o FILE`, or in Python with `model(cluster=N)`"
+        command = f"bflnode task result {task.number} --cluster N --described -o FILE"
+        return f"`{command}`, or in Python with `results.model(cluster=N)`"
     if task.best is not None and task.best.round == number:
-        command = f"bflnode task result {task.number} --best --cluster N -o FILE"
-        return f"`{command}`, or in Python with `model(best=True, cluster=N)`"
-    return f"`bflnode model get --task {task.number} --round {number} --cluster N -o FILE`"
+        command = f"bflnode task result {task.number} --best --cluster N --described -o FILE"
+        return f"`{command}`, or in Python with `results.model(best=True, cluster=N)`"
+    return f"`bflnode model get --task {task.number} --round {number} --cluster N --described -o FILE`"
 
 
 def last_group_cautions(state: StateReader, task: Task, names: Mapping[str, str], advice: str = "") -> list[str]:

@@ -289,7 +289,8 @@ class _Reporter:
 
     def _group_cautions(self, task: Task) -> list[str]:
         names = {node.name: account_text(node.account) for node in self._chain.nodes}
-        command = f"bflnode task result {task.number} --cluster N -o FILE --home DIR/{self._chain.first.name}"
+        home = f"DIR/{self._chain.first.name}"
+        command = f"bflnode task result {task.number} --cluster N --described -o FILE --home {home}"
         advice = f"`{command}`, where DIR is the testnet's folder (`testnet run --keep DIR` keeps it)"
         return last_group_cautions(self._chain.state, task, names, advice)
 

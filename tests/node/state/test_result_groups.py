@@ -99,7 +99,7 @@ def test_the_result_says_which_sites_it_fits_and_each_group_has_a_proven_model(l
             reader.result("order", cluster=2)
         with pytest.raises(InspectionError, match=r"has no cluster 7: it has cluster 0 \(a, b"):
             reader.model(cluster=7, task="order")
-    advice = "`bflnode task result 1 --cluster N -o FILE`, or in Python with `model(cluster=N)`"
+    advice = "`bflnode task result 1 --cluster N --described -o FILE`, or in Python with `results.model(cluster=N)`"
     single = "A task with `clusters = 1` trains a single model."
     assert result["cautions"] == [f"After round 3, {groups}. {fit}. Get a cluster's model with {advice}. {single}"]
     assert result["cautions"][0] in remarks
@@ -165,7 +165,7 @@ def test_the_best_round_has_its_own_groups(tmp_path):
     with open_reader(named_home(tmp_path, harness)) as reader:
         (caution,) = [text for text in reader.result("order", "best")["cautions"] if "much worse" in text]
         assert "After round 3, 2 groups" in caution
-        assert "`bflnode task result 1 --best --cluster N -o FILE`" in caution
+        assert "`bflnode task result 1 --best --cluster N --described -o FILE`" in caution
         assert reader.result("order", "best", 1)["id"] == best != reader.result("order", cluster=1)["id"]
     with open_reader(named_home(tmp_path, harness, 0)) as reader:
         assert reader.result("order", "best", 1)["id"] == best != reader.result("order", "best")["id"]

@@ -67,7 +67,7 @@ def check_stopped_homes(homes, monkeypatch):
 
     lines = []
     results = connect(homes[0].root, report=lines.append).training(0).wait()
-    assert any("`model(cluster=N)`" in line for line in lines)
+    assert any("`results.model(cluster=N)`" in line for line in lines)
     assert [row["sites"] for row in results.groups().records] == [", ".join(sorted(one["names"])) for one in groups]
     for number, group in enumerate(groups):
         saved = results.save(f"cluster{number}.st", cluster=number)

@@ -141,7 +141,7 @@ def test_a_notebooks_stored_results_are_the_same(archive, task, tmp_path):
 @pytest.mark.parametrize("number", FORMATS)
 def test_a_notebook_program_runs_unchanged(number, short_path, tmp_path):
     before = json.loads((unpack(f"{number}/notebook", tmp_path) / "program.json").read_text())
-    python = sys.executable if number == 8 else ready_python(*RECIPE_IMPORTS)  # one clean start suffices
+    python = sys.executable if number == FORMATS[-1] else ready_python(*RECIPE_IMPORTS)  # one clean start suffices
     program = [python, Path(__file__).with_name(f"released_program_{number}.py"), short_path]
 
     finished = subprocess.run(program, capture_output=True, text=True, check=False)

@@ -209,7 +209,7 @@ def _column_names(text: str) -> tuple[str, ...]:
 def _sites_option() -> click.Option:
     sites = (
         "Folder with one data file or folder per node. The nodes found a network as organisations do, and task "
-        "settings have the defaults of network.toml, such as 50 rounds for images."
+        "settings have the defaults of network.toml, such as 50 rounds for images without --encoder."
     )
     return _option("--sites", "sites", OwnPath(exists=True, file_okay=False), sites)
 

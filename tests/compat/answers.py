@@ -27,7 +27,7 @@ from tests.waiting import DEADLINE_S
 
 from .comparison import changes
 from .formats import Description
-from .released import FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, RELEASES
+from .released import FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, RELEASES
 
 NETWORK = ("--validators", 2, "--rounds", 2, "--epochs", 2)
 
@@ -161,6 +161,21 @@ VERBS_OF_FORMAT_8 = ("data labels",)
 
 ROUTES_OF_FORMAT_8 = tuple(f"POST /steward/datasets/{form}" for form in ("confirm-labels", "undo-labels"))
 
+METHODS_OF_FORMAT_9: tuple[tuple[str, dict[str, Any]], ...] = (
+    ("account_transactions", {"reference": "", "before": 1000, "payments": True}),
+    ("result", {"task": "0", "number": "", "cluster": 0}),
+)
+
+VERBS_OF_FORMAT_9 = (
+    "tx list",
+    "tx list --all",
+    "model export --which global -o FOLDER/exported",
+    "balance",
+    "tasks",
+    "info",
+)
+"""The last three are aliases. The "pending" archive has the files of `task result --cluster`. No route is new."""
+
 ADDED: dict[str, tuple[tuple[tuple[str, dict[str, Any]], ...], tuple[str, ...], tuple[str, ...]]] = {
     FORMAT_3: (METHODS_OF_FORMAT_3, VERBS_OF_FORMAT_3, ROUTES_OF_FORMAT_3),
     FORMAT_4: (METHODS_OF_FORMAT_4, VERBS_OF_FORMAT_4, ROUTES_OF_FORMAT_4),
@@ -168,6 +183,7 @@ ADDED: dict[str, tuple[tuple[tuple[str, dict[str, Any]], ...], tuple[str, ...], 
     FORMAT_6: ((), (), ROUTES_OF_FORMAT_6),
     FORMAT_7: (METHODS_OF_FORMAT_7, VERBS_OF_FORMAT_7, ()),
     FORMAT_8: ((), VERBS_OF_FORMAT_8, ROUTES_OF_FORMAT_8),
+    FORMAT_9: (METHODS_OF_FORMAT_9, VERBS_OF_FORMAT_9, ()),
 }
 """The RPC methods, commands and routes that each release added."""
 

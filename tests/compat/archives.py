@@ -8,6 +8,8 @@ from typing import Any
 
 from click.testing import Result
 
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import change_settings
 from bflnode.node.testnets import homes
 from bflnode.node.testnets.folder import free_ports
 from tests.e2e.network import Network
@@ -40,6 +42,14 @@ def awake(directory: Path) -> Network:
     for path, text in settings.items():
         path.write_text(PORT.sub(lambda found: str(moved[int(found.group())]), text))
     return Network(directory)
+
+
+def without_baselines(network: Network, *, keep: str = "") -> Network:
+    """Turn off the local-only baseline at all sites but `keep`, for a test that does not read it."""
+    for settings in network.directory.glob("*/config"):
+        if settings.parent.name != keep:
+            change_settings(Home(settings.parent), {"training": {"control": False}})
+    return network
 
 
 def upgrade(network: homes.Testnet, directory: Path) -> Result:

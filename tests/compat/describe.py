@@ -27,6 +27,7 @@ def main() -> None:
         return
     with TemporaryDirectory(prefix="describe") as folder:
         version = Released(arguments.commit, Path(folder))
+        version.compile()
         paths = os.pathsep.join([str(REPOSITORY), str(version.folder)])
         command = [sys.executable, "-m", "tests.compat.describe", arguments.commit, "--imported"]
         subprocess.run(command, env={**version.environment, "PYTHONPATH": paths}, check=True)

@@ -21,6 +21,10 @@
                         8-bit updates and with an own loss, from format 7 on (see `skewed`)
     grouped.tar.xz      four sites in two groups, with running tasks that have two clusters, a label report and an own
                         `train`, from format 8 on (see `grouped`)
+    pending.tar.xz      the same sites, with a running task that has two groups and an absent site, a task that awaits
+                        its Shapley valuation, and pending personalisations, from format 9 on (see `pending`)
+    trial.tar.xz        the folder of `testnet run --sites` with a column mapping, and its exported models, from format
+                        9 on (see `trial`)
     paa.tar.xz          one home of a finished `make demo`, with the run's report, from format 8 on
     faulty.tar.xz       the same for `testnet run --faulty 1`
     repeating.tar.xz    a testnet that has repeated its task twice, from format 7 on (see `repeating`)
@@ -50,7 +54,8 @@ import numpy as np
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from tests.compat.released import FORMAT_6, FORMAT_7, FORMAT_8, REPOSITORY, Released
+from tests.compat.released import FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9, REPOSITORY, Released
+from tests.ready_python import ready_python_of
 
 BEGIN_S = 1_735_689_600
 """1 January 2025, when the chains begin."""
@@ -132,7 +137,15 @@ RECORDED_RUN = (
     *(f"round {number}" for number in range(1, 6)),
 )
 
-NOTEBOOKS = {FORMAT_6: "released_program_6.py", FORMAT_7: "released_program_7.py", FORMAT_8: "released_program_8.py"}
+NOTEBOOKS = {
+    FORMAT_6: "released_program_6.py",
+    FORMAT_7: "released_program_7.py",
+    FORMAT_8: "released_program_8.py",
+    FORMAT_9: "released_program_9.py",
+}
+
+FORKED = ("demo", "defaults", "valued", "choices", "tabular", "founders", "paa", "faulty", "notebook")
+"""The kinds that start many processes, which are forked from a preloaded one."""
 
 REPEATING_MASKS = """
 import nacl.bindings
@@ -168,15 +181,23 @@ def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
             "notebook": partial(make_notebook, commit),
             "skewed": partial(make_by, "skewed.py"),
             "grouped": partial(make_by, "grouped.py"),
+            "pending": partial(make_by, "pending.py"),
+            "trial": partial(make_by, "trial.py"),
             "paa": partial(make_run, ("--rule", "paa", "--faulty", "1")),
             "faulty": partial(make_run, ("--faulty", "1")),
             "repeating": partial(make_by, "repeating.py"),
             "calls": partial(make_with_repeating_masks, "repeated_calls.py"),
         }
-        for kind in kinds or makers:
-            makers[kind](version, folder / kind)
-            size = pack(folder / kind, target / f"{kind}.tar.xz")
-            print(f"{kind}: {size} bytes", flush=True)
+        (scenarios := version.folder / "tests" / "compat").mkdir(exist_ok=True)
+        for script in Path(__file__).parent.glob("*.py"):  # the scenarios are today's, and import each other
+            shutil.copy(script, scenarios)
+        version.compile()
+        with ready_python_of(version.environment, folder / "python") as forking:
+            for kind in kinds or makers:
+                version.interpreter = forking if kind in FORKED else sys.executable
+                makers[kind](version, folder / kind)
+                size = pack(folder / kind, target / f"{kind}.tar.xz")
+                print(f"{kind}: {size} bytes", flush=True)
 
 
 def pack(folder: Path, target: Path) -> int:

@@ -1,5 +1,6 @@
 """An earlier version of the program, out of the repository's history, in a folder and in processes of its own."""
 
+import compileall
 import os
 import shutil
 import subprocess
@@ -32,7 +33,10 @@ FORMAT_7 = "05f44b86"
 FORMAT_8 = "591df464"
 """Version 0.7.0, whose new chains have edition 8."""
 
-RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8)
+FORMAT_9 = "bead4ce5"
+"""Version 0.8.0, whose new chains have edition 9."""
+
+RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, FORMAT_9)
 """Oldest first. Each has its formats and its surface in `releases/`."""
 
 PACKAGES = ("node", "consensus", "fl", "storage")
@@ -61,13 +65,15 @@ class Released:
     """The program of a commit, with the dependencies that are installed for the present one.
 
     Attributes:
-        folder: the commit's packages under their installed names, and its tests.
+        folder: the commit's packages under their installed names, and its tests. They are unpacked only once.
         interpreter: that runs it.
     """
 
     def __init__(self, commit: str, folder: Path, *, late_s: int = 0) -> None:
         self.folder = folder
         self.interpreter = sys.executable
+        if (folder / "bflnode" / PACKAGES[-1]).exists():
+            return
         archive = subprocess.run(["git", "-C", str(REPOSITORY), "archive", commit], capture_output=True, check=True)
         with tarfile.open(fileobj=BytesIO(archive.stdout)) as files:
             wanted = [entry for entry in files if entry.name.partition("/")[0] in (*PACKAGES, "package", "tests")]
@@ -84,6 +90,10 @@ class Released:
     def environment(self) -> Mapping[str, str]:
         """In which Python finds this version and not the installed one."""
         return {**os.environ, "PYTHONPATH": str(self.folder), "PYTHONSAFEPATH": "1", "OMP_NUM_THREADS": "1"}
+
+    def compile(self) -> None:
+        """Write the packages' bytecode. Under `PYTHONDONTWRITEBYTECODE`, every process would compile them again."""
+        compileall.compile_dir(self.folder / "bflnode", quiet=1)
 
     def python(self, *arguments: object) -> str:
         """Run Python with this version; its standard output.

@@ -12,7 +12,7 @@ from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.node.config.home import Home
 from bflnode.node.state.stored_chain import open_store
-from tests.compat.archives import FROZEN, awake, recorded, unpack, upgrade
+from tests.compat.archives import FROZEN, awake, recorded, unpack, upgrade, without_baselines
 from tests.compat.played import ACTORS, Played
 from tests.compat.test_frozen_studies import assert_same_values
 from tests.consensus.setups import make_setup
@@ -30,10 +30,15 @@ def frozen(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 
 
 def of_kinds(*kinds: str) -> pytest.MarkDecorator:
-    """Give a test the frozen files of some kinds, in each version of the formats that has them."""
+    """Give a test the frozen files of some kinds, in each version of the formats that has them.
+
+    Only the newest archive of each kind is in the quick tier, which therefore does not grow with each release.
+    """
     found = sorted(path.relative_to(FROZEN) for kind in kinds for path in FROZEN.glob(f"*/{kind}.tar.xz"))
     names = [str(path).removesuffix(".tar.xz") for path in found]
-    return pytest.mark.parametrize("frozen", names, indirect=True, scope="module")
+    newest = {Path(name).name: name for name in sorted(names, key=lambda name: int(Path(name).parent.name))}
+    cases = [pytest.param(name, marks=[pytest.mark.slow] * (name not in newest.values())) for name in names]
+    return pytest.mark.parametrize("frozen", cases, indirect=True, scope="module")
 
 
 def go_on(network: Network, *, rounds: int, upgrades: bool = False) -> None:
@@ -135,7 +140,7 @@ def test_journal_archive_and_proofs_are_read(frozen: Path, tmp_path: Path) -> No
 @of_kinds("demo")
 @pytest.mark.slow
 def test_the_demo_goes_on_with_a_newcomer_that_starts_from_its_snapshot(frozen: Path) -> None:
-    network = awake(frozen)
+    network = without_baselines(awake(frozen))
     (snapshot,) = read("snapshot", "list", "--home", network.directory / "node0")
     assert run("testnet", "add", network.directory).exit_code == 0
     newcomer = network.testnet.homes[-1]
@@ -158,13 +163,13 @@ def test_a_task_with_the_released_defaults_goes_on_across_an_upgrade(frozen: Pat
 @of_kinds("valued")
 @pytest.mark.slow
 def test_a_contract_goes_on_until_its_models_are_valued(frozen: Path) -> None:
-    go_on(awake(frozen), rounds=5)
+    go_on(without_baselines(awake(frozen)), rounds=5)
 
 
 @of_kinds("choices")
 @pytest.mark.slow
 def test_tasks_go_on_once_a_newcomer_makes_them_complete(frozen: Path) -> None:
-    network = awake(frozen)
+    network = without_baselines(awake(frozen))
     assert run("testnet", "add", network.directory).exit_code == 0
 
     go_on(network, rounds=10)

@@ -1,4 +1,4 @@
-"""Invited networks and notebooks' files of 0.5.0 to 0.7.0 open whole, verify and continue (see `invited`)."""
+"""Invited networks and notebooks' files of 0.5.0 to 0.8.0 open whole, verify and continue (see `invited`)."""
 
 import json
 import subprocess
@@ -26,7 +26,7 @@ from tests.node.nodes import running, until
 from tests.ready_python import RECIPE_IMPORTS, ready_python
 
 from .answers import answer_changes, describe_outputs
-from .archives import awake, recorded, unpack
+from .archives import awake, recorded, unpack, without_baselines
 from .invited import COMMANDS, COMMANDS_WITH_RECIPE, RUNNING_ROUNDS, SITES, output
 from .test_frozen_consortium import assert_reexecuted
 from .test_frozen_studies import assert_same_values
@@ -92,7 +92,7 @@ def test_an_exported_personalised_model_predicts_as_before(task, invited):
 async def test_the_decision_the_invitation_and_the_own_model_complete_across_an_upgrade(
     number, short_path, monkeypatch
 ):
-    folder = awake(restore(short_path, number)).directory
+    folder = without_baselines(awake(restore(short_path, number))).directory
     set_clock_back(folder, monkeypatch)
     homes = [Home(folder / site) for site in SITES]
     issued = Invitation.from_text((folder / "west.invitation").read_text())
@@ -126,7 +126,8 @@ async def test_the_decision_the_invitation_and_the_own_model_complete_across_an_
 
 
 @pytest.mark.parametrize(
-    ("archive", "task"), [("6/notebook", "digits"), ("7/notebook", "halves"), ("8/notebook", "loop")]
+    ("archive", "task"),
+    [("6/notebook", "digits"), ("7/notebook", "halves"), ("8/notebook", "loop"), ("9/notebook", "unnamed")],
 )
 def test_a_notebooks_stored_results_are_the_same(archive, task, tmp_path):
     before = json.loads((unpack(archive, tmp_path) / "program.json").read_text())["tables"]
@@ -138,10 +139,11 @@ def test_a_notebooks_stored_results_are_the_same(archive, task, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("number", FORMATS)
+@pytest.mark.usefixtures("offline_hub")
+@pytest.mark.parametrize("number", [*FORMATS, 9])
 def test_a_notebook_program_runs_unchanged(number, short_path, tmp_path):
     before = json.loads((unpack(f"{number}/notebook", tmp_path) / "program.json").read_text())
-    python = sys.executable if number == FORMATS[-1] else ready_python(*RECIPE_IMPORTS)  # one clean start suffices
+    python = sys.executable if number == 8 else ready_python(*RECIPE_IMPORTS)  # one clean start suffices
     program = [python, Path(__file__).with_name(f"released_program_{number}.py"), short_path]
 
     finished = subprocess.run(program, capture_output=True, text=True, check=False)
@@ -150,3 +152,4 @@ def test_a_notebook_program_runs_unchanged(number, short_path, tmp_path):
     now = json.loads(finished.stdout)
     assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
     assert now["accuracy"] == pytest.approx(before["accuracy"], abs=0.15), "0.5.0 has no seed, and defaults change"
+    assert now.get("classes") == before.get("classes")

@@ -1,4 +1,4 @@
-"""A repeating testnet of 0.6.0 or 0.7.0 opens whole, verifies and keeps repeating (see `repeating`)."""
+"""A repeating testnet of 0.6.0 to 0.8.0 opens whole, verifies and keeps repeating (see `repeating`)."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tests.node.command_line import read
 from tests.waiting import eventually
 
 from .answers import answer_changes, describe_outputs
-from .archives import awake, recorded, unpack, upgrade
+from .archives import awake, recorded, unpack, upgrade, without_baselines
 from .invited import output
 from .repeating import COMMANDS, ROUNDS, TASKS
 from .test_frozen_invited import set_clock_back
@@ -16,7 +16,7 @@ from .test_frozen_studies import assert_same_values
 from .verdicts import with_right_verdicts
 
 
-@pytest.fixture(params=[7, 8])
+@pytest.fixture(params=[7, 8, 9])
 def edition(request):
     return request.param
 
@@ -54,7 +54,7 @@ def test_the_chain_verifies_by_executing_everything_again(repeating):
 
 @pytest.mark.slow
 def test_the_task_repeats_after_the_update_and_after_an_upgrade(edition, repeating):
-    network, home = awake(repeating), ("--home", repeating / "node0")
+    network, home = without_baselines(awake(repeating)), ("--home", repeating / "node0")
 
     network.up()
     try:

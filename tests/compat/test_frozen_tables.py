@@ -10,7 +10,7 @@ from bflnode.node.testnets import folder as testnets
 from tests.node.command_line import read, run
 
 from .answers import answer_changes, describe_outputs
-from .archives import awake, recorded, unpack
+from .archives import awake, recorded, unpack, without_baselines
 
 SITES = ("north", "south")
 
@@ -75,7 +75,7 @@ def test_a_private_task_in_progress_finishes_at_the_agreed_epsilon(tabular: Path
     assert [task["reexecuted"] for task in verified["reexecution"]] == [2, 1, 4]
 
 
-@pytest.mark.parametrize("archive", [f"{number}/founders" for number in (3, 4, 5, 6, 7, 8)])
+@pytest.mark.parametrize("archive", [f"{number}/founders" for number in (3, 4, 5, 6, 7, 8, 9)])
 @pytest.mark.slow
 def test_founders_join_a_genesis_of_the_release_and_learn(archive: str, short_path: Path) -> None:
     folder = unpack(archive, short_path)
@@ -87,7 +87,7 @@ def test_founders_join_a_genesis_of_the_release_and_learn(archive: str, short_pa
         assert answer_changes(describe_outputs({"join": before}), describe_outputs({"join": now})) == {}
 
     testnets.save_testnet(testnets.Testnet(folder, testnets.TestnetOptions(), SITES))
-    network = awake(folder)
+    network = without_baselines(awake(folder))
     network.up()
     try:
         network.wait_until_done(rounds=2)

@@ -3,7 +3,7 @@
 import json
 import os
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -11,7 +11,7 @@ import pytest
 from bflnode.client import connect
 from bflnode.node.config.home import Home
 from bflnode.node.testnets import homes, processes
-from tests.compat.archives import awake, recorded, unpack, upgrade
+from tests.compat.archives import awake, recorded, unpack, upgrade, without_baselines
 from tests.compat.conftest import Launch
 from tests.compat.consortium import ARCHIVED, DONE, UNFINISHED
 from tests.compat.released import (
@@ -22,10 +22,13 @@ from tests.compat.released import (
     FORMAT_6,
     FORMAT_7,
     FORMAT_8,
+    FORMAT_9,
+    RELEASES,
     REPOSITORY,
     Released,
     has,
 )
+from tests.compat.shared_releases import preloaded_release, release_case, runs_release
 from tests.compat.test_frozen_consortium import (
     assert_reexecuted,
     assert_repeats_finished_tasks,
@@ -37,9 +40,18 @@ from tests.e2e.network import DEADLINE_S, eventually
 from tests.fork_server import fork_launcher
 from tests.node.command_line import complaint, read
 from tests.node.duties.test_waiting import wide_dataset
-from tests.ready_python import ready_python, ready_python_of
+from tests.ready_python import ready_python
 
 ROUNDS = 2
+
+BY_FORMAT = {
+    5: ("fifth", FORMAT_5),
+    6: ("sixth", FORMAT_6),
+    7: ("seventh", FORMAT_7),
+    8: ("eighth", FORMAT_8),
+    9: ("ninth", FORMAT_9),
+}
+"""Each release's name in test ids, and its commit."""
 
 pytestmark = [
     pytest.mark.slow,
@@ -47,12 +59,24 @@ pytestmark = [
 ]
 
 
+def archive_cases(kind: str, *formats: int) -> list[object]:
+    """A case for each format, with its archive of a kind and its release's commit."""
+    archives = {f"{number}/{kind}": BY_FORMAT[number] for number in formats}
+    return [release_case(commit, one, commit, id=f"{one}-{name}") for one, (name, commit) in archives.items()]
+
+
 @pytest.fixture(scope="module")
-def old(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Released]:
+def old() -> Released:
     """The first release."""
-    version = Released(FORMAT_1, tmp_path_factory.mktemp("old"))
-    with ready_python_of(version.environment, version.folder / "python") as version.interpreter:
-        yield version
+    return preloaded_release(FORMAT_1)
+
+
+@pytest.mark.parametrize("commit", [release_case(commit, commit) for commit in RELEASES])
+def test_a_preloaded_release_runs_its_own_code(commit: str, tmp_path: Path) -> None:
+    release, program = preloaded_release(commit), tmp_path / "modules.py"
+    program.write_text("import sys\nprint(sys.modules['bflnode.node.daemon'].__file__)")
+
+    assert Path(release.python(program).strip()).is_relative_to(release.folder)
 
 
 def test_old_and_new_nodes_learn_together_and_verify_each_other_and_one_is_updated_as_the_page_says(
@@ -121,10 +145,11 @@ def test_an_old_node_stops_at_an_upgrade_says_why_and_catches_up_after_its_updat
     processes.down(whole)
 
 
+@runs_release(FORMAT_3)
 def test_a_node_of_format_3_and_an_updated_one_finish_a_private_task_and_run_a_new_one(
-    tmp_path: Path, short_path: Path, launch: Launch
+    short_path: Path, launch: Launch
 ) -> None:
-    release = Released(FORMAT_3, tmp_path)
+    release = preloaded_release(FORMAT_3)
     theirs, ours = awake(unpack("3/tabular", short_path / "old")).directory, short_path / "new"
     starting = launch(theirs, release)
     fork_launcher(ours / "run")
@@ -148,10 +173,11 @@ def test_a_node_of_format_3_and_an_updated_one_finish_a_private_task_and_run_a_n
     assert [one["included"] for one in read("task", "show", "next", "--home", updated.root)["participants"]] == [1, 1]
 
 
+@runs_release(FORMAT_4)
 def test_a_node_of_format_4_and_updated_ones_finish_masked_tasks_and_run_a_new_analysis(
     tmp_path: Path, short_path: Path, launch: Launch
 ) -> None:
-    release = Released(FORMAT_4, tmp_path)
+    release = preloaded_release(FORMAT_4)
     theirs, ours = awake(unpack("4/studies", short_path / "old")).directory, short_path / "new"
     starting = launch(theirs, release)
     fork_launcher(ours / "run")
@@ -183,17 +209,11 @@ def test_a_node_of_format_4_and_updated_ones_finish_masked_tasks_and_run_a_new_a
         assert (now["status"], now["curves"], now["variables"]) == ("finished", before["curves"], before["variables"])
 
 
-@pytest.fixture(scope="module")
-def fifth(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Released]:
-    """The release of format 5."""
-    version = Released(FORMAT_5, tmp_path_factory.mktemp("fifth"))
-    with ready_python_of(version.environment, version.folder / "python") as version.interpreter:
-        yield version
-
-
+@runs_release(FORMAT_5)
 def test_a_validator_and_a_follower_of_format_5_finish_their_tasks_with_updated_nodes_and_run_a_new_one(
-    fifth: Released, short_path: Path, launch: Launch
+    short_path: Path, launch: Launch
 ) -> None:
+    fifth = preloaded_release(FORMAT_5)
     theirs, ours = awake(restore(short_path / "old")).directory, short_path / "new"
     starting = launch(theirs, fifth)
     fork_launcher(ours / "run")
@@ -228,36 +248,12 @@ def test_a_validator_and_a_follower_of_format_5_finish_their_tasks_with_updated_
     assert_reexecuted(verified, len(ARCHIVED + DONE + UNFINISHED) + 1)
 
 
-@pytest.fixture(scope="module")
-def sixth(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Released]:
-    """The release of format 6."""
-    version = Released(FORMAT_6, tmp_path_factory.mktemp("sixth"))
-    with ready_python_of(version.environment, version.folder / "python") as version.interpreter:
-        yield version
-
-
-@pytest.fixture(scope="module")
-def seventh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Released]:
-    """The release of format 7."""
-    version = Released(FORMAT_7, tmp_path_factory.mktemp("seventh"))
-    with ready_python_of(version.environment, version.folder / "python") as version.interpreter:
-        yield version
-
-
-@pytest.fixture(scope="module")
-def eighth(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Released]:
-    """The release of format 8."""
-    version = Released(FORMAT_8, tmp_path_factory.mktemp("eighth"))
-    with ready_python_of(version.environment, version.folder / "python") as version.interpreter:
-        yield version
-
-
-@pytest.mark.parametrize(("archive", "name"), [("6/defaults", "sixth"), ("7/defaults", "seventh")])
+@pytest.mark.parametrize(("archive", "commit"), archive_cases("defaults", 6, 7, 9))
 def test_released_validators_finish_a_screened_task_with_updated_ones(
-    archive: str, name: str, request: pytest.FixtureRequest, short_path: Path, launch: Launch
+    archive: str, commit: str, short_path: Path, launch: Launch
 ) -> None:
-    release = request.getfixturevalue(name)
-    theirs, ours = awake(unpack(archive, short_path / "old")).directory, short_path / "new"
+    release = preloaded_release(commit)
+    theirs, ours = without_baselines(awake(unpack(archive, short_path / "old"))).directory, short_path / "new"
     starting = launch(theirs, release)
     fork_launcher(ours / "run")
     outdated, updated = split(theirs, ours)
@@ -276,11 +272,13 @@ def test_released_validators_finish_a_screened_task_with_updated_ones(
     assert_reexecuted(read(*verify, outdated.homes[0].root), 1)
 
 
-@pytest.mark.parametrize("name", ["sixth", "seventh", "eighth"])
+@pytest.mark.parametrize(
+    "commit", [release_case(commit, commit, id=name) for number, (name, commit) in BY_FORMAT.items() if number >= 6]
+)
 def test_released_nodes_and_updated_ones_exchange_models_of_several_chunks(
-    name: str, request: pytest.FixtureRequest, tmp_path: Path, short_path: Path, launch: Launch
+    commit: str, tmp_path: Path, short_path: Path, launch: Launch
 ) -> None:
-    release = request.getfixturevalue(name)
+    release = preloaded_release(commit)
     theirs, ours = short_path / "old", short_path / "new"
     starting = launch(theirs, release)
     fork_launcher(ours / "run")
@@ -302,16 +300,13 @@ def test_released_nodes_and_updated_ones_exchange_models_of_several_chunks(
     assert [one["included"] for one in task["participants"]] == [ROUNDS] * 4
 
 
-@pytest.mark.parametrize(
-    ("archive", "release"),
-    [("5/experiment", "fifth"), ("6/experiment", "sixth"), ("7/experiment", "seventh"), ("8/experiment", "eighth")],
-)
+@pytest.mark.parametrize(("archive", "commit"), archive_cases("experiment", 5, 6, 7, 8, 9))
 def test_an_unfinished_experiment_ends_on_the_same_blocks_as_with_its_release(
-    archive: str, release: str, request: pytest.FixtureRequest, tmp_path: Path
+    archive: str, commit: str, tmp_path: Path
 ) -> None:
     theirs, ours = (unpack(archive, tmp_path / name) / "results" for name in ("old", "new"))
 
-    request.getfixturevalue(release).cli("experiment", "resume", theirs)
+    preloaded_release(commit).cli("experiment", "resume", theirs)
     read("experiment", "resume", ours)
 
     before, now = ([one["head"] for one in read("experiment", "list", path)["runs"]] for path in (theirs, ours))

@@ -1,23 +1,26 @@
-"""A site with this version joins by the invitation of a running node of version 0.5.0 to 0.7.0."""
+"""A site with this version joins by the invitation of a running node of version 0.5.0 to 0.8.0."""
 
 from pathlib import Path
 
 import pytest
 
 from bflnode.node.testnets.folder import free_ports
-from tests.compat.released import FORMAT_6, FORMAT_7, FORMAT_8, Released, has
+from tests.compat.released import FORMAT_6, FORMAT_9, RELEASES, has
+from tests.compat.shared_releases import preloaded_release, release_case
 from tests.node.command_line import read, run
 from tests.waiting import eventually
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not has(FORMAT_8), reason="needs the repository's history")
-@pytest.mark.parametrize(("commit", "dials_back"), [(FORMAT_6, False), (FORMAT_7, True), (FORMAT_8, True)])
+@pytest.mark.skipif(not has(FORMAT_9), reason="needs the repository's history")
+@pytest.mark.parametrize(
+    ("commit", "dials_back"), [release_case(one, one, one != FORMAT_6) for one in RELEASES[RELEASES.index(FORMAT_6) :]]
+)
 def test_a_site_joins_whether_or_not_its_inviter_can_dial_it_back(
     commit: str, dials_back: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("BFLNODE_TRAINING__ENABLED", "false")
-    old, ports = Released(commit, tmp_path / "old"), free_ports(0, 2)
+    old, ports = preloaded_release(commit), free_ports(0, 2)
     north, south = (("--home", tmp_path / name) for name in ("north", "south"))
     options = ("--address", "127.0.0.1", "--rpc-port", 0, "--yes")
     try:

@@ -28,7 +28,7 @@ from .test_frozen_studies import assert_same_values
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_recipes")]
 
 
-@pytest.fixture(scope="module", params=["6/calls", "7/calls", "8/calls"])
+@pytest.fixture(scope="module", params=["6/calls", "7/calls", "8/calls", "9/calls"])
 def frozen(request, tmp_path_factory):
     folder = unpack(request.param, tmp_path_factory.mktemp("calls"))
     for config in folder.glob("*/*/config"):  # the homes are copies now

@@ -1,7 +1,8 @@
-"""The running tasks of the "skewed" and "grouped" archives finish with the same models as under their releases.
+"""The running tasks of the "skewed", "grouped" and "pending" archives finish as under their releases.
 
 Each testnet is seeded and every round needs all four sites, so training is repeatable on one machine. A difference
-means that a change to training, compression, screening or aggregation has reached the tasks of edition 7 or 8.
+means that a change to training, compression, screening, clustering, aggregation, personalisation or valuation has
+reached the tasks of a released edition.
 """
 
 import json
@@ -17,18 +18,18 @@ from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.node.testnets import homes, processes
 from tests.fork_server import fork_launcher
 from tests.node.command_line import read
-from tests.ready_python import ready_python_of
 from tests.waiting import eventually
 
-from . import grouped, skewed
-from .archives import awake, unpack, upgrade
+from . import grouped, pending, skewed
+from .archives import awake, unpack, upgrade, without_baselines
 from .conftest import launchers
-from .released import FORMAT_7, FORMAT_8, Released, has
+from .released import FORMAT_7, FORMAT_8, FORMAT_9, has
+from .shared_releases import preloaded_release, release_case
 from .skewed import KINDS, SITES, scored_kinds
 from .test_frozen_consortium import assert_reexecuted, wait_for_tasks
 from .test_old_nodes import move
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_8), reason="needs the repository's history")]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not has(FORMAT_9), reason="needs the repository's history")]
 
 VERIFY = ("chain", "verify", "--reexecute", "--home")
 
@@ -45,30 +46,29 @@ class Archive:
 ARCHIVES = (
     Archive("7/skewed", FORMAT_7, 7, skewed.RUNNING_ROUNDS, len(skewed.TASKS)),
     Archive("8/grouped", FORMAT_8, 8, grouped.RUNNING_ROUNDS, len(grouped.TASKS)),
+    Archive("9/pending", FORMAT_9, 9, pending.RUNNING_ROUNDS, len(pending.TASKS)),
 )
-"""Both have the same `SITES`."""
+"""All have the homes of the same `SITES`."""
 
 WITHOUT_SKETCHES = {("8/grouped", "loop"), ("8/grouped", "labels")}
 """The first task's model has under 512 weights, and the second has a site that fails the label check."""
 
 
-@pytest.fixture(scope="module", params=ARCHIVES, ids=lambda archive: archive.name)
+@pytest.fixture(scope="module", params=[release_case(one.commit, one, id=one.name) for one in ARCHIVES])
 def archive(request):
     return request.param
 
 
 @pytest.fixture(scope="module")
-def release(archive, tmp_path_factory):
-    version = Released(archive.commit, tmp_path_factory.mktemp("release"))
-    with ready_python_of(version.environment, version.folder / "python") as version.interpreter:
-        yield version
+def release(archive):
+    return preloaded_release(archive.commit)
 
 
 @pytest.fixture(scope="module")
 def expected(archive, release):
     """The outcome when the release finishes the tasks alone."""
     with TemporaryDirectory(prefix="bfl") as name, launchers() as launch:
-        network = awake(unpack(archive.name, Path(name)))
+        network = resumed(archive, Path(name))
         launch(network.directory, release).wait()
         try:
             release.cli("testnet", "up", network.directory)
@@ -76,6 +76,11 @@ def expected(archive, release):
         finally:
             network.down()
         return outcome(archive, network.directory / "north")
+
+
+def resumed(archive, folder):
+    """The archive's network, ready to start. The outcome has only north's baseline."""
+    return without_baselines(awake(unpack(archive.name, folder)), keep="north")
 
 
 def wait_for_end(archive, *folders):
@@ -86,7 +91,7 @@ def wait_for_end(archive, *folders):
 
 
 def outcome(archive, home):
-    """Each round's updates, verdicts and cluster models, and the ids of the site's three final models.
+    """Each round's updates, verdicts and cluster models, the Shapley pay, and the ids of the site's three final models.
 
     Which of them it serves is the site's own choice, by the test of the software that scores them.
     """
@@ -96,11 +101,18 @@ def outcome(archive, home):
         for number in range(1, rounds + 1):
             shown = read("round", number, *options)
             found[task, number, "clusters"] = [(one["members"], one["output"]) for one in shown["clusters"]]
-            for site, client in zip(SITES, shown["clients"], strict=True):
-                found[task, number, site] = (client["model"], client["exclusion"], client["screening"])
+            for client in shown["clients"]:
+                found[task, number, client["account"]] = (client["model"], client["exclusion"], client["screening"])
         scores = read("model", "list", "--scores", *options)
         found[task, "models"] = [(one["kind"], one["id"]) for one in scores["scores"]]
-        sketches = [one.get("sketch") for one in read("task", "show", task, "--home", home)["participants"]]
+        participants = read("task", "show", task, "--home", home)["participants"]
+        found[task, "bases"] = [(one["base"], one["included"], one["is_leaving"]) for one in participants]
+        if task == "valued":
+            with connect(home) as node:
+                values = [node.reward(client=one["account"], task=task)["worth"] for one in participants]
+            assert all(one["stage"] == "done" and not one["by_rounds"] for one in values)
+            found[task, "pay"] = [(one["rounds"], one["worth"], one["amount"]) for one in values]
+        sketches = [one.get("sketch") for one in participants]
         assert all(sketches) or (archive.name, task) in WITHOUT_SKETCHES
         found[task, "sketches"] = sketches
     return found
@@ -108,7 +120,7 @@ def outcome(archive, home):
 
 @pytest.mark.parametrize("outdated", [(), SITES[2:]], ids=["all updated", "half updated"])
 def test_after_the_software_update(outdated, archive, expected, release, short_path, launch):
-    ours, theirs = awake(unpack(archive.name, short_path / "new")).directory, short_path / "old"
+    ours, theirs = resumed(archive, short_path / "new").directory, short_path / "old"
     fork_launcher(ours / "run")
     if outdated:
         launch(theirs, release).wait()
@@ -133,7 +145,7 @@ def test_across_a_chain_upgrade(archive, expected, short_path):
     """One site is offline during the upgrade, so that the tasks cannot finish before it."""
     if archive.edition == LATEST_EDITION:
         pytest.skip("there is no later edition")
-    network = awake(unpack(archive.name, short_path))
+    network = resumed(archive, short_path)
     online = replace(network.testnet, nodes=SITES[:-1])
 
     try:

@@ -7,7 +7,8 @@ from bflnode.studies import connect
 from tests.node.command_line import read
 from tests.node.paying import cancel_all, paying_home, published, with_default
 
-from .released import FORMAT_7, FORMAT_8, Released, has
+from .released import FORMAT_7, RELEASES, has
+from .shared_releases import preloaded_release, release_case
 
 pytestmark = pytest.mark.slow
 
@@ -38,7 +39,10 @@ def home(tmp_path_factory):
         yield home
 
 
-@pytest.mark.parametrize(("commit", "seed"), [(FORMAT_7, 6), (FORMAT_8, 7)])
+@pytest.mark.parametrize(
+    ("commit", "seed"),
+    [release_case(one, one, seed) for seed, one in enumerate(RELEASES[RELEASES.index(FORMAT_7) :], 6)],
+)
 def test_each_request_is_paid_once_although_members_and_defaults_have_changed(
     home, commit, seed, tmp_path, monkeypatch
 ):
@@ -47,7 +51,8 @@ def test_each_request_is_paid_once_although_members_and_defaults_have_changed(
     cancel_all(home)
     before = len(published(home))
     command = "task", "publish", "--name", commit, "--set", "architecture=linear/1x8x8/10", "--yes", "--home", home.root
-    Released(commit, tmp_path).python("-c", PROGRAM, home.root, seed, *command, "--set", "rounds=2")
+    (program := tmp_path / "program.py").write_text(PROGRAM)
+    preloaded_release(commit).python(program, home.root, seed, *command, "--set", "rounds=2")
     paid = published(home)[before:]
     monkeypatch.setattr(drafting, "site_counts", lambda *_: {"members": 4, "sites": 4, "active_sites": 4})
     node = connect(home.root, report=lambda _: None)

@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.compat.released import FORMAT_4, REPOSITORY, Released, has
+from tests.compat.released import FORMAT_4, REPOSITORY, has
+from tests.compat.shared_releases import unpacked_release
 from tests.node.kind_tests import in_python, in_template, kind_tests
 
 ALLOWED = {
@@ -38,8 +39,8 @@ def test_only_the_listed_files_test_a_tasks_kind():
 
 @pytest.mark.skipif(not has(FORMAT_4), reason="the repository's history is needed")
 @pytest.mark.slow
-def test_the_finder_sees_the_tests_that_the_last_release_had(tmp_path):
-    files = kind_tests(Released(FORMAT_4, tmp_path).folder / "bflnode" / "node").values()
+def test_the_finder_sees_the_tests_that_the_last_release_had():
+    files = kind_tests(unpacked_release(FORMAT_4).folder / "bflnode" / "node").values()
 
     recipes = sum(any("recipe" in word for _, word in tests) for tests in files)
     others = sum(any("recipe" not in word for _, word in tests) for tests in files)

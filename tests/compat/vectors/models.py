@@ -41,7 +41,7 @@ from tests.consensus.rounds.test_selection import in_edition, metrics, play, pla
 from tests.fl.recipes.modules import module_recipe
 
 from .inputs import dense, integers, scaled, uneven, whole
-from .rounds import queue_and_pay
+from .rounds import group_bases, queue_and_pay
 from .screening import (
     agreement_without_sketches,
     cluster_choice,
@@ -191,6 +191,18 @@ def own_model(strategy: str, folder: Path) -> Iterator[bytes]:
         job = replace(_aggregate_job(files, rule), manifest=files.manifest)
         _run(job if module.head else replace(job, classes=(b"\1",) * len(LABELS)))
         yield _read(*job.output_paths)
+
+
+def group_models(folder: Path) -> Iterator[bytes]:
+    """Groups' own models and the result, with a majority, without one, and with a site that is alone."""
+    rule = jobs.RuleSettings("prior-rows", "mean", step_permille=1250, shared_permille=0, has_group_models=True)
+    for labels, recipe in product((LABELS, (0, 0, 1, 2, 1, 2, 0), (0, 0, 1, 0, 1, 1, 2), (0,) * 7), (None, MODULE)):
+        files = Files.of_recipe(folder, recipe) if recipe else Files(folder, uneven)
+        outputs = tuple(files.write() for _ in range(max(labels) + 2))
+        job = replace(_aggregate_job(files, rule), labels=labels, output_paths=outputs, manifest=files.manifest)
+        for variant in (job, replace(job, weights=WEIGHTS, uses_median_statistics=True)):
+            _run(variant)
+            yield _read(*outputs)
 
 
 def screening(folder: Path) -> Iterator[bytes]:
@@ -408,6 +420,10 @@ EXACT: dict[str, Callable[[Path], Iterator[bytes]]] = {
     "stored sketches": stored_sketches,
     "agreement without sketches": agreement_without_sketches,
     "one-bit label reports": label_bits,
+    "scale-free choice of clusters": partial(cluster_choice, is_scale_free=True),
+    "fixed number of groups": partial(cluster_choice, max_clusters=3, is_scale_free=True, is_fixed=True),
+    "group models": group_models,
+    "bases and pay of groups": group_bases,
 }
 
 WITH_RECIPE = {"similarities of an own model": own_similarities, "coalitions of an own model": own_coalitions}

@@ -43,15 +43,17 @@ def main() -> None:
     parser.add_argument("commit")
     parser.add_argument("folder", type=lambda text: Path(text).absolute())
     parser.add_argument("--imported", action="store_true", help="record the packages that Python finds")
+    parser.add_argument("--no-sums", action="store_true", help="for a commit that has not changed the methods on sums")
     arguments = parser.parse_args()
     if arguments.imported:
-        write(arguments.folder, captured_runs())
+        write(arguments.folder, [] if arguments.no_sums else captured_runs())
         return
     with TemporaryDirectory(prefix="record") as folder:
         version = Released(arguments.commit, Path(folder))
         shutil.rmtree(version.folder / "tests" / "compat")  # the cases are today's, and only the code is the commit's
         environment = {**version.environment, "PYTHONPATH": os.pathsep.join([folder, str(REPOSITORY)])}
         command = [sys.executable, "-m", __spec__.name, arguments.commit, arguments.folder, "--imported"]
+        command += ["--no-sums"] * arguments.no_sums
         subprocess.run(command, env=environment, cwd=folder, check=True)
 
 
@@ -70,12 +72,13 @@ def captured_runs() -> list[Run]:
     return capture.runs
 
 
-def write(folder: Path, runs: Iterable[Run]) -> None:
-    """Write both files into a format's folder."""
+def write(folder: Path, runs: list[Run]) -> None:
+    """Write models.json into a format's folder, and sums.msgpack.xz if there are runs."""
     folder.mkdir(parents=True, exist_ok=True)
     earlier = [path.parent for path in folder.parent.glob("*/models.json") if int(path.parent.name) < int(folder.name)]
-    known_runs = [run for other in earlier for file in other.glob("sums.msgpack.xz") for run in load_runs(file)]
-    save_runs(select(runs, known_runs), folder / "sums.msgpack.xz")
+    if runs:
+        known_runs = [run for other in earlier for file in other.glob("sums.msgpack.xz") for run in load_runs(file)]
+        save_runs(select(runs, known_runs), folder / "sums.msgpack.xz")
     known_cases = {case for other in earlier for case in json.loads((other / "models.json").read_text())}
     cases = [case for case in (*EXACT, *APPROXIMATE) if case not in known_cases]
     lines = (f" {json.dumps(case)}: {json.dumps(compute(case))}" for case in cases)

@@ -2,11 +2,14 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from itertools import product
 from pathlib import Path
+from unittest.mock import patch
 
 from bflnode.consensus.chain.specification import Rule
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
+from tests.consensus.rounds import test_group_bases
 
 SITES = 6
 """The first four are validators, so some centroids cannot enter the queue."""
@@ -14,6 +17,15 @@ SITES = 6
 GROUPS = ("000000", "000011", "010212")
 
 ROUNDS = 5
+
+GROUP_HISTORIES = (
+    "aaaabb aaaabb aaaabb aaaab- aaaabb",
+    "aaaabb aaaabb aaaabb a---bb a---bb a---bb a---bb",
+    "aaabbb aaabbb aaabb- aaabbb aaabbb",
+    "aaabbx aaabbx aaabbx aaabb- aaabbx",
+    "abcdef abcdef abcdef abcdef",
+)
+"""A word per round, and a letter per site: its kind of data, or a dash if it is absent."""
 
 
 def queue_and_pay(_folder: Path, edition: int = 7) -> Iterator[bytes]:
@@ -32,4 +44,19 @@ def queue_and_pay(_folder: Path, edition: int = 7) -> Iterator[bytes]:
             line, found = harness.line, harness.play_round().aggregation
             balances = [harness.balance(actor) for actor in range(SITES)]
             rounds.append((line, found.labels, found.centroids, harness.actor(found.aggregator), balances))
+        yield repr(rounds).encode()
+
+
+def group_bases(_folder: Path) -> Iterator[bytes]:
+    """Each round's groups, base models and balances in edition 9, while sites are absent, return or stay alone."""
+    for history in map(str.split, GROUP_HISTORIES):
+        with patch.object(test_group_bases, "network", partial(network, edition=9)):
+            sites = test_group_bases.Sites(history[0], replace(TERMS, adapts_clusters=True, has_group_models=True))
+        rounds = []
+        for kinds in history:
+            labels = sites.play(kinds)
+            participants = [sites.harness.participant(actor) for actor in range(SITES)]
+            bases = [one.base for one in participants]
+            states = [(bases.index(one.base), one.is_newcomer, one.is_leaving) for one in participants]
+            rounds.append((labels, states, [sites.harness.balance(actor) for actor in range(SITES)]))
         yield repr(rounds).encode()

@@ -121,10 +121,10 @@ def agreement_without_sketches(_folder: Path) -> Iterator[bytes]:
         yield b"".join(_verdicts(judge(context, [100] * 4, agreements, (), ())) for agreements in rounds)
 
 
-def cluster_choice(_folder: Path) -> Iterator[bytes]:
+def cluster_choice(_folder: Path, max_clusters: int = 8, **kind: bool) -> Iterator[bytes]:
     """Labels and mean similarities while three groups appear and fade, with an outlier and an absent site."""
     for level, contrast in ((1500, 600), (2500, 3000), (3000, 1500), (4000, 2000), (6000, 1500), (6000, 3000)):
-        history, rounds = ClusterHistory(), []
+        history, rounds = ClusterHistory(**kind), []
         for number in range(14):
             sites = np.array([site for site in range(10) if site != number and (site < 9 or number in (0, 13))])
             strength = contrast if number < 6 else 0
@@ -132,6 +132,8 @@ def cluster_choice(_folder: Path) -> Iterator[bytes]:
             matrix[:, sites == 8] = level - strength
             pairs = matrix[np.triu_indices(len(sites), 1)]
             triangle = (pairs + integers(f"round {number}", len(pairs), 500)).astype(">i2").tobytes()
-            labels, history = choose_clusters(history, tuple(bytes([site]) * 32 for site in sites), triangle, 8)
+            labels, history = choose_clusters(
+                history, tuple(bytes([site]) * 32 for site in sites), triangle, max_clusters
+            )
             rounds.append(bytes(labels) + history.triangle)
         yield b"".join(rounds)

@@ -15,7 +15,8 @@ from bflnode.node.p2p.transport.rate_limits import Rate
 from bflnode.node.sync import exchange
 from bflnode.node.sync.scheduling import AdaptiveWindow, Window
 from bflnode.storage.blob_store import BlobStore
-from tests.compat.released import FORMAT_5, Released, has
+from tests.compat.released import FORMAT_5, has
+from tests.compat.shared_releases import preloaded_release, runs_release
 from tests.node.drivers import genesis_of, key_of
 from tests.node.networks import eventually
 from tests.node.nodes import opened
@@ -130,14 +131,16 @@ def test_a_request_for_one_chunk_has_its_released_bytes():
 
 @pytest.mark.slow
 @pytest.mark.skipif(not has(FORMAT_5), reason=f"the repository's history isn't here: {FORMAT_5} is needed")
+@runs_release(FORMAT_5)
 async def test_a_released_node_serves_and_is_served(tmp_path):
-    release, genesis = Released(FORMAT_5, tmp_path / "release"), replace(genesis_of(2), edition=5)
+    release, genesis = preloaded_release(FORMAT_5), replace(genesis_of(2), edition=5)
     ours, theirs = (home_with(tmp_path / str(number), genesis, key_of(number)) for number in range(2))
     their_blobs = BlobStore(theirs.blobs)
     their_blobs.put(DATA)
+    (program := tmp_path / "node.py").write_text(RELEASED_NODE)
     async with opened([ours]) as [node]:
         blob = node.blobs.put(DATA[::-1])
-        command = [release.interpreter, "-c", RELEASED_NODE, theirs.root, node.network.addresses[0], blob.hex()]
+        command = [release.interpreter, program, theirs.root, node.network.addresses[0], blob.hex()]
         process = await trio.lowlevel.open_process(
             command, env=release.environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
         )

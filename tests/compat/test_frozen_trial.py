@@ -1,0 +1,49 @@
+"""A trial's folder of 0.8.0 opens whole, and its exported models still read the site's own codes (see `trial`)."""
+
+import pytest
+
+from bflnode import load_model
+from tests.node.command_line import read
+
+from .answers import answer_changes, describe_outputs
+from .archives import recorded, unpack
+from .invited import output
+from .skewed import KINDS
+from .test_frozen_consortium import assert_reexecuted
+from .test_frozen_pending import assert_same_outputs
+from .test_frozen_studies import assert_same_values
+from .trial import PREDICT, SITES
+
+
+@pytest.fixture(scope="module")
+def trial(tmp_path_factory):
+    folder = unpack("9/trial", tmp_path_factory.mktemp("trial"))
+    for site in SITES:  # the homes are copies now
+        output(folder, site, "data withdraw --confirm-list --yes")
+    return folder
+
+
+@pytest.mark.slow
+def test_every_output_keeps_its_keys_types_and_values(trial, monkeypatch):
+    assert_same_outputs(trial, "south", monkeypatch)
+
+
+def test_the_report_is_the_same_and_the_chain_verifies(trial):
+    before, now = recorded(trial, "report"), read("testnet", "report", trial)
+    del before["options"]  # they may quote cells, which is a leak and no promise
+
+    assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
+    assert_same_values(before, now, tolerance=1e-4)
+    assert_reexecuted(read("chain", "verify", "--reexecute", "--home", trial), 1)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_the_released_export_and_a_new_one_predict_from_the_sites_file_as_before(kind, trial, tmp_path):
+    before = [one["probability"] for one in recorded(trial, "south")[f"{PREDICT} {kind}"]["predictions"]]
+    read("model", "export", "--which", kind, "-o", tmp_path / "new.safetensors", "--home", trial / "south")
+
+    for file in (trial / "results" / f"{kind}.safetensors", tmp_path / "new.safetensors"):
+        model = load_model(file)
+        logits = model(model.read(trial / "sites" / "south.csv"))
+
+        assert logits.softmax(1).amax(1).tolist() == pytest.approx(before, abs=1e-4)

@@ -4,6 +4,8 @@ The processes of a test run share one, which ends with the run, however that die
 """
 
 import atexit
+import gc
+import importlib
 import os
 import re
 import subprocess
@@ -33,6 +35,12 @@ _shared = os.environ.pop(SHARED_VARIABLE, None)
 ENVIRONMENT = {**os.environ, "PYTHONPATH": os.fspath(Path(__file__).parents[1]), "OMP_NUM_THREADS": "1"}
 """As it was before any test changed it."""
 
+LATE_IMPORTS = (
+    *("numpy.ma", "scipy.special", "sklearn.ensemble", "tomlkit", "bflnode.studies", "bflnode.fl.dp.dp_sgd"),
+    *("bflnode.node.keys.keystore", "bflnode.node.api.task_names", "bflnode.node.testnets.run"),
+)
+"""The product imports these on first use, which every forked process would repeat: scikit-learn takes three seconds."""
+
 
 @dataclass(frozen=True, slots=True)
 class ForkServer:
@@ -52,6 +60,7 @@ def begin_fork_server() -> str:
             stdin=subprocess.PIPE,
             stdout=said,
             stderr=log,
+            cwd=Path(__file__).parents[1],  # a test's own folder may be deleted before the server ends
             env={**ENVIRONMENT, LAUNCHER_VARIABLE: socket},
             start_new_session=True,
         )
@@ -140,9 +149,26 @@ def _save_coverage_after_each_job() -> None:
     _Worker._answer = answer_and_save
 
 
-if __name__ == "__main__":
-    from bflnode.node.workers import launcher
+def _preload() -> None:
+    from bflnode.fl import runtime
+    from bflnode.node.cli import bflnode
 
+    runtime.preload()
+    gc.disable()  # until the launcher has frozen the imported objects
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("JE_ARROW_MALLOC_CONF", "background_thread:false")  # a launcher must have only one thread
+        for name in LATE_IMPORTS:
+            importlib.import_module(name)
+    list(bflnode.commands.values())  # imports every command's module
+
+
+if __name__ == "__main__":
+    os.environ[SHARED_VARIABLE] = f"{os.getpid()} {Path(sys.argv[1]).parent}"  # for the imported copy of this module
+    from bflnode.node.workers import launcher
+    from tests.forked_recipes import fork_recipes
+
+    _preload()
+    fork_recipes()
     if "COVERAGE_PROCESS_CONFIG" in os.environ:
         _save_coverage_after_each_job()
     launcher.ENTRY_PREFIX = ("bflnode.", "tests.")  # type: ignore[assignment]  # what `startswith` takes

@@ -9,9 +9,11 @@ The program has its caller's folder, environment, standard files and network, ge
 starts with `sys.executable` is forked as well.
 """
 
+import fcntl
 import os
 import subprocess
 import sys
+import zlib
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
@@ -23,6 +25,9 @@ from bflnode.node.workers.launcher_messages import StartProcess
 from tests import program_server
 from tests.fork_server import fork_server
 from tests.waiting import SOON_S, eventually
+
+REAL_PYTHON = sys.executable
+"""Before any test has replaced it."""
 
 RECIPE_IMPORTS = ("bflnode.fl.train.own_trial", "torch._dynamo")
 """The slow imports of most recipes that the fork server lacks."""
@@ -57,14 +62,17 @@ os._exit(status)
 def ready_python(*modules: str) -> str:
     """Its path. It takes `-m MODULE` and `FILE.py`, before which `-P` may stand; for all else it is real Python.
 
-    It has imported `modules` too.
+    It has imported `modules` too. All processes of a test run share it.
     """
-    name = f"{os.getpid()}+{ready_python.cache_info().misses}"  # the server may be shared
-    folder = fork_server().client.socket_path.with_name(name)
-    folder.mkdir()
-    request = StartProcess("node", "tests.program_server:serve", (f"{folder}/socket", *modules), f"{folder}/log")
-    fork_server().client.start(request)
-    return _caller(folder)
+    folder = fork_server().client.socket_path.with_name(f"{zlib.crc32(' '.join(modules).encode()):08x}")
+    folder.mkdir(exist_ok=True)
+    with (folder / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (folder / "socket").exists():
+            arguments = (f"{folder}/socket", *modules)
+            fork_server().client.start(StartProcess("node", "tests.program_server:serve", arguments, f"{folder}/log"))
+            _caller(folder)
+    return os.fspath(folder / "python")
 
 
 @contextmanager
@@ -92,7 +100,7 @@ def ready_python_of(environment: Mapping[str, str], folder: Path) -> Iterator[st
 def _caller(folder: Path) -> str:
     """The program that asks the server of a folder, once that listens."""
     path, caller = folder / "socket", folder / "python"
-    caller.write_text(CALLER.format(python=sys.executable, path=os.fspath(path)))
+    caller.write_text(CALLER.format(python=REAL_PYTHON, path=os.fspath(path)))
     caller.chmod(0o755)
     eventually(f"the server listens: see {folder}/log", path.exists, interval_s=SOON_S)
     return os.fspath(caller)

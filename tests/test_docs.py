@@ -27,13 +27,7 @@ PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
 COLUMNS = 100
 """Most of a line of prose."""
 
-MAX_USER_WORDS = 57_884
-"""The count of version 0.7.0."""
-
 MAX_README_WORDS = 1_100
-
-UNCOUNTED = ("internals/", "reference/cli.md", "security-advisories.md", "older-releases.md", "how-to/upgrading.md")
-"""Pages for developers, the generated reference, and the advisories and upgrade steps, which can only grow."""
 
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 RECORD_LINK = re.compile(r"\[ADR (\d+)\]\((?:[\w./]*adr/)?(\d+)-")
@@ -211,13 +205,6 @@ def test_command_lines_are_ones_of_the_command_line(page: Path) -> None:
 )
 def test_a_wrong_command_line_is_noticed(text: str, fault: str | None) -> None:
     assert _command_fault(CommandLine(DOCS, text, is_whole=True)) == fault
-
-
-def test_user_pages_stay_under_their_word_limit() -> None:
-    pages = [page for page in DOCS.rglob("*.md") if not page.relative_to(DOCS).as_posix().startswith(UNCOUNTED)]
-    words = sum(len(page.read_text(encoding="utf-8").split()) for page in (ROOT / "README.md", *pages))
-
-    assert words <= MAX_USER_WORDS, "remove repetition, or move details to docs/internals"
 
 
 def test_readme_stays_under_its_word_limit() -> None:

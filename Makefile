@@ -14,8 +14,9 @@ PYTHON ?= $(firstword $(foreach candidate,python3.11 python3.12 python3.13 pytho
   $(if $(shell $(candidate) -c 'import sys; print($(IS_SUPPORTED) or "")' 2>/dev/null),$(candidate))))
 VENV ?= .venv
 BIN := $(VENV)/bin
-# Four at a time on two cores: half of the time goes into tests that mostly wait for nodes (tests/conftest.py).
-PYTEST = $(BIN)/python $(MEASURE) -m pytest -q -n 4 --dist loadfile --no-loadscope-reorder --durations=25
+# Four at a time on two cores, since many tests wait for nodes. tests/durations.py orders the files.
+JOBS = 4
+PYTEST = $(BIN)/python $(MEASURE) -m pytest -q -n $(JOBS) --dist loadfile --no-loadscope-reorder --durations=25 $(if $(RESUME),--resume)
 # Tests wait for a disk tens of thousands of times, and for memory never: their files are there where 8 GB are free, and
 # gone afterwards. Paths are short, since those of sockets must be.
 MEMORY = $(shell grep -qs ' /dev/shm .*noexec' /proc/mounts || df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 > 8000000 {print "/dev/shm"}')
@@ -30,7 +31,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start hundreds of processes, each of which would compile the sources anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-slow coverage test-lowest test-lowest-torch lint docs site serve-site check bench simulate reliability fuzz interop deployment test-arm bundle pictures view install install-small install-validator install-dev compile system-check clean
+.PHONY: help demo test test-text test-slow test-release durations coverage test-lowest test-lowest-torch lint docs site serve-site check bench simulate reliability fuzz interop deployment test-arm bundle pictures view install install-small install-validator install-dev compile system-check clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## */\1\t/' | expand -t 20
@@ -38,15 +39,27 @@ help:  ## list the targets
 demo: $(VENV)/.installed  ## install, then run federated learning on five local nodes and verify the result
 	$(BIN)/bflnode testnet run --rule paa --faulty 1
 
+listed = $(shell grep ^tests tests/$(1).txt)
 define run_tests
 	@files=$$(mktemp -d $(or $(MEMORY),/tmp)/bfl-XXXX); chmod 755 "$$files"; trap 'rm -rf "$$files"' EXIT; TMPDIR="$$files" $(PYTEST) --basetemp="$$files/t" -m '$(1)' $(or $(TESTS),$(2))
 endef
 
 test: $(if $(TESTS),install-dev,$(VENV)/.installed-quick)  ## install, then run the quick tier (tests/quick.txt), or TESTS=files without their slow tests
-	$(call run_tests,not slow,$(shell cat tests/quick.txt))
+	$(call run_tests,not slow and not release,$(call listed,quick))
 
-test-slow: install-dev  ## run all other tests; TESTS=files
-	$(call run_tests,not quick)
+test-text: JOBS = 0
+test-text: $(VENV)/.installed-dev  ## check the manual and the source against each other (tests/text.txt)
+	$(call run_tests,text,$(call listed,text))
+
+test-slow: install-dev  ## run CI's other tests; TESTS=files. RESUME=1 omits the passed tests of any tier
+	$(call run_tests,not quick and not release$(if $(TESTS),, and not text))
+
+test-release: install-dev  ## run the tests that CI leaves out (tests/release.txt), then those with the lowest dependencies; TESTS=files
+	$(call run_tests,release)
+	$(if $(TESTS),,$(MAKE) test-lowest QUICK=1)
+
+durations: $(VENV)/.installed-dev  ## store the durations of this checkout's last test runs, which order the test files
+	PYTHONPATH=. $(BIN)/python -m tests.durations
 
 LAST_RELEASE = $(shell PYTHONPATH=. $(BIN)/python -c 'from tests.compat.released import RELEASES; print(RELEASES[-1])')
 coverage: MEASURE = -m coverage run
@@ -57,7 +70,7 @@ coverage: install-dev  ## list the lines changed since the last release that no 
 	$(BIN)/coverage xml --quiet -o build/coverage/coverage.xml
 	$(BIN)/diff-cover build/coverage/coverage.xml --compare-branch '$(or $(BASE),$(LAST_RELEASE))' --include-untracked
 
-test-lowest: $(VENV)/.installed-dev  ## test the wheel with the lowest declared dependencies; QUICK=1 as in CI, or TESTS=files
+test-lowest: $(VENV)/.installed-dev  ## test the wheel with the lowest declared dependencies; QUICK=1 for fewer tests, or TESTS=files
 	PYTHONPATH=. $(BIN)/python -m tests.lowest_versions $(if $(QUICK),--quick) $(TESTS)
 
 test-lowest-torch: $(VENV)/.installed-dev  ## test the wheel with the lowest torch and torchvision (7 GB, not in CI); TESTS=files
@@ -81,7 +94,7 @@ site: $(VENV)/.installed-dev  ## build the manual as a searchable site in build/
 serve-site: $(VENV)/.installed-dev  ## serve the manual at http://127.0.0.1:8000, and rebuild it on changes
 	$(BIN)/python -m mkdocs serve
 
-check: lint site test test-slow  ## lint, the manual's site, and all tests
+check: lint site test-text test test-slow  ## lint, the manual's site, and CI's tests
 
 bench: $(VENV)/.installed-dev  ## run the benchmarks (minutes)
 	$(BIN)/python benchmarks/clustering.py

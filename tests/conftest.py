@@ -7,17 +7,17 @@ import sys
 import tarfile
 import tempfile
 from collections.abc import Iterator
-from itertools import zip_longest
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from tests import fork_server
+from tests.forked_recipes import fork_recipes
 from tests.installation import Installation, build_wheel, install_wheel
 from tests.ready_python import RECIPE_IMPORTS, starting_at_once
 
-pytest_plugins = ["tests.required_tools", "tests.seeded_keys"]
+pytest_plugins = ["tests.durations", "tests.required_tools", "tests.resuming", "tests.seeded_keys", "tests.tiers"]
 
 if os.environ.get("https_proxy") or os.environ.get("HTTPS_PROXY"):
     os.environ["BFLNODE_P2P__PROXY"] = "none"  # tests dial made-up peers, which must not reach the machine's proxy
@@ -34,21 +34,8 @@ settings.load_profile("tests")
 """How long an example takes depends on what else the machine does. `--hypothesis-profile default` tries more, others
 each time."""
 
-NETWORKS = (
-    *("partitions", "e2e", "compat", "economy", "interop"),
-    *(f"node/{name}" for name in ("runtime", "duties", "bft", "commands", "privacy", "tasks", "state")),
-    *("node/diagnosis", "node/sync", "node/p2p"),
-)
-"""Folders whose tests start nodes that mostly wait for each other."""
-
-LONG = ("simulation", "reliability", "fuzz", "properties", ".")
-"""The other folders whose files take long: they come early, so that no process is left alone with one at the end."""
-
 PORT_RANGES = range(10_100, 20_000, 2_475)
 """The first port of each test process: above those that browsers block, and below those that child processes take."""
-
-QUICK_PATHS = tuple(Path(__file__).with_name("quick.txt").read_text(encoding="utf-8").split())
-"""The folders, files and tests of `make test`, which collects nothing else."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -62,6 +49,7 @@ def pytest_configure(config: pytest.Config) -> None:
         os.environ[fork_server.SHARED_VARIABLE] = fork_server.begin_fork_server()
     else:  # until all tests are imported: looking for garbage among ever more modules takes a fifth of the time
         gc.disable()
+    fork_recipes()
     process = getattr(config, "workerinput", None)
     if process and process["workercount"] <= len(PORT_RANGES):
         _use_own_ports(int(process["workerid"].removeprefix("gw")))
@@ -82,32 +70,6 @@ def _begin_elsewhere(config: pytest.Config, number: int, processes: int) -> None
     paths = sorted(path for path in (config.rootpath / "tests").iterdir() if path.is_dir() or path.match("test_*.py"))
     start = len(paths) * number // processes
     config.args = [str(path) for path in (*paths[start:], *paths[:start])]
-
-
-def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests that `make test` runs, so that `make test-slow` can select exactly the others."""
-    file = item.nodeid.partition("::")[0]
-    places = {item.nodeid.partition("[")[0], file, *map(str, Path(file).parents)}
-    if places.intersection(QUICK_PATHS) and not item.get_closest_marker("slow"):
-        item.add_marker(pytest.mark.quick)
-
-
-@pytest.hookimpl(trylast=True)  # after `-m` has selected a tier
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Put a file that starts networks before each two that compute, so that both kinds run beside each other."""
-    folder = config.rootpath / "tests"
-    places = {folder / name: place for place, name in enumerate((*NETWORKS, *LONG))}
-    for name in ("node/commands", "node/p2p"):
-        places |= dict.fromkeys((folder / name).glob("*/"), places[folder / name])
-    files: dict[Path, list[pytest.Item]] = {}
-    for item in sorted(items, key=lambda item: (places.get(item.path.parent, len(NETWORKS) + len(LONG)), item.path)):
-        files.setdefault(item.path, []).append(item)
-    networks = [
-        own for path, own in files.items() if places.get(path.parent, len(NETWORKS) + len(LONG)) < len(NETWORKS)
-    ]
-    others = [own for path, own in files.items() if places.get(path.parent, len(NETWORKS) + len(LONG)) >= len(NETWORKS)]
-    rows = zip_longest(networks, others[::2], others[1::2], fillvalue=[])
-    items[:] = [item for row in rows for file in row for item in file]
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:

@@ -91,9 +91,7 @@ def lowest_pins(*, is_quick: bool, is_torch: bool) -> list[str]:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.lowest_versions", description=__doc__)
     mode = parser.add_mutually_exclusive_group()
-    mode.add_argument(
-        "--quick", action="store_true", help="leave the extras as they are and run fewer tests, as CI does"
-    )
+    mode.add_argument("--quick", action="store_true", help="leave the extras as they are and run fewer tests")
     mode.add_argument("--torch", action="store_true", help="lower only torch and torchvision, and run their tests")
     parser.add_argument("tests", nargs="*", help="test files to run instead of the default selection")
     options = parser.parse_args()

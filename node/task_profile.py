@@ -21,6 +21,7 @@ from bflnode.consensus.chain.terms import (
     RecipeTraining,
     Terms,
     compresses,
+    has_group_models,
     is_compared_by_recipe,
     is_valued_by_recipe,
     sums_of,
@@ -153,6 +154,8 @@ class TaskProfile:
     """bflnode reads the site's dataset. Otherwise the recipe does."""
     has_error_feedback: bool = False
     """A site adds the rounding error of a compressed update to its next update, as tasks did before edition 8."""
+    chooses_group: bool = False
+    """A site may publish which group's model has the lowest exact loss on its data. No epsilon covers that choice."""
 
     @property
     def omits_class_rates(self) -> bool:
@@ -230,6 +233,7 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         has_classes=has_classes,
         takes_imported_data=not has_recipe or training is RecipeTraining.MODULE_ON_IMPORTS,
         has_error_feedback=compresses(terms) and not is_second_version,
+        chooses_group=has_group_models(terms) and not (is_private or is_masked),
     )
 
 

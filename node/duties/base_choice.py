@@ -1,7 +1,8 @@
 """The choice of a newcomer, or of a site with new data: the group's model with the lowest loss on its training data.
 
 This is the rule of IFCA (Ghosh et al. 2020). The losses stay at the site. The choice leaves it only in the COMMIT to an
-update that the gate has released, whose ledger entry names the base.
+update that the gate has released, whose ledger entry names the base. The choice has no noise, so in a task with an
+epsilon the site trains from the model that the chain assigns.
 """
 
 import logging
@@ -15,6 +16,7 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.duties import Train
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.worker_protocol import JointModel
 
 from .context import Work, look_at_data
@@ -29,7 +31,7 @@ class BaseChoice(Work):
 
     async def chosen(self, duty: Train) -> Train:
         """The duty with the base model that suits the site best; raises `CannotFulfilError` if the gate refuses."""
-        if not duty.other_bases or duty.specification.classes < 2:
+        if not duty.other_bases or duty.specification.classes < 2 or not profile_of(duty).chooses_group:
             return duty
         bases = (duty.base, *duty.other_bases)
         base = self._trained_before(duty, bases) or await self._best(duty, bases)

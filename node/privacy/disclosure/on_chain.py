@@ -15,7 +15,6 @@ from bflnode.consensus.chain.terms import (
     SECOND_TRAINING_VERSION,
     Screen,
     checks_labels,
-    has_group_models,
     has_own_loop,
     screen_of,
     selection_of,
@@ -258,8 +257,8 @@ ITEMS = (
     Item(
         name="group-choices",
         text="which group's model fits a site that joins late or changes its data",
-        is_kept=lambda task: has_group_models(task.terms),
-        tasks="with a model per group, from edition 9",
+        is_kept=lambda task: profile_of(task).chooses_group,
+        tasks="with a model per group, without an epsilon, from edition 9",
         fields={
             "ChoiceCommit": "base",
             "Participant": "is_newcomer",

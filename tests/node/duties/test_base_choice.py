@@ -1,19 +1,36 @@
 """Groups on real nodes: a late site and a site with new data find their group, and the chain re-executes."""
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
+import trio
 from PIL import Image
 
+from bflnode.consensus.chain.terms import LocalTraining, Screen
+from bflnode.consensus.chain.transaction import Commit
 from bflnode.consensus.store.tables import all_tasks
+from bflnode.fl.models.architectures import architecture
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties.client import ClientWork
+from bflnode.node.privacy.disclosure.on_chain import kept_on_chain
 from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.workers.worker_protocol import TrainJob, WarmUpJob
 from tests.node.command_line import read
 from tests.node.duties.test_compression import verified
 from tests.node.duties.test_label_check import BUILT_IN, succeed
 from tests.node.duties.test_own_models import IMAGES, write_recipe
 from tests.node.networks import eventually
-from tests.node.nodes import client_of, learning_round, running, settled_rounds, small_network, until_done
+from tests.node.nodes import (
+    client_of,
+    going,
+    learning_round,
+    opened,
+    running,
+    settled_rounds,
+    small_network,
+    until_done,
+)
 from tests.node.tasks.site_data import COLOURS
 
 TASK = 'name = "colours"\nreward = 0.1\nrounds = 6\nwait_for_all = true\ntraining.learning_rate = 0.001\n'
@@ -82,3 +99,36 @@ async def test_a_late_site_and_one_with_new_data_train_from_their_group_s_model(
     assert released[-1].base == late.base.hex()
     assert verified(homes[1]) == (True, [1, 6])
     assert read("reward", "audit", "--home", homes[1].root)["is_valid"]
+
+
+@pytest.mark.slow
+async def test_a_private_task_gets_no_choice_whatever_its_other_terms_ask_for(tmp_path, monkeypatch):
+    homes = small_network(tmp_path, validators=1, agreed={"epsilon": 2, "wait_for_all": True}).homes
+    async with opened(homes) as [node]:
+        work, execute, duties, jobs = node.participant._work, node.trainer._execute, [], []
+        train = work.train
+
+        async def intercept(duty, _last):
+            duties.append(duty)
+            await trio.sleep_forever()
+
+        async def recorded(job, on_progress):
+            jobs.append(job)
+            return await execute(job, on_progress)
+
+        monkeypatch.setattr(work, "train", intercept)
+        monkeypatch.setattr(node.trainer, "_execute", recorded)
+        async with going([node]):
+            await eventually(lambda: duties)
+            terms = replace(duties[0].terms, has_group_models=True, screen=Screen.ON)
+            terms = replace(terms, local_training=LocalTraining.REGULARISED, min_steps=50)
+            model = architecture(duties[0].specification.architecture)
+            others = tuple(node.blobs.put(model.initial_weights(seed)) for seed in range(100, 104))
+            duty = replace(duties[0], terms=terms, other_bases=others, is_newcomer=True)
+            body = await train(duty, None)
+    assert [type(job) for job in jobs if not isinstance(job, WarmUpJob)] == [TrainJob]
+    [job] = [job for job in jobs if isinstance(job, TrainJob)]
+    assert (type(body), job.noise.size > 0, job.training, job.personal) == (Commit, True, None, None)
+    for epsilon_milli, is_listed in ((2000, False), (0, True)):
+        consent = kept_on_chain(replace(duty, terms=replace(terms, epsilon_milli=epsilon_milli)))
+        assert ("group-choices" in [item["name"] for item in consent["items"]]) == is_listed

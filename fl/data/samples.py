@@ -49,7 +49,10 @@ EXPLICIT_SPLIT = b"explicit"
 _SHARD_ARRAYS = ("x_train", "y_train", "x_test", "y_test", "class_names")
 """The arrays of every shard file, in the order in which they are written."""
 
-_STACKED_FIELDS = ("targets", "exact", "text_flags", "changes", "person_keys", "row_keys", "trees", "sampling_weights")
+_STACKED_FIELDS = (
+    *("targets", "exact", "text_flags", "changes", "person_keys", "row_keys"),
+    *("trees", "sampling_weights", "mapped_cells"),
+)
 
 _RECORD_FIELDS = ("units", "digests", *_STACKED_FIELDS)
 """Optional arrays of `LabelledData` with one entry per record; a shard file has them as NAME_train and NAME_test."""
@@ -117,6 +120,8 @@ class LabelledData:
         trees: (samples,) bytes, the `sample_trees` records of data that only an own model takes. `inputs` has the
             width 0 then. Otherwise None. The rows of a Hugging Face `Dataset` have the records of `arrow_rows`.
         sampling_weights: (samples,) float64, those of a program's `WeightedRandomSampler`; otherwise None.
+        mapped_cells: (samples, mapped columns) uint32, the entries of the column mapping that quote a table's row, or
+            0; see `tables.checks.mapped_cells`. None if there are none, and for tables stored before 0.9.0.
         form: how a program gave the data; None for data from files.
     """
 
@@ -134,6 +139,7 @@ class LabelledData:
     trees: NDArray[np.object_] | None = field(default=None, kw_only=True)
     sampling_weights: NDArray[np.float64] | None = field(default=None, kw_only=True)
     form: ArrayForm | None = field(default=None, kw_only=True)
+    mapped_cells: NDArray[np.uint32] | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         if self.inputs.ndim != 4 or self.inputs.dtype not in (np.float32, np.uint8):
@@ -162,6 +168,8 @@ class LabelledData:
             raise DatasetError(f"exact is {exact.dtype} of shape {exact.shape}: give one row of float64 per sample")
         if (codes := self.changes) is not None and (codes.dtype != np.uint8 or codes.shape[:-1] != self.labels.shape):
             raise DatasetError(f"changes is {codes.dtype} of shape {codes.shape}: give one row of uint8 per sample")
+        if (cells := self.mapped_cells) is not None and cells.shape[:-1] != self.labels.shape:
+            raise DatasetError(f"mapped_cells has the shape {cells.shape}: give one row per sample")
         if (flags := self.text_flags) is not None and (flags.dtype != np.uint8 or flags.shape != self.labels.shape):
             raise DatasetError(f"text_flags are {flags.dtype} of shape {flags.shape}: give one uint8 per sample")
         if (weights := self.sampling_weights) is not None and not (

@@ -7,6 +7,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, Shard, input_digests
 from bflnode.fl.data.splitting import all_records, held_out, split_mark
+from bflnode.fl.tables.checks.mapped_cells import orphaned_cells, without_cells
 from bflnode.fl.tables.schemas.persons import hash_identifiers
 from bflnode.fl.tables.values.table import Column, Kind
 
@@ -76,18 +77,21 @@ def is_renumbered(known: People, other: People) -> bool:
 def without_rows(shard: Shard, is_removed: Sequence[bool]) -> Shard:
     """A dataset without these rows of `all_records`; the others keep their order and their side of the split.
 
+    Its column mapping loses the cells that only these rows have, its comments and the values of `leave_out`.
+
     Raises:
         DatasetError: no training row would remain.
     """
     train, test = map(np.flatnonzero, np.split(~np.array(is_removed, dtype=bool), [len(shard.train)]))
     if not len(train):
         raise DatasetError("no training row would remain")
-    return replace(
+    kept = replace(
         shard,
         train=shard.train.take(train),
         test=held_out(shard).take(test) if len(test) else shard.train.take(train[:1]),
         split=split_mark(shard.split, has_test_rows=bool(len(test))),
     )
+    return replace(kept, answers=without_cells(shard.answers, orphaned_cells(shard, kept)))
 
 
 def _comparable_values(known: People, searched: People) -> tuple[Tokens, Tokens] | None:

@@ -29,6 +29,7 @@ _UNPUBLISHED = frozenset(
         "class_names",
         "text_flags_test",
         "changes_test",
+        "mapped_cells_test",
         "units_test",
         "digests_test",
         "person_keys_test",

@@ -17,6 +17,7 @@ from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text,
 from .checks.checking import Checked, checked
 from .checks.guessing import FEW
 from .checks.losses import row_notes
+from .checks.mapped_cells import mapping_text, match_cells, without_cells
 from .checks.parsing import parse_table
 from .checks.questions import log_questions, open_questions
 from .checks.rules import check_column_rules, check_row_rules
@@ -30,8 +31,8 @@ from .schemas.findings import Finding, UnitFinding
 from .schemas.mapping import MAX_BYTES, Answers, answers_beside, parse_answers
 from .schemas.persons import BLANK, hash_identifiers, repetition_warning
 from .schemas.schema import Schema
-from .schemas.schema_text import toml_key, toml_value
-from .schemas.translation import NOTHING, Translated, translated, translated_labels, without_left_out
+from .schemas.schema_text import toml_key
+from .schemas.translation import NOTHING, Translated, left_out_rows, translated, translated_labels, without_left_out
 from .values.table import Table
 
 _log = logging.getLogger(__name__)
@@ -78,6 +79,7 @@ class SiteTable:
         answers: what the site says about it.
         answers_text: the file of these; empty if there is none.
         findings: warnings and questions about the answers, the privacy unit and the way the file was read.
+        mapped_cells: `LabelledData.mapped_cells` for the rows of `table`, if it was read with a schema.
     """
 
     table: Table
@@ -85,6 +87,7 @@ class SiteTable:
     answers: Answers
     answers_text: bytes
     findings: tuple[Finding, ...] = ()
+    mapped_cells: NDArray[np.uint32] | None = field(default=None, compare=False, repr=False)
 
     def check(self, schema: Schema) -> Checked:
         """Validate the table against the schema with which it was read, including the findings from reading."""
@@ -292,7 +295,10 @@ def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
         findings += [*questions, *check_column_rules(whole, schema, answers)]
     used = without_left_out(whole, answers)
     findings += check_privacy_unit(used, schema, answers)
-    return replace(site, table=used, left_out=whole.rows - used.rows, findings=tuple(findings))
+    cells = None if schema is None else match_cells(whole, answers)
+    if cells is not None:
+        cells = cells[~left_out_rows(whole, answers)]
+    return replace(site, table=used, left_out=whole.rows - used.rows, findings=tuple(findings), mapped_cells=cells)
 
 
 def check_privacy_unit(table: Table, schema: Schema | None, answers: Answers) -> Iterator[Finding]:
@@ -343,11 +349,14 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
         )
     log_questions(site.table, findings)
     data = encoded(site.table, schema, site.answers)
+    if site.mapped_cells is not None:
+        is_labelled = translated_labels(site.table, schema, site.answers)[0] != NOTHING
+        data = replace(data, mapped_cells=site.mapped_cells[is_labelled])
     unlabelled = site.table.rows - len(data)
     if schema.is_dictionary:
         if site.left_out:
             _log.warning("%s: %d rows; left out: %d by the column mapping file", path, len(data), site.left_out)
-        return SiteData(data, schema, _without_left_out_values(site.answers_text), site.table.unit)
+        return SiteData(data, schema, without_cells(site.answers_text), site.table.unit)
     reason = f"without {schema.target}{' (empty, or in no class)' * bool(schema.classes)}"
     counts = {reason: unlabelled, "by the column mapping file": site.left_out}
     if left_out := ", ".join(f"{count} {reason}" for reason, count in counts.items() if count):
@@ -355,18 +364,11 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     return SiteData(data, schema, site.answers_text, site.table.unit, unlabelled)
 
 
-def _without_left_out_values(text: bytes) -> bytes:
-    """A column mapping for a registered table. `leave_out` may list identifiers, and comments may name anybody."""
-    document = parse_toml_text(decode(text))
-    if "leave_out" in document:
-        document["leave_out"] = dict.fromkeys(document["leave_out"], ())
-    return _mapping_text(document).encode()
-
-
 def prediction_mapping(text: bytes, schema: Schema) -> str:
     """The part of a site's column mapping that `load_rows` applies to later tables; empty if there is none.
 
-    It may leave the site in a model file, so it has no comments, no `leave_out` and nothing on the identifier column.
+    It has no comments, no `leave_out` and nothing on the identifier column. It can still quote one person's cell, so a
+    model that may be shared gets `shared_mapping`.
     """
     document = parse_toml_text(decode(text))
     kept: dict[str, Any] = {key: document[key] for key in ("decimal", "day_first") if key in document}
@@ -377,11 +379,7 @@ def prediction_mapping(text: bytes, schema: Schema) -> str:
         kept[key] = {name: value for name, value in document.get(key, {}).items() if name in used}
     # The names of unused columns stay, so that `load_rows` also skips them in the mapping beside a table.
     kept["column"] |= {name: "" for key in _BY_SCHEMA_COLUMN for name in document.get(key, {}) if name not in used}
-    return _mapping_text({key: value for key, value in kept.items() if value != {}})
-
-
-def _mapping_text(document: Mapping[str, Any]) -> str:
-    return "".join(f"{toml_key(key)} = {toml_value(value)}\n" for key, value in document.items())
+    return mapping_text({key: value for key, value in kept.items() if value != {}})
 
 
 def _check_advice(path: Path, options: TableOptions) -> str:

@@ -18,6 +18,7 @@ from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions, split_off_tests
 from bflnode.fl.loaders.texts import read_texts, with_persons
 from bflnode.fl.support.progress import Progress
+from bflnode.fl.tables.checks.mapped_cells import orphaned_cells, rare_cells, without_cells
 from bflnode.fl.tables.checks.questions import open_questions
 from bflnode.fl.tables.draft.outcomes import outcome_candidates
 from bflnode.fl.tables.loading import TableOptions, draft_site, load_table, read_site
@@ -269,8 +270,11 @@ def _parts(whole: Shard, path: Path, options: TestnetOptions) -> Iterator[Shard]
 
     with naming(path):
         assignments = partition.by_unit(whole, options.alpha, spread)
+    rare = set(rare_cells(whole, whole.answers))
     for own in assignments:
-        yield replace(whole, train=declared(whole.train.take(own.train)), test=declared(whole.test.take(own.test)))
+        part = replace(whole, train=declared(whole.train.take(own.train)), test=declared(whole.test.take(own.test)))
+        # A withdrawal finds a person's mapped cells only at the site that has their rows.
+        yield replace(part, answers=without_cells(whole.answers, rare.intersection(orphaned_cells(whole, part))))
 
 
 def _counts(homes: Sequence[Home], notes: Sequence[str]) -> SampleCounts:

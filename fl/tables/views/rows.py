@@ -111,6 +111,7 @@ class _Encoder:
             changes=changes.array(),
             person_keys=persons,
             row_keys=keys,
+            mapped_cells=None if part.mapped_cells is None else part.mapped_cells[kept],
         )
 
     def _block(self, source: Values, codes: Changes) -> tuple[Values, Changes]:
@@ -187,7 +188,7 @@ def _level_indices(values: Values) -> NDArray[np.intp]:
 
 def _stand_in(empty: LabelledData) -> LabelledData:
     """A row of zeros in the form of data without rows, because a shard's test side cannot be empty."""
-    names = ("inputs", "labels", "units", "targets", "exact", "changes", "person_keys", "row_keys")
+    names = ("inputs", "labels", "units", "targets", "exact", "changes", "person_keys", "row_keys", "mapped_cells")
     arrays = {name: array for name in names if (array := getattr(empty, name)) is not None}
     rows: dict[str, Any] = {name: np.zeros((1, *array.shape[1:]), array.dtype) for name, array in arrays.items()}
     return replace(empty, **rows)

@@ -310,7 +310,7 @@ def model_export(
 
     `bflnode.load_model(FILE)` then predicts as `bflnode model predict` does, without a node or its home. The file has
     this site's personalisation and class rates, and for tables its column mapping. `bflnode model get` writes the
-    shared models, which have none of these.
+    shared models, which have none of these. The global model's mapping omits cells that few persons have.
     """
     from bflnode.node.data.model_files import own_module
 
@@ -378,6 +378,7 @@ def _with_column_mapping(description: "ModelDescription", predictor: "Predictor"
     """Add what `model predict` takes from the local dataset: its mapping, and its schema if the task has none."""
     from bflnode.fl.tables.loading import prediction_mapping
     from bflnode.fl.tables.schemas.schema import Schema
+    from bflnode.fl.tables.shared_mapping import omission_warning, shared_mapping
 
     dataset = predictor.dataset
     if dataset is None or not dataset.schema:
@@ -385,7 +386,13 @@ def _with_column_mapping(description: "ModelDescription", predictor: "Predictor"
     if not description.schema and dataset.input_shape != predictor.input_shape:  # the table of another task
         return description
     schema = description.schema or dataset.schema.decode()
-    mapping = prediction_mapping(dataset.answers, Schema.from_bytes(schema.encode()))
+    columns = Schema.from_bytes(schema.encode())
+    mapping, rare = shared_mapping(dataset, columns)
+    if rare and predictor.is_personal:
+        mapping = prediction_mapping(dataset.answers, columns)
+        warn(f"The file may quote single persons' cells, from {', '.join(rare)} in the column mapping.")
+    elif rare:
+        warn(omission_warning(rare))
     return replace(description, schema=schema, column_mapping=mapping)
 
 

@@ -3,6 +3,7 @@
 import hashlib
 import logging
 import secrets
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
@@ -18,6 +19,7 @@ from bflnode.fl.data.overlap import fingerprints, merged, shared_records
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard, save_shard
 from bflnode.fl.data.splitting import is_split_by, split_by_key
 from bflnode.fl.dp.former_people import Former, former_file, load_former
+from bflnode.fl.tables.checks.mapped_cells import without_counts
 from bflnode.fl.tables.values.table import Table
 from bflnode.fl.tables.views import keys
 from bflnode.fl.tables.views.derivation import Derivation, Filter, NotDerivableError
@@ -224,11 +226,19 @@ class DatasetStore:
         return stored
 
     def save(
-        self, name: str, shard: Shard, policy: Policy, *, is_private: bool = False, source: Table | None = None
+        self,
+        name: str,
+        shard: Shard,
+        policy: Policy,
+        *,
+        is_private: bool = False,
+        source: Table | None = None,
+        pinned: Collection[str] = (),
     ) -> Filtered:
         """`add` with a policy that has inherited already; `source` is the dataset's file with all its columns.
 
         Tables and private datasets get the keyed split at once; others get it before their first private task.
+        `pinned` are the versions that tasks with exact sums have used.
         """
         self._ensure_key()
         if shard.is_table:
@@ -238,9 +248,23 @@ class DatasetStore:
         with self.ledger.locked():
             finish_withdrawal(self)
             stored = without_withdrawn(self, name, shard, source)
+            if pinned and shard.answers:
+                # Unchanged data must get the version that it had before 0.9.0, or those tasks would refuse it.
+                earlier = replace(without_counts(stored.shard), answers=shard.answers)
+                if earlier.answers != stored.shard.answers or shard.train.mapped_cells is not None:
+                    stored = replace(stored, shard=earlier) if self._version_for(name, earlier) in pinned else stored
             self._set_policy(name, policy.model_copy(update={"unit": shard.unit or policy.unit}), stored.shard)
             self._replace(name, stored.shard)
         return stored
+
+    def _version_for(self, name: str, shard: Shard) -> str:
+        """The version that a dataset would have; the caller holds the ledger's lock."""
+        path = staged_path(self.path(name))
+        try:
+            _write(path, shard)
+            return version_of(path)
+        finally:
+            path.unlink(missing_ok=True)
 
     def version(self, name: str) -> str:
         """The `version_of` a dataset's file."""

@@ -86,7 +86,9 @@ def store_dataset(
     else:
         is_private = is_private or result.policy.privacy == "required"
         numbering = check_numbering(store, people, result.policy.budget)
-        saved = store.save(name, dataset, result.policy, is_private=is_private, source=people.table)
+        exact = {task.key for task in context.tasks if task.profile.pins_data}
+        pinned = {one.version for one in store.ledger.entries() if one.task in exact and one.version}
+        saved = store.save(name, dataset, result.policy, is_private=is_private, source=people.table, pinned=pinned)
         shard, withdrawn_rows = saved.shard, saved.rows
         warnings += filter(None, [saved.warning, *numbering.warnings(name, saved)])
     warnings += Relatives(gate, context).weaker_datasets(name, people)  # a new object, which sees the new dataset

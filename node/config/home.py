@@ -89,6 +89,11 @@ class Home(HomeLayout):
                     f"{self.root} is waiting for its network's genesis: run `bflnode join genesis.json --home "
                     f"{shlex.quote(str(self.root))}` once one of the founders has made it with `bflnode found`"
                 )
+            if os.access(self.root / "testnet.json", os.F_OK):
+                homes = (
+                    str(path) for path in sorted(self.root.iterdir()) if os.access(Home(path).genesis_file, os.F_OK)
+                )
+                raise HomeError(f"{self.root} is a whole testnet: give one of its homes ({', '.join(homes)})")
             raise HomeError(
                 f"{self.root} is not the home of a node ({self.genesis_file} is missing): "
                 "give --home with a node's or a testnet's folder, or make a home with `bflnode testnet up` and "

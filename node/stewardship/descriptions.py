@@ -150,24 +150,39 @@ def withdrawal_consequences(answer: dict[str, Any]) -> list[str]:
         )
     for one in answer["datasets"]:
         evidence = one["unit"] if one["found_by"] == "identifier" else "equal records"
-        lines.append(f"Dataset {one['name']} loses {rows_text(one['rows'])}, found by {evidence}.")
+        lines.append(f"Dataset {one['name']}{_at(one)} loses {rows_text(one['rows'])}, found by {evidence}.")
     if answer["datasets"]:
         lines.append("Their cached views, unsent updates, local-only baselines and own masked models are deleted.")
     lines += [
         f"The personalised and local-only models of task {one['name']!r} ({short(one['task'])}) are deleted, so "
-        "its predictions at this site can change."
+        f"its predictions at {one.get('home', 'this site')} can change."
         for one in answer.get("deleted_models", ())
     ]
     if answer["clears_embedding_cache"]:
         lines.append("The embedding cache is deleted, so the next import encodes all records again.")
-    lines += [f"Task {one['name']!r} ({short(one['task'])}) {one['text']}." for one in answer["tasks"]]
+    lines += [f"Task {one['name']!r} ({short(one['task'])}){_at(one)} {one['text']}." for one in answer["tasks"]]
+    if files := answer.get("cleared_files"):
+        lines.append(f"The warnings about the data can quote cells, and are deleted from {', '.join(files)}.")
+    for one in answer.get("mappings", ()):
+        mapping = f"stored column mapping of dataset {one['dataset']}{_at(one)}"
+        if one["deleted"]:
+            lines.append(f"The {mapping} loses the cells that only they have, in {', '.join(one['deleted'])}.")
+        if one["untraced"]:
+            lines.append(
+                f"NOT REACHED: the {mapping} may quote them in {', '.join(one['untraced'])}; if so, delete that from "
+                "your column mapping file and their rows from the table, and repeat `data add` with `--force`."
+            )
     for one in answer["unreached"]:
         state = "still holds them, and no task can use it" if one["is_blocked"] else "may still hold them"
-        lines.append(f"NOT REACHED: dataset {one['dataset']} {state}; {one['reason']}.")
+        lines.append(f"NOT REACHED: dataset {one['dataset']}{_at(one)} {state}; {one['reason']}.")
     lines += [f"NOT REACHED: {one['text']}." for one in answer.get("samples", ())]
     if answer["people"]:
         lines += [f"Out of reach: {text}." for text in answer["out_of_reach"]]
     return [*lines, *(f"Warning: {text}." for text in answer["warnings"])]
+
+
+def _at(entry: dict[str, Any]) -> str:
+    return f" at {entry['home']}" if "home" in entry else ""
 
 
 def people_text(count: int) -> str:

@@ -23,6 +23,7 @@ from bflnode.node.config.default_home import DEFAULT_TESTNET, LAST_TESTNET
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.memory import memory_limits
 from bflnode.node.config.settings import PeerToPeer
+from bflnode.node.config.testnet_notes import save_notes, with_notes, without_notes
 from bflnode.node.tasks.builder import default_minimum
 from bflnode.node.tasks.task_file import DEFAULTS, STANDARD_TASK
 from bflnode.node.tasks.venues import TESTNET
@@ -279,7 +280,7 @@ def load_testnet(directory: Path, command: str = "") -> Testnet:
     """
     path = directory / "testnet.json"
     try:
-        content = json.loads(read_text(path, MAX_TESTNET_FILE_BYTES))
+        content = with_notes(json.loads(read_text(path, MAX_TESTNET_FILE_BYTES)), directory)
         options = TestnetOptions(**{"edition": FIRST_EDITION, **content["options"]})
         return Testnet(directory.absolute(), options, tuple(content["nodes"]), content.get("samples"))
     except OSError as error:
@@ -424,5 +425,8 @@ def save_testnet(testnet: Testnet) -> None:
     content: dict[str, object] = {"options": options, "nodes": list(testnet.nodes)}
     if testnet.samples is not None:
         content["samples"] = testnet.samples
+        save_notes(testnet.directory, testnet.samples["notes"])
+    if not (ignored := testnet.directory / ".gitignore").exists():
+        ignored.write_text("# This testnet's folder holds private keys and training data.\n*\n", encoding="utf-8")
     path = testnet.directory / "testnet.json"
-    path.write_text(json.dumps(content, indent=2) + "\n", encoding="utf-8")
+    path.write_text(json.dumps(without_notes(content), indent=2) + "\n", encoding="utf-8")

@@ -32,6 +32,7 @@ from bflnode.node.api.round_view import RoundElection
 from bflnode.node.api.site_model_types import SiteModels
 from bflnode.node.api.task_kinds import report_keys
 from bflnode.node.config.home import Home
+from bflnode.node.config.testnet_notes import without_notes
 from bflnode.node.privacy.guarantee import epsilon_asked, founding_privacy_text
 from bflnode.node.queries.analyses import analysis
 from bflnode.node.queries.inspector import Inspector, Sources
@@ -434,5 +435,5 @@ def main(arguments: Sequence[str]) -> int:
     """Entry of the launcher: `DIR FILE`; writes the report as JSON. A launcher's child has torch already."""
     directory, target = arguments
     report = make_report(load_testnet(Path(directory)))
-    Path(target).write_text(json.dumps(report.to_json()), encoding="utf-8")
+    Path(target).write_text(json.dumps(without_notes(report.to_json())), encoding="utf-8")
     return 0

@@ -21,6 +21,7 @@ from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.api.named_metrics import has_baseline_metrics, stage_metrics
 from bflnode.node.api.site_scores import is_scoring
 from bflnode.node.config.home import HomeError
+from bflnode.node.config.testnet_notes import with_notes
 from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
 from bflnode.node.task_profile import TaskProfile, profile_of
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
@@ -270,4 +271,4 @@ def _report(testnet: Testnet, client: LauncherClient) -> dict[str, Any]:
     except FileNotFoundError as error:
         lines = log.read_text(encoding="utf-8", errors="replace").splitlines() if log.exists() else []
         raise TestnetError(f"the report could not be created: see {log}", lines[-processes.LOG_TAIL_LINES :]) from error
-    return report
+    return with_notes(report, testnet.directory)

@@ -50,6 +50,9 @@ RPC_URL = "bflnode.rpc"
 TOKEN_FILE = "bflnode.rpc-token-file"
 """Where click's context keeps `--rpc` and `--rpc-token-file`."""
 
+TESTNET = "bflnode.testnet"
+"""Where click's context keeps the testnet whose folder was given as `--home`."""
+
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 
@@ -164,6 +167,7 @@ def _as_home(context: click.Context, parameter: click.Parameter, value: Path) ->
         return load_configuration(Home(value)).training.device
 
     remember_home(context, parameter, value)
+    context.meta.pop(TESTNET, None)  # the command's group has read BFLNODE_HOME, which --home overrides
     is_new = context.command.name == "init"
     if not context.resilient_parsing:
         value = follow_link(value)
@@ -174,16 +178,27 @@ def _as_home(context: click.Context, parameter: click.Parameter, value: Path) ->
 
 
 def _first_node(context: click.Context, folder: Path) -> Path:
-    """The home that a testnet's folder stands for. Commands that could mean the whole testnet are refused."""
+    """The home that a testnet's folder stands for. It is announced, except to a command that reaches all homes."""
     from bflnode.node.testnets.folder import load_testnet
 
-    first = folder / load_testnet(folder).nodes[0]
+    testnet = load_testnet(folder)
+    first = folder / testnet.nodes[0]
     if context.command.name in ("start", "stop"):
         quoted = shlex.quote(str(folder))
         raise CommandError(
             f"{folder} is a whole testnet: use `bflnode testnet up {quoted}` and `bflnode testnet down {quoted}`, or "
             f"give --home one node's folder, such as {first}"
         )
+
+    def announce() -> None:
+        if context.invoked_subcommand is None and not context.resilient_parsing:
+            click.echo(f"--home means only {first}, node 1 of {len(testnet.nodes)} in this testnet.", err=True)
+
+    if isinstance(context.command, click.Group):  # it is not yet known whether a subcommand follows
+        context.call_on_close(announce)
+    elif context.command.name != "withdraw":
+        announce()
+    context.meta[TESTNET] = testnet
     return first
 
 

@@ -1,5 +1,7 @@
 """The command `data withdraw`: removes people from all datasets, and keeps them out of later imports."""
 
+import re
+import shlex
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -8,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from bflnode.node.commands.console.advice import with_home
-from bflnode.node.commands.console.options import CommandError, examples, local_options, require_terminal
+from bflnode.node.commands.console.options import TESTNET, CommandError, examples, local_options, require_terminal
 from bflnode.node.commands.console.output import emit, printable
 from bflnode.node.formatting import moment
 from bflnode.node.stewardship.descriptions import people_text, withdrawal_consequences
@@ -17,7 +19,10 @@ from .data import open_store
 
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home
+    from bflnode.node.privacy.context import Context
+    from bflnode.node.privacy.datasets.store import DatasetStore
     from bflnode.node.privacy.datasets.withdrawal_plan import WithdrawalPlan
+    from bflnode.node.testnets.folder import Testnet
 
 MAX_FILE_BYTES = 16 * 1024 * 1024
 """Enough for the identifiers of several hundred thousand people."""
@@ -65,7 +70,8 @@ def data_withdraw(
 
     An identifier is a value of the column that was given as --unit. Without arguments the command asks for the
     identifiers, which keeps them out of your shell history. It first shows the rows to be deleted, the consequences
-    for tasks, and the data that it cannot reach. The node may be running.
+    for tasks, and the data that it cannot reach. The node may be running. With a testnet's or trial's folder as
+    --home, it reaches all nodes in that folder.
     """
     from bflnode.fl.data.samples import DatasetError
 
@@ -76,52 +82,131 @@ def data_withdraw(
     given = [*identifiers, *(() if source is None else _read_identifiers(source))]
     if not given and not is_about_list:
         given = _ask_identifiers()
+    testnet = click.get_current_context().meta.get(TESTNET)
     try:
-        (_undo if flags["undo"] else _withdraw)(home, given, unit, as_json, flags)
+        if flags["undo"]:
+            _undo(home, given, unit, as_json, flags)
+        elif testnet:
+            _withdraw_from_testnet(testnet, given, unit, as_json, flags)
+        else:
+            _withdraw(home, given, unit, as_json, flags)
     except DatasetError as error:
         raise CommandError(str(error)) from error
 
 
-def _withdraw(home: "Home", given: Sequence[str], unit: str, as_json: bool, flags: dict[str, bool]) -> None:
+def _open(home: "Home", flags: dict[str, bool]) -> "tuple[DatasetStore, Context]":
     from bflnode.node.privacy.datasets.withdrawal_checks import finish_withdrawal
-    from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
-    from bflnode.node.privacy.datasets.withdrawing import plan_json, withdraw
-    from bflnode.node.stewardship.confirmation import safeguard_lines
 
-    store, context = open_store(home, is_writing=not flags["dry_run"])
+    store, context = open_store(home.require(), is_writing=not flags["dry_run"])
     if not flags["dry_run"]:
         with store.ledger.locked():
             finish_withdrawal(store)
+    return store, context
+
+
+def _withdraw(home: "Home", given: Sequence[str], unit: str, as_json: bool, flags: dict[str, bool]) -> None:
+    from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
+    from bflnode.node.privacy.datasets.withdrawing import plan_json
+    from bflnode.node.stewardship.confirmation import safeguard_lines
+
+    store, context = _open(home, flags)
     plan = plan_withdrawal(store, context, given, unit)
+    answer, others = {**plan_json(plan), "dry_run": flags["dry_run"]}, list[str]()
+    if given and home.is_in_testnet():
+        folder = shlex.quote(str(home.root.resolve().parent))
+        others = [f"this is one node of a testnet, and --home {folder} reaches all of them"]
     if plan.unknown and not flags["allow_unknown"]:
-        raise CommandError(_unknown_text(plan, given, unit))
-    answer = {**plan_json(plan), "dry_run": flags["dry_run"]}
+        raise CommandError(". Note: ".join([_unknown_text(answer, [given[at] for at in plan.unknown], unit), *others]))
+    answer["out_of_reach"] += [f"other homes: {text}" for text in others]
     lines = withdrawal_consequences(answer)
     if flags["confirm_list"]:
         lines += [*safeguard_lines(store, context), _list_text(home, plan)]
     for line in lines:
         click.echo(with_home(printable(line)), err=as_json)
-    has_work = bool(plan.after != plan.before or plan.removals or flags["confirm_list"])
-    if has_work and not flags["dry_run"]:
-        _confirm(
-            "Are these settings right? Is the list complete?" if flags["confirm_list"] else "Delete these rows?", flags
-        )
-        withdraw(store, plan, is_node_running=_is_running(home), confirms=flags["confirm_list"])
+    has_work = _carry_out([(store, plan)], flags)
     answer["is_confirmed"] = home.has_confirmed_withdrawals()
     emit(answer, as_json, lambda _: click.echo(with_home(_outcome(home, answer, has_work))))
 
 
+def _withdraw_from_testnet(
+    testnet: "Testnet", given: Sequence[str], unit: str, as_json: bool, flags: dict[str, bool]
+) -> None:
+    from bflnode.node.privacy.datasets.testnet_withdrawal import combined_json, plan_for_homes
+    from bflnode.node.stewardship.confirmation import safeguard_lines
+
+    homes = {name: _open(testnet.home(name), flags) for name in testnet.nodes}
+    is_one_dataset = testnet.samples is not None
+    plans, unknown = plan_for_homes(homes, given, unit, is_one_dataset=is_one_dataset)
+    answer = {
+        **combined_json(plans, len({given[at] for at in unknown}), is_one_dataset=is_one_dataset),
+        "dry_run": flags["dry_run"],
+    }
+    for key, field in (("tasks", "text"), ("unreached", "reason")):
+        for one in answer[key]:
+            one[field] = _for_home(one[field], testnet.home(one["home"]))
+    guests = [
+        f"the guest {name} was not searched: repeat the command with --home {shlex.quote(str(home.root))}"
+        for name, home in testnet.guests.items()
+    ]
+    if unknown and not flags["allow_unknown"]:
+        text = _unknown_text(answer, [given[at] for at in unknown], unit)
+        raise CommandError(". Note: ".join([f"in {', '.join(homes)}, {text}", *guests]))
+    answer["warnings"] += guests
+    lines = [f"Homes: {', '.join(homes)}.", *withdrawal_consequences(answer)]
+    for name, (store, context) in homes.items() if flags["confirm_list"] else ():
+        own = [*safeguard_lines(store, context), _list_text(store.home, plans[name])]
+        lines += [f"{name}: {_for_home(line, store.home)}" for line in own]
+    for line in lines:
+        click.echo(printable(line), err=as_json)
+    has_work = _carry_out([(homes[name][0], plan) for name, plan in plans.items()], flags)
+    answer["is_confirmed"] = all(home.has_confirmed_withdrawals() for home in testnet.homes)
+    text = "Dry run: nothing was changed." if flags["dry_run"] else "Done." if has_work else "Nothing to delete."
+    if not answer["is_confirmed"]:
+        text += " A home was restored or copied: once its list is complete, run `bflnode data withdraw --confirm-list`."
+    emit(answer, as_json, lambda _: click.echo(with_home(text)))
+
+
+def _for_home(text: str, home: "Home") -> str:
+    """Advised commands must name the node, because the testnet's folder would mean its first one."""
+    option = f"--home {shlex.quote(str(home.root))}"
+    return re.sub(r"`(bflnode (?:data|task) [^`]+)`", lambda advised: f"`{advised[1]} {option}`", text)
+
+
+def _carry_out(plans: "Sequence[tuple[DatasetStore, WithdrawalPlan]]", flags: dict[str, bool]) -> bool:
+    """Ask once, and apply the plans unless this is a dry run. Returns whether any of them has an effect."""
+    from bflnode.node.privacy.datasets.withdrawing import withdraw
+
+    confirms = flags["confirm_list"]
+    work = [
+        (store, one) for store, one in plans if one.after != one.before or one.removals or one.cleared_files or confirms
+    ]
+    if work and not flags["dry_run"]:
+        _confirm("Are these settings right? Is the list complete?" if confirms else "Delete these rows?", flags)
+        for done, (store, plan) in enumerate(work):
+            try:
+                withdraw(store, plan, is_node_running=_is_running(store.home), confirms=confirms)
+            except BaseException:
+                if done:
+                    left = ", ".join(one.home.root.name for one, _ in work[done:])
+                    click.echo(f"The withdrawal is unfinished at {left}: repeat the command.", err=True)
+                raise
+    return bool(work)
+
+
 def _undo(home: "Home", given: Sequence[str], unit: str, as_json: bool, flags: dict[str, bool]) -> None:
     from bflnode.node.privacy.datasets.store import DatasetStore
-    from bflnode.node.privacy.datasets.withdrawing import reinstate
+    from bflnode.node.privacy.datasets.testnet_withdrawal import reinstate_in_homes
 
-    store = DatasetStore.of(home)
-    count = reinstate(store, given, unit, is_dry_run=True)
-    text = f"Dry run: {people_text(count)} would be taken off the withdrawal list."
+    testnet = click.get_current_context().meta.get(TESTNET)
+    homes, is_one_dataset = (testnet.homes, testnet.samples is not None) if testnet else ([home], True)
+    stores = [DatasetStore.of(one) for one in homes]
+    count = reinstate_in_homes(stores, given, unit, is_one_dataset=is_one_dataset, is_dry_run=True)
+    lists = "the withdrawal list" + f"s of {', '.join(one.root.name for one in homes)}" * (len(homes) > 1)
+    text = f"Dry run: {people_text(count)} would be taken off {lists}."
     if not flags["dry_run"]:
-        _confirm(f"Take {people_text(count)} off the withdrawal list, so that later imports include them?", flags)
-        reinstate(store, given, unit)
-        text = f"Took {people_text(count)} off the withdrawal list. For their rows, repeat `data add` with `--force`."
+        _confirm(f"Take {people_text(count)} off {lists}, so that later imports include them?", flags)
+        reinstate_in_homes(stores, given, unit, is_one_dataset=is_one_dataset)
+        text = f"Took {people_text(count)} off {lists}. For their rows, repeat `data add` with `--force`."
     emit({"reinstated": count, "dry_run": flags["dry_run"]}, as_json, lambda _: click.echo(text))
 
 
@@ -165,14 +250,15 @@ def _is_running(home: "Home") -> bool:
         return True
 
 
-def _unknown_text(plan: "WithdrawalPlan", given: Sequence[str], unit: str) -> str:
-    shown = ", ".join(repr(given[position]) for position in plan.unknown[:MAX_SHOWN])
-    more = f" and {len(plan.unknown) - MAX_SHOWN} more" if plan.unknown[MAX_SHOWN:] else ""
+def _unknown_text(answer: dict[str, Any], unknown: Sequence[str], unit: str) -> str:
+    shown = ", ".join(map(repr, unknown[:MAX_SHOWN]))
+    more = f" and {len(unknown) - MAX_SHOWN} more" if unknown[MAX_SHOWN:] else ""
     text = f"no dataset has the identifier {shown}{more}{f' in the column {unit}' if unit else ''}"
     text += ", so nobody was withdrawn: check the spelling and whether your export has new identifiers, "
     text += "or give --allow-unknown to keep it out of later imports"
-    skipped = (f"Dataset {one.dataset} was not searched: {one.reason}" for one in plan.unreached)
-    return ". ".join([text, *skipped, *(f"However, {one.text}" for one in plan.samples if one.is_certain)])
+    skipped = (f"Dataset {one['dataset']} was not searched: {one['reason']}" for one in answer["unreached"])
+    samples = (f"However, {one['text']}" for one in answer["samples"] if one["is_certain"])
+    return ". ".join(dict.fromkeys([text, *skipped, *samples]))
 
 
 def _list_text(home: "Home", plan: "WithdrawalPlan") -> str:

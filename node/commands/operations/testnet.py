@@ -59,7 +59,8 @@ MAX_NODES = 64
 def testnet() -> None:
     """Create and run a test network on this machine.
 
-    The testnet's folder DIR is ./testnet by default. In other commands, `--home DIR` means its first node.
+    The testnet's folder DIR is ./testnet by default. In other commands, `--home DIR` means its first node;
+    only `data withdraw` reaches all nodes.
     """
 
 

@@ -4,15 +4,27 @@ import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import permutations
+from pathlib import Path
 from typing import Literal
 
+from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.dp.people import People
-from bflnode.fl.dp.row_matching import NOBODY, Owners, RowMatch, identifier_hashes, is_renumbered, match_rows
+from bflnode.fl.dp.row_matching import (
+    NOBODY,
+    Owners,
+    RowMatch,
+    identifier_hashes,
+    is_renumbered,
+    match_rows,
+    without_rows,
+)
 from bflnode.fl.encoders.cache import cache_size_bytes
+from bflnode.fl.tables.checks.mapped_cells import entry_names, orphaned_cells, untraced_entries
 from bflnode.fl.tables.schemas.persons import BLANK
 from bflnode.fl.tables.values.table import name_key
+from bflnode.node.config.testnet_notes import files_with_notes
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.context import NO_TASK, Context
 from bflnode.node.privacy.policy import PolicyError
@@ -29,6 +41,7 @@ from .withdrawn_records import with_records
 
 OUT_OF_REACH = (
     "your source files and your backups: delete the rows there",
+    "your column mapping files, and models that you exported with a mapping: delete any of their cells there",
     "models, results and samples that were published, and updates that this node has already committed to",
     "the logs in the home's run/ folder, where an error can quote a value: delete them while the node is stopped",
 )
@@ -70,6 +83,20 @@ class Unreached:
 
 
 @dataclass(frozen=True, slots=True)
+class MappingEffect:
+    """The entries of a dataset's stored column mapping that quote, or may quote, the people.
+
+    Attributes:
+        deleted: entries such as `value.smoker` that lose the cells which only these people have.
+        untraced: entries that stay, with cells whose rows are unknown.
+    """
+
+    dataset: str
+    deleted: list[str]
+    untraced: list[str]
+
+
+@dataclass(frozen=True, slots=True)
 class TaskEffect:
     """The consequence for a task that has used a dataset of these people, with the next step."""
 
@@ -92,6 +119,9 @@ class WithdrawalPlan:
         clears_cache: whether the embedding cache is deleted.
         deleted_models: the id and name of each task whose personalised or local-only models are deleted.
         samples: the probe and validation sets of this home's tasks that have, or may have, the people.
+        mappings: the effects on stored column mappings.
+        cleared_files: the files of the home's testnet from which the data reader's warnings are deleted.
+        testnet_remains: as `OUT_OF_REACH`, for the home's testnet.
     """
 
     before: WithdrawalList
@@ -106,6 +136,9 @@ class WithdrawalPlan:
     warnings: tuple[str, ...]
     deleted_models: tuple[tuple[str, str], ...] = ()
     samples: tuple[SampleEffect, ...] = ()
+    mappings: tuple[MappingEffect, ...] = ()
+    cleared_files: tuple[Path, ...] = ()
+    testnet_remains: tuple[str, ...] = ()
 
     @property
     def people(self) -> int:
@@ -195,6 +228,7 @@ def plan_withdrawal(
     named = [after.people[index] for index in set(after.owners(keys, unit))] if keys else after.people
     sources = {*(one.name for one in removals), *blocked}
     samples = sample_effects(store, context, [one for person in named for one in person.identifiers], sources)
+    testnet = store.home.root.resolve().parent if after.people and store.home.is_in_testnet() else None
     return WithdrawalPlan(
         before,
         after,
@@ -211,7 +245,39 @@ def plan_withdrawal(
         ),
         deleted_models=tuple(_deleted_models(store, context, removals, unreached)),
         samples=tuple(samples),
+        mappings=tuple(_mapping_effects(datasets, removals)) if after.people else (),
+        cleared_files=tuple(files_with_notes(testnet)) if testnet else (),
+        testnet_remains=tuple(_testnet_remains(testnet, context)) if testnet else (),
     )
+
+
+def _mapping_effects(datasets: Sequence[_Dataset], removals: Sequence[Removal]) -> Iterator[MappingEffect]:
+    rewritten = {one.name for one in removals}
+    for one in datasets:
+        if (shard := one.people.shard) is not None and shard.answers:
+            kept = without_rows(shard, [owner != NOBODY for owner in one.owners]) if one.name in rewritten else shard
+            effect = MappingEffect(one.name, entry_names(orphaned_cells(shard, kept)), untraced_entries(kept))
+            if effect.deleted or effect.untraced:
+                yield effect
+
+
+def _testnet_remains(folder: Path, context: Context) -> Iterator[str]:
+    places = {
+        "network.toml": "any schema in network.toml and genesis.json",
+        "test.npz": "the global test set",
+        "spare/*": "the samples in spare/",
+        "_data/*": "a recipe's data in _data/",
+    }
+    remains = [text for pattern, text in places.items() if any(folder.glob(pattern))]
+    for task in context.tasks:
+        held = {
+            "probe set": task.specification.probe_set != NO_BLOB,
+            "validation set": task.specification.validation_set != NO_BLOB,
+            "histograms": task.profile.reveals_rows,
+        }
+        remains += [f"the {kind} of task {task.specification.name!r}" for kind, exists in held.items() if exists]
+    if remains:
+        yield f"data that only deleting {folder} removes: {'; '.join(dict.fromkeys(remains))}"
 
 
 def _deleted_models(

@@ -15,6 +15,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.dp.row_matching import NOBODY, without_rows
 from bflnode.node.api.learning_types import Json
 from bflnode.node.clock import now_ms
+from bflnode.node.config.testnet_notes import delete_notes
 from bflnode.node.privacy.held import site_model_patterns
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.actors import current_actor
@@ -48,6 +49,8 @@ def withdraw(store: DatasetStore, plan: WithdrawalPlan, *, is_node_running: bool
             for removal in plan.removals:
                 smaller = without_rows(load_shard(store.path(removal.name)), [one != NOBODY for one in removal.owners])
                 store.stage(removal.name, smaller)
+            if plan.cleared_files:
+                delete_notes(plan.cleared_files[0].parent)
             record_restore(store.home)
             save_withdrawals(store.home, _committed(store, plan, is_node_running, confirms), confirms=confirms)
         finally:
@@ -89,7 +92,9 @@ def plan_json(plan: WithdrawalPlan) -> Json:
             {"name": one.name, "rows": one.rows, "unit": one.unit, "found_by": one.found_by} for one in plan.removals
         ],
         "unreached": [asdict(one) for one in plan.unreached],
-        "out_of_reach": list(OUT_OF_REACH),
+        "out_of_reach": [*OUT_OF_REACH, *plan.testnet_remains],
+        "mappings": [asdict(one) for one in plan.mappings],
+        "cleared_files": [str(path) for path in plan.cleared_files],
         "tasks": [asdict(one) for one in plan.tasks],
         "samples": [asdict(one) for one in plan.samples],
         "deleted_models": [{"task": key, "name": name} for key, name in plan.deleted_models],

@@ -61,21 +61,26 @@ class Patients:
     images: np.ndarray
     texts: list[str]
     labels: np.ndarray
+    notes: list[str]
+    """Cells that the column mapping quotes."""
 
 
 def save_patients(site: str, seed: int) -> Patients:
     draw, labels = np.random.default_rng(seed), np.arange(PATIENTS) % 2
     names = [f"{site}-{number}" for number in draw.integers(10**9, 10**10, PATIENTS)]
     ages, pulses = draw.normal(50 + 10 * labels, 8).round(7), draw.normal(140, 20, PATIENTS).round(7)
-    ill, days = np.where(labels, "yes", "no"), draw.integers(1, 400, PATIENTS)
-    save_table(Path(f"{site}.csv"), patient=names, age=ages, pulse=pulses, days=days, ill=ill)
+    ill, days = np.where(labels, "unwell", "no"), draw.integers(1, 400, PATIENTS)
+    notes = [f"seen-by-doctor-{number}" for number in range(1000, 1000 + PATIENTS)]
+    save_table(Path(f"{site}.csv"), patient=names, age=ages, pulse=pulses, days=notes, ill=ill)
+    mapping = [f"value.days.{note} = {day}" for note, day in zip(notes, days, strict=True)]
+    Path(f"{site}.toml").write_text("\n".join(['value.ill.unwell = "yes"', *mapping]))
     texts = ["".join(draw.choice(list("uvwxyz" if label else "abcdef"), 16)) for label in labels]
     save_table(Path(f"{site}-notes.csv"), patient=names, text=texts, topic=np.where(labels, "loan", "card"))
     images = (draw.integers(0, 160, (PATIENTS, SIDE, SIDE)) + 60 * labels[:, None, None]).astype(np.uint8)
     for name, image, label in zip(names, images, labels, strict=True):
         (folder := Path(f"{site}-scans", str(label), name)).mkdir(parents=True)
         Image.fromarray(image).save(folder / "scan.png")
-    return Patients(names, ages, pulses, images, texts, labels)
+    return Patients(names, ages, pulses, images, texts, labels, notes)
 
 
 class Hospitals(Consortium):

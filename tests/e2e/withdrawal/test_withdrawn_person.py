@@ -79,7 +79,7 @@ def marks_of(patients, index):
     marks["image file"] = next(Path(f"{SITE}-scans").glob(f"*/{name}/*")).read_bytes()
     note = stored(store.path("notes"))
     marks |= {"text": patients.texts[index].encode(), "text digest": note.digests.tobytes()}
-    return marks | {"embedding": note.inputs.tobytes()}
+    return marks | {"embedding": note.inputs.tobytes(), "mapped cell": patients.notes[index].encode()}
 
 
 def own_models():
@@ -118,6 +118,19 @@ def leave_old_copies(patients):
     training_settings(home(SITE), f"mlp/1x{SIDE}x{SIDE}/2", "", {"probe": pair, "validation": pair})
 
 
+def exports(name):
+    """A folder with the site's model files and reports."""
+    (folder := Path(name)).mkdir()
+    for task, kind in (("table", "global"), ("table", "local-only"), ("trees", "global"), ("texts", "global")):
+        do(SITE, f"model export --task {task} --which {kind} -o {name}/{task}-{kind}")
+    do(SITE, f"model get --task table --described -o {name}/described")
+    do(SITE, f"data report -o {name}/audit.json")
+    for task in ("table", "analysis"):
+        (folder / f"{task}.json").write_text(json.dumps(ask(SITE, f"task result {task}")))
+    studies.connect(SITE, report=lambda _: None).training("table").wait().save(folder / "saved")
+    return folder
+
+
 def unlisted(found):
     return sorted((name, file) for name, file in found if not is_listed(file))
 
@@ -135,14 +148,17 @@ def test_a_withdrawn_person_and_the_deleted_models_stay_only_in_the_listed_place
     rebuilt = averaged.read_bytes()
 
     before = unlisted(search(root, marks))
-    stored = {"hash", "age", "pulse", "encoded row 0", "pixels", "text digest", "embedding"}
+    stored = {"hash", "age", "pulse", "encoded row 0", "pixels", "text digest", "embedding", "mapped cell"}
     assert stored <= {name for name, _ in before}
     assert {"probe.npz", "validation.npz", "shard.npz", "scans.npz"} <= {Path(file).name for _, file in before}
     assert {name for name, _ in unlisted(search(root, models))} == models.keys()
     assert {Path(name).suffix for name in models} >= {".personal", ".local", ".safetensors"}
     Path("sources").mkdir()  # the home has no values as text, so the source shows that the search would find them
     shutil.copy(f"{SITE}.csv", "sources")
-    assert {name for name, _ in search(Path("sources"), marks)} == {"identifier", "age as text", "pulse as text"}
+    as_text = {"identifier", "age as text", "pulse as text", "mapped cell"}
+    assert {name for name, _ in search(Path("sources"), marks)} == as_text
+    assert search(exports("before"), marks) == {("mapped cell", "table-local-only")}
+    assert b"unwell" in Path("before/table-global").read_bytes(), "a code that many have stays"
 
     network.start(SITE)
     leave_old_copies(patients)
@@ -160,6 +176,7 @@ def test_a_withdrawn_person_and_the_deleted_models_stay_only_in_the_listed_place
     network.stop(SITE)
     after = search(root, marks | models)
     assert unlisted(after) == []
+    assert search(exports("after"), marks) == set()
     assert {Path(file).parts[1] for name, file in after if name in marks} == {"blobs", "recipes"}
 
 

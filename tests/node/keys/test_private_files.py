@@ -18,7 +18,7 @@ from bflnode.node.testnets import processes
 from tests.node.nodes import opened, small_network
 from tests.ready_python import starting_at_once
 
-FOR_ALL = {"genesis.json", "testnet.json", "config.toml"}
+FOR_ALL = {"genesis.json", "testnet.json", "config.toml", ".gitignore"}
 """What a testnet's folder shows to every user: nothing of it is anybody's secret."""
 
 

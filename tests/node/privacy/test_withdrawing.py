@@ -20,6 +20,7 @@ from bflnode.fl.encoders.cache import cache_size_bytes
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.sums.site_vector import serialize_statistic
+from bflnode.fl.tables.checks.mapped_cells import without_counts
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.commands.datasets import data_withdraw
@@ -394,3 +395,20 @@ async def test_an_output_that_was_computed_before_a_withdrawal_is_not_released(t
     with pytest.raises(PolicyError, match="withdrawn from dataset shard during the round"):
         site.gate.release(site.context(), site.task, replace(plan.entry, blob="00"))
     assert [path for path in derived if path.exists()] == []
+
+
+def test_an_older_datasets_mapping_is_named_and_its_pinned_version_survives_another_import(owner):
+    rows, store = people(), owner.store
+    rows[7]["ward"] = "moved to Lyon"
+    (owner.folder / "table.toml").write_text('value.ward."moved to Lyon" = "a"')
+    shard = shard_of(owner.file(rows), schema("age", "ward"), "code")
+    store.add("old", without_counts(shard))
+    version = store.version("old")
+    for pinned in ("another version", version):
+        store.save("old", shard, store.policy("old"), pinned=[pinned])
+        assert (store.version("old") == version) == (pinned == version)
+
+    said = attempt(owner, "north7", "--yes").stdout
+    assert "NOT REACHED: the stored column mapping of dataset old may quote them in value.ward" in said
+    store.add("old", shard)
+    assert b"Lyon" not in store.load("old").answers

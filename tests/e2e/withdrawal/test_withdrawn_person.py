@@ -125,8 +125,8 @@ def exports(name):
         do(SITE, f"model export --task {task} --which {kind} -o {name}/{task}-{kind}")
     do(SITE, f"model get --task table --described -o {name}/described")
     do(SITE, f"data report -o {name}/audit.json")
-    for task in ("table", "analysis"):
-        (folder / f"{task}.json").write_text(json.dumps(ask(SITE, f"task result {task}")))
+    reports = [ask(SITE, f"task result table -o {name}/result"), ask(SITE, "task result analysis")]
+    (folder / "results.json").write_text(json.dumps(reports))
     studies.connect(SITE, report=lambda _: None).training("table").wait().save(folder / "saved")
     return folder
 

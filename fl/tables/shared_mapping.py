@@ -25,7 +25,8 @@ def omission_warning(entries: Sequence[str]) -> str:
     """The warning for a model that was saved with `shared_mapping`."""
     return (
         f"The saved model omits the cells in {', '.join(entries)} that fewer than {MIN_PERSONS} persons are known to "
-        "have. To read a table NAME.csv with such cells, copy your column mapping file to NAME.toml beside it."
+        "have. To read a table NAME.csv with such cells, copy your column mapping file to NAME.toml beside it. "
+        "Datasets from before version 0.9.0 have no counts of persons."
     )
 
 

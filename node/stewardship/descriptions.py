@@ -171,6 +171,8 @@ def withdrawal_consequences(answer: dict[str, Any]) -> list[str]:
             lines.append(
                 f"NOT REACHED: the {mapping} may quote them in {', '.join(one['untraced'])}; if so, delete that from "
                 "your column mapping file and their rows from the table, and repeat `data add` with `--force`."
+                + " For a trial, delete its folder instead."
+                * ("home" in one)
             )
     for one in answer["unreached"]:
         state = "still holds them, and no task can use it" if one["is_blocked"] else "may still hold them"

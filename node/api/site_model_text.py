@@ -15,6 +15,12 @@ _STATUS_TEXTS = {
     "none": "There are no final scores: this site lacks the task's models, test data or an approved evaluation.",
 }
 
+_POSTPONED = "is postponed: `bflnode health` on the running node has the cause, and a restart tries again at once"
+
+POSTPONED_BASELINE = f"the local-only baseline {_POSTPONED}"
+
+POSTPONED_PERSONALISATION = f"The latest personalised model {_POSTPONED}. Until then, an earlier model is used."
+
 NEW_SPLIT_WARNING = (
     "The dataset has changed or was split again since this task, as after a rebuild of the home, so its test samples "
     "may have been trained on, and these scores may be too high: check the models with `bflnode model eval --data` on "

@@ -138,6 +138,9 @@ class SiteModels(TypedDict):
     `scores` already has the federated models."""
     is_personalising: NotRequired[bool]
     """Present while the personalised model of a settled round is still to come; `memory` is then an earlier one."""
+    postponed: NotRequired[list[str]]
+    """The kinds of model whose last try has failed, and will be repeated; `health` has the cause. The status,
+    `is_personalising` and `baseline_rounds_left` ignore this work, so that no caller waits for it."""
     no_baseline_reason: NotRequired[str]
     """With the status `scored`: why the task has no local-only model, as a clause with any remedy."""
     verdict: NotRequired[Verdict | None]

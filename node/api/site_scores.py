@@ -5,8 +5,8 @@ from statistics import fmean
 
 from bflnode.fl.data.class_rates import EQUAL
 
-from .site_model_text import next_step_text, shown_step
-from .site_model_types import GLOBAL, ModelScore, SiteModels
+from .site_model_text import POSTPONED_PERSONALISATION, next_step_text, shown_step
+from .site_model_types import GLOBAL, PERSONALISED, ModelScore, SiteModels
 
 
 def is_scoring(site: SiteModels | None) -> bool:
@@ -50,7 +50,8 @@ def site_warnings(sites: Mapping[str, SiteModels]) -> list[str]:
     """Each distinct warning once, with the sites that give it."""
     named: dict[str, list[str]] = {}
     for name, site in sites.items():
-        for warning in site["warnings"]:
+        postponed = [POSTPONED_PERSONALISATION] if PERSONALISED in site.get("postponed", ()) else []
+        for warning in (*postponed, *site["warnings"]):
             named.setdefault(warning, []).append(name)
     return [f"Warning from {', '.join(names)}: {warning}" for warning, names in named.items()]
 

@@ -1,6 +1,13 @@
-"""Records the duties whose last try failed, whatever the cause. `runtime.duty_health` reports them."""
+"""Records the duties whose last try failed, whatever the cause. `runtime.duty_health` reports them.
 
+`Retries` does the same for work on the site's own models, which is postponed when it fails.
+"""
+
+import errno
+import os
 from dataclasses import dataclass, replace
+
+import trio
 
 from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING, Task, TaskStatus
 from bflnode.consensus.codec.types import AccountId, Hash
@@ -21,6 +28,7 @@ from bflnode.consensus.rounds.duties import (
 )
 from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
 from bflnode.consensus.store.tree import StateReader
+from bflnode.fl.recipes.runner.channel import Fault
 from bflnode.node.workers.trainer import JobError, TrainerError
 from bflnode.node.workers.worker_protocol import RefusalReason
 from bflnode.storage.errors import MissingError, QuotaError, StorageError
@@ -30,6 +38,15 @@ PERSISTENT_FAILURES = 2
 
 MAX_ERROR_LENGTH = 600
 """Characters of an error that are kept; the log has all of it."""
+
+FIRST_RETRY_S, MAX_RETRY_S = 10.0, 86_400.0
+"""The pause before postponed work is tried again. It doubles, so that a job that always fails costs little."""
+
+_RESOURCE_FAULTS = (
+    *(fault.value for fault in (Fault.MEMORY, Fault.DEVICE, Fault.KILLED, Fault.EXITED, Fault.IMPORT)),
+    *map(os.strerror, (errno.ENOSPC, errno.EDQUOT)),
+)
+"""A worker reports these as bad input, so only their fixed texts identify them."""
 
 _ROTATING_DUTIES = frozenset(kind.__name__ for kind in (Aggregate, PostProbe))
 _CLIENT_DUTIES = frozenset(kind.__name__ for kind in (Train, RevealModel, MaskUpdate, ReleaseUpdate, PostProbe))
@@ -104,6 +121,53 @@ class FailureLog:
                 )
             else:
                 del self._failures[key]
+
+
+class Retries:
+    """The tasks whose work of one kind is postponed, each with its cause and the time of its next try."""
+
+    def __init__(self) -> None:
+        self._problems: dict[Hash, str] = {}
+        self._pauses_s: dict[Hash, float] = {}
+        self._due_s: dict[Hash, float] = {}
+
+    def __contains__(self, task: object) -> bool:
+        return task in self._problems
+
+    @property
+    def problems(self) -> list[str]:
+        """The causes, for the owner only."""
+        return list(self._problems.values())
+
+    def postpone(self, task: Hash, work: str, error: BaseException, *, backs_off: bool = True) -> bool:
+        """Schedule the next try, and return whether the cause is new. A try that costs nothing need not back off."""
+        pause_s = FIRST_RETRY_S
+        if backs_off:
+            pause_s = self._pauses_s.get(task, FIRST_RETRY_S)
+            self._pauses_s[task] = min(2 * pause_s, MAX_RETRY_S)
+        self._due_s[task] = trio.current_time() + pause_s
+        earlier = self._problems.get(task)
+        self._problems[task] = (
+            f"{work} of task {task.hex()[:12]} is postponed: {error_line(error)}; the node tries again later, and at "
+            "once after a restart"
+        )
+        return self._problems[task] != earlier
+
+    def is_due(self, task: Hash) -> bool:
+        """Whether the task's pause is over, or it has none."""
+        return task not in self._due_s or trio.current_time() >= self._due_s[task]
+
+    def clear(self, task: Hash) -> None:
+        """The work is done, or no longer wanted."""
+        for values in (self._problems, self._pauses_s, self._due_s):
+            values.pop(task, None)
+
+
+def lacked_resources(error: JobError) -> bool:
+    """Whether a job has failed because of the machine, so that the same job can succeed later."""
+    if error.gpu_fault or error.reason in (RefusalReason.DISK, RefusalReason.OUT_OF_MEMORY):
+        return True
+    return any(text in error.explanation for text in _RESOURCE_FAULTS)
 
 
 def error_line(error: BaseException) -> str:

@@ -37,7 +37,7 @@ from bflnode.node.privacy.outputs.final_scores import (
     site_task,
 )
 from bflnode.node.privacy.outputs.label_warnings import record_check, remedy_text
-from bflnode.node.privacy.outputs.pending_personalisation import load_pending
+from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
 from bflnode.node.privacy.outputs.personal_models import RESTORE_ADVICE, DamagedModelError, copy_model
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.results import best_model, description_files
@@ -90,6 +90,8 @@ class FinalScorer:
         self._done: set[Hash] = set()
         self._done_early: set[Hash] = set()
         """The tasks that were scored without their unfinished baseline."""
+        self._postponed: set[Hash] = set()
+        """The tasks that have had postponed work, which may store a model however old they are."""
         self._tried: dict[Hash, tuple[str, ...]] = {}
         """By task, the `SiteFiles.basis` of the last attempt. A failure is tried again only after a restart."""
         self._problems: dict[Hash, str] = {}
@@ -128,12 +130,12 @@ class FinalScorer:
         stamps = await trio.to_thread.run_sync(self._home_stamps)
         if stamps != self._stamps:
             has_new_data = stamps[0] != self._stamps[0]
-            self._done -= {task.id for task in (ended if has_new_data else ended[-WATCHED_TASKS:])}
+            self._done -= {task.id for task in (ended if has_new_data else ended[-WATCHED_TASKS:])} | self._postponed
             if has_new_data:
                 self._done_early.clear()
         self._stamps, is_complete = stamps, True
         for task in reversed(ended):
-            if task.id not in self._done and load_pending(self._store.home, task.id) is not None:
+            if task.id not in self._done and awaited_pending(self._store.home, task.id) is not None:
                 self._done_early.discard(task.id)  # its last personalised model is still to come
             elif self._controls is not None and self._controls.is_busy(task.id):
                 is_complete &= await self._score_early(task, self._controls)
@@ -197,6 +199,8 @@ class FinalScorer:
         """Score a task unless its scores are current; False if that has to be tried again."""
         await trio.to_thread.run_sync(discard_rebuilt_model, self._store, part)
         task, files = part.task, await trio.to_thread.run_sync(site_files, self._store, part)
+        if files.postponed:
+            self._postponed.add(task.id)
         stored = await trio.to_thread.run_sync(load_scores, self._store.home, files)
         if stored is not None and (stored.outcome == "scored" or self._tried.get(task.id) == files.basis):
             return True

@@ -1,7 +1,8 @@
 """What this node measures beside the protocol: a model trained on its own data alone, and accuracy on the global test.
 
 The local-only baseline is a site's ordinary round, started from its own last model, with a longer first round. It runs
-in a trainer process of its own, when `baseline_schedule` allows. A restart drops no round.
+in a trainer process of its own, when `baseline_schedule` allows. A restart drops no round, and neither does a failure
+that the owner can repair: it postpones the baseline.
 
 data/rounds/control-TASK.ROUND.ATTEMPT.*   the model and the moving average after a round, until the next has finished
 """
@@ -28,9 +29,17 @@ from bflnode.fl.support.devices import cpu_fallback
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.privacy.context import TaskView
+from bflnode.node.privacy.datasets.used_data import is_awaited, require_present
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.guarantee import is_of_table
-from bflnode.node.privacy.outputs.pending_baselines import PendingRound, add_pending, pending_rounds, remove_pending
+from bflnode.node.privacy.outputs.pending_baselines import (
+    PendingRound,
+    add_pending,
+    pending_rounds,
+    postpone_baseline,
+    remove_pending,
+    resume_baselines,
+)
 from bflnode.node.privacy.outputs.personal_models import keep_baseline
 from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
 from bflnode.node.task_profile import baseline_training, task_profile
@@ -39,12 +48,13 @@ from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.trainer import JOB_TASK, JobError, Trainer, TrainerError, TrainerStatus
 from bflnode.node.workers.worker_protocol import EvaluateJob, Noise, PersonalFiles, TrainJob, TrainResult
 from bflnode.node.workers.worker_start import set_idle_priority
-from bflnode.storage.errors import MissingError
+from bflnode.storage.errors import MissingError, QuotaError
 
 from .baseline_schedule import BaselineSchedule
 from .client import training_job
 from .context import Tools
-from .failures import error_line, is_disk_failure
+from .errors import DatasetUnusableError
+from .failures import Retries, error_line, is_disk_failure, lacked_resources
 from .models import approved_recipe, fetch_task_model
 from .scoring import MAX_FAILURES, PAUSE_S
 
@@ -82,7 +92,6 @@ class Controls:
 
     Attributes:
         schedule: the unfinished baselines, and when each may train.
-        problem: why the last round was not measured, for the owner only; otherwise empty.
     """
 
     def __init__(
@@ -93,15 +102,23 @@ class Controls:
         self._test_set = test_set
         self._store = tools.open_gate().store
         self.schedule = BaselineSchedule(tools, has_one_gpu)
-        self.problem = ""
+        self._problem = ""
+        self._retries = Retries()
+        self._postponed: dict[Hash, TaskView] = {}
         self._noted = trio.Event()
         self._shards: dict[Hash, Path | None] = {}
         """By task, the data of its last noted round. It counts only if the ledger binds no dataset to the task."""
         self._current: tuple[Hash, trio.CancelScope] | None = None
         self._holds_large_model = False
         self._with_files = {path.name.partition(".")[0] for path in tools.journal.directory.glob("control-*")}
+        resume_baselines(self._store.home)
         for task, rounds in Counter(one.slot.task for one in pending_rounds(self._store.home)).items():
             self.schedule.set_rounds_left(task, rounds)
+
+    @property
+    def problem(self) -> str:
+        """Why baselines are postponed, or the last round was not measured, for the owner only; otherwise empty."""
+        return "; ".join(filter(None, (*self._retries.problems, self._problem)))
 
     def is_busy(self, task: Hash) -> bool:
         """Whether a round of the task is waiting or being measured."""
@@ -117,15 +134,19 @@ class Controls:
         if not task_profile(trained.specification, trained.terms).trains_baseline:
             return
         add_pending(self._store.home, PendingRound(trained.slot, trained.base))
-        task = TaskView(trained.slot.task, trained.specification, trained.terms)
-        self.schedule.set_rounds_left(task.id, len(pending_rounds(self._store.home, task.key)), task)
         self._shards[trained.slot.task] = trained.shard
+        self._schedule(TaskView(trained.slot.task, trained.specification, trained.terms))
+
+    def _schedule(self, task: TaskView) -> None:
+        if self._postponed.pop(task.id, None):
+            resume_baselines(self._store.home, task.key)
+        self.schedule.set_rounds_left(task.id, len(pending_rounds(self._store.home, task.key)), task)
         self._noted.set()
         self._noted = trio.Event()
 
     def discard_working_files(self, task: Hash) -> None:
         """Delete the files from which an ended task's baseline would continue, unless it has rounds left."""
-        if not self.is_busy(task) and _prefix(task) in self._with_files:
+        if not self.is_busy(task) and task not in self._postponed and _prefix(task) in self._with_files:
             self._with_files.remove(_prefix(task))
             remove_results(self._tools.journal.directory.glob(f"{_prefix(task)}.*.*.*"))
 
@@ -135,17 +156,20 @@ class Controls:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._give_way)
             while True:
+                for key in list(filter(self._retries.is_due, self._postponed)):
+                    self._schedule(self._postponed[key])
                 if self.schedule and (task := self.schedule.next_task()):
                     await self._next_round(task)
                 else:
                     self._drop_unwanted()
-                    await self._pause(is_idle=not self.schedule)
+                    await self._pause(is_idle=not (self.schedule or self._postponed))
 
     def _drop_unwanted(self) -> None:
         for task in self.schedule.unwanted():
             remove_pending(self._store.home, *pending_rounds(self._store.home, task.hex()))
             self.schedule.set_rounds_left(task, 0)
             self._shards.pop(task, None)
+            self._retries.clear(task)
             _log.info("task %s was cancelled, and nobody has asked for its baseline: it is dropped", task.hex()[:12])
 
     async def _pause(self, *, is_idle: bool) -> None:
@@ -194,16 +218,17 @@ class Controls:
                 JOB_TASK.set(task.id)
                 if await self._try_round(task, pending):
                     remove_pending(home, pending)
+                    self._retries.clear(task.id)
             self._current = None
             if is_large:
                 outcome = "gives way to a task, and will start again" if scope.cancelled_caught else "has ended"
                 _log.info("task %r: round %d of the baseline %s", task.specification.name, pending.slot.number, outcome)
         self.schedule.set_rounds_left(task.id, len(pending_rounds(home, task.key)))
-        if not self.is_busy(task.id):
+        if not self.is_busy(task.id) and task.id not in self._postponed:
             self._shards.pop(task.id, None)
 
     async def _try_round(self, task: TaskView, pending: PendingRound) -> bool:
-        """Measure a round or report its failure. False if people were withdrawn meanwhile, so it must be repeated."""
+        """Measure a round or report its failure. False if it is postponed, or must be repeated after a withdrawal."""
         slot, home, problem = pending.slot, self._store.home, ""
         if "control" in self._tools.journal.entry(slot).metrics:
             return True
@@ -218,10 +243,26 @@ class Controls:
             remove_results(self._round_files(slot))
             if listed is not None and await self._has_new_withdrawals(listed):
                 return False
-            problem = f"the local-only baseline of round {slot.number}: {error_line(error)}"
+            work = f"the local-only baseline of round {slot.number}"
+            if await trio.to_thread.run_sync(self._is_repairable, task, error):
+                if self._retries.postpone(task.id, work, error):
+                    _log.warning("%s is postponed: %s", work, error)
+                postpone_baseline(home, task.key)
+                self._postponed[task.id] = task
+                return False
+            problem = f"{work}: {error_line(error)}"
             _log.warning("learning round %d is not evaluated: %s", slot.number, error)
-        self.problem = problem
+        self._problem = problem
         return True
+
+    def _is_repairable(self, task: TaskView, error: Exception) -> bool:
+        """Other failures, such as a diverged training, cost one round instead of blocking all later ones."""
+        if isinstance(error, JobError):
+            return lacked_resources(error)
+        if isinstance(error, DatasetError):
+            binding = self._store.ledger.binding(task.key)
+            return binding is not None and bool(binding.dataset) and is_awaited(self._store, binding.dataset)
+        return isinstance(error, (TrainerError, DatasetUnusableError, HomeError, QuotaError))
 
     async def _has_new_withdrawals(self, listed: object) -> bool:
         with suppress(HomeError):  # the gate reports a damaged list
@@ -235,6 +276,7 @@ class Controls:
             return self._shards.get(task.id)
         if not binding.dataset:
             raise DatasetError("the task has no dataset any more")
+        require_present(self._store, binding.dataset)
         if load_withdrawals(self._store.home).forbids(self._store.recipe_version(binding.dataset)):
             raise DatasetError(f"dataset {binding.dataset} has people who were withdrawn")
         return self._store.view(binding.dataset, task.terms)

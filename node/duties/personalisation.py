@@ -5,9 +5,13 @@
 
 The update does not depend on the personalised model, so no other node waits for it. A task has at most one pending
 round, because the next round's training first finishes it: that round continues its moving average.
+
+A failure postpones the round, and nobody waits for it until the next try. It is given up only for a later round, a
+withdrawal, or a dataset that the owner has replaced or removed.
 """
 
 import logging
+import math
 from collections import defaultdict
 from contextlib import suppress
 from dataclasses import replace
@@ -24,7 +28,9 @@ from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import recipe_input
 from bflnode.node.privacy.context import TaskView
+from bflnode.node.privacy.datasets.used_data import is_awaited, require_present
 from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
+from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.outputs.pending_personalisation import (
     PendingFile,
@@ -32,6 +38,8 @@ from bflnode.node.privacy.outputs.pending_personalisation import (
     discard_pending,
     load_pending,
     pending_file,
+    postpone_pending,
+    resume_pending,
     store_pending,
     tasks_with_pending_files,
 )
@@ -50,7 +58,8 @@ from bflnode.node.workers.worker_protocol import (
 from bflnode.storage.errors import StorageError
 
 from .context import Tools, Work, look_at_data
-from .failures import error_line, is_disk_failure
+from .errors import CannotFulfilError, DatasetUnusableError
+from .failures import Retries, is_disk_failure
 from .models import approved_recipe, fetch_task_model
 from .scoring import MAX_FAILURES, PAUSE_S
 
@@ -58,17 +67,19 @@ _log = logging.getLogger(__name__)
 
 POLL_S = 0.02
 
+WATCH_S = 1.0
+"""Between two looks at the rounds that could not be finished."""
+
+MANIFEST_PATIENCE_S = 20.0
+"""How long a restored home asks its peers for a task's manifest. Other tasks' rounds wait meanwhile."""
+
 
 class Personaliser(Work):
-    """Finishes the pending rounds of one site.
-
-    Attributes:
-        problem: why the last round has no personalised model, for the owner only; otherwise empty.
-    """
+    """Finishes the pending rounds of one site."""
 
     def __init__(self, tools: Tools) -> None:
         super().__init__(tools)
-        self.problem = ""
+        self._retries = Retries()
         self._store = self._gate.store
         self._locks: dict[Hash, trio.Lock] = defaultdict(trio.Lock)
         self._woken = trio.Event()
@@ -78,6 +89,12 @@ class Personaliser(Work):
             for task in tasks_with_pending_files(self._store.home):
                 if (pending := load_pending(self._store.home, task)) is not None:
                     self._rounds[task] = pending.number
+                    resume_pending(self._store.home, task)
+
+    @property
+    def problem(self) -> str:
+        """Why rounds are postponed, for the owner only; otherwise empty."""
+        return "; ".join(self._retries.problems)
 
     async def note(self, task: TaskView, slot: Slot, plan: Plan, job: TrainJob, result: TrainResult) -> None:
         """Make a finished training job's round pending. If that is refused, delete all that the job has written.
@@ -117,14 +134,16 @@ class Personaliser(Work):
             async with self._locks[task.id]:
                 await look_at_data(task.specification, store)
                 self._rounds[task.id] = slot.number
+                self._retries.clear(task.id)
 
     def wake(self) -> None:
         """Let `run` look for pending rounds. Call this once the commitment needs no worker any more."""
         self._woken.set()
 
     def is_behind(self) -> bool:
-        """Whether a round that has ended is still pending."""
-        tasks = ((self._tools.context().task(key.hex()), number) for key, number in self._rounds.items())
+        """Whether a round that has ended is still pending, and has not failed."""
+        rounds = ((key, number) for key, number in self._rounds.items() if key not in self._retries)
+        tasks = ((self._tools.context().task(key.hex()), number) for key, number in rounds)
         return any(task and (task.status is not TaskStatus.RUNNING or number < task.round) for task, number in tasks)
 
     async def caught_up(self) -> None:
@@ -136,45 +155,68 @@ class Personaliser(Work):
         """Finish pending rounds, first those from before a restart, until cancelled."""
         while True:
             self._woken = trio.Event()
-            for task in await trio.to_thread.run_sync(tasks_with_pending_files, self._store.home):
-                JOB_TASK.set(task)
-                await self.finish(task)
-            await self._woken.wait()
+            stored = await trio.to_thread.run_sync(tasks_with_pending_files, self._store.home)
+            tasks = sorted({*stored, *self._rounds})
+            while True:
+                for task in filter(self._is_due, tasks):
+                    JOB_TASK.set(task)
+                    await self.finish(task)
+                rounds = {task: self._rounds[task] for task in tasks if task in self._rounds}
+                with trio.move_on_after(WATCH_S if rounds else math.inf):
+                    await self._woken.wait()
+                    break
+                tasks = [task for task in rounds if self._rounds.get(task) == rounds[task]]  # a new one awaits `wake`
+
+    def _is_due(self, task: Hash) -> bool:
+        return self._retries.is_due(task) or load_pending(self._store.home, task) is None
 
     async def finish(self, task: Hash) -> None:
-        """Personalise a task's pending round, if it has one. Only a failing disk raises; other errors set `problem`."""
+        """Personalise a task's pending round, if it has one. Only a failing disk raises; other errors postpone it."""
         home = self._store.home
         async with self._locks[task]:
             if (pending := await trio.to_thread.run_sync(load_pending, home, task)) is not None:
                 if (view := self._tools.context().task(task.hex())) is None:
                     return  # the chain is being fetched again
                 self._rounds[task] = pending.number
-                await self._try_round(view, pending)
+                if not await self._try_round(view, pending):
+                    return
                 # The task may have ended meanwhile.
                 await trio.to_thread.run_sync(discard_averages, home, self._tools.context())
             await trio.to_thread.run_sync(discard_pending, home, task)
             self._rounds.pop(task, None)
+            self._retries.clear(task)
 
-    async def _try_round(self, task: TaskView, pending: PendingPersonalisation) -> None:
+    async def _try_round(self, task: TaskView, pending: PendingPersonalisation) -> bool:
+        """False if the round is postponed."""
         try:
             await self._personalise(task, pending)
-            self.problem = ""
         except Exception as error:
             if await trio.to_thread.run_sync(self._has_lost_data, task, pending):  # a withdrawal deletes its files
                 _log.warning("learning round %d is not personalised: its dataset has changed", pending.number)
-            elif is_disk_failure(error):
+                return True
+            if is_disk_failure(error):
                 raise
-            else:
-                self.problem = f"the personalised model of round {pending.number}: {error_line(error)}"
-                _log.warning("learning round %d is not personalised: %s", pending.number, error)
+            work = f"the personalised model of round {pending.number}"
+            needs_owner = isinstance(error, (DatasetError, DatasetUnusableError, HomeError))
+            if self._retries.postpone(task.id, work, error, backs_off=not needs_owner):
+                _log.warning("%s is postponed: %s", work, error)
+            await trio.to_thread.run_sync(postpone_pending, self._store, task.id)
+            return False
+        return True
 
     def _has_lost_data(self, task: TaskView, pending: PendingPersonalisation) -> bool:
-        """Whether a withdrawal has deleted the record, or the owner has replaced or removed the dataset."""
-        try:
-            is_replaced = self._store.version(pending.dataset) != pending.version
-        except (DatasetError, HomeError):
+        """Whether people have withdrawn from the round's data, or the owner has replaced or removed the dataset."""
+        store = self._store
+        if load_pending(store.home, task.id) is None:
             return True
-        return is_replaced or load_pending(self._store.home, task.id) is None
+        try:
+            if load_withdrawals(store.home).forbids(pending.version):
+                return True
+            if not store.path(pending.dataset).is_file():
+                return not is_awaited(store, pending.dataset)
+            return store.version(pending.dataset) != pending.version
+        except (DatasetError, HomeError):  # an unreadable file can be repaired
+            return False
 
     async def _personalise(self, task: TaskView, pending: PendingPersonalisation) -> None:
         slot, path = Slot(task.id, pending.number, pending.attempt), partial(pending_file, self._store.home, task.id)
@@ -184,7 +226,11 @@ class Personaliser(Work):
             str(path("previous")) if pending.previous_name else "",
             pending.age,
         )
-        result = await self._run(await self._job(task, slot, pending, files)) if pending.needs_job else None
+        result = None
+        if pending.needs_job:
+            job = await self._job(task, slot, pending, files)
+            await trio.to_thread.run_sync(resume_pending, self._store.home, task.id)
+            result = await (self._tools.trainer.run(job) if task.id in self._retries else self._run(job))
         continued = str(self._store.home.own_models / pending.previous_name) if pending.previous_name else ""
 
         def keep() -> None:
@@ -204,13 +250,18 @@ class Personaliser(Work):
         tools, specification, path = self._tools, task.specification, partial(pending_file, self._store.home, task.id)
 
         def training_data() -> Path:
+            require_present(self._store, pending.dataset)
             check_withdrawals(self._store, pending.entry)
             if self._has_lost_data(task, pending):
                 raise DatasetError(f"dataset {pending.dataset} has changed since training")
             return self._store.view(pending.dataset, task.terms)
 
         data = await trio.to_thread.run_sync(training_data)
-        model = await fetch_task_model(tools, specification, task.terms)
+        try:
+            with trio.fail_after(MANIFEST_PATIENCE_S):
+                model = await fetch_task_model(tools, specification, task.terms)
+        except trio.TooSlowError as error:
+            raise CannotFulfilError("no peer has sent the task's manifest: check `bflnode peers`") from error
         if (recipe := await approved_recipe(tools, task.id, model, pending.dataset)) is not None:
             timeout_s = 2 * MAX_ATTEMPTS * specification.deadlines.commit_ms / 1000  # as for the training
             recipe = replace(recipe, round=slot.number, rounds=specification.rounds, timeout_s=timeout_s)
@@ -254,5 +305,7 @@ class Personaliser(Work):
                 reported = None if entry.reported is None else {**entry.reported, "post": metrics}
                 attempt = replace(slot, attempt=entry.attempt)
                 journal.update(attempt, post_accuracy=result.accuracy, post=result.evaluation, reported=reported)
+            if entry.number == slot.number and entry.comparison is not None:  # of the earlier model, while postponed
+                journal.update(replace(slot, attempt=entry.attempt), comparison=None)
         scores = "".join(f", {name} {value:.3f}" for name, value in metrics.items())
         _log.info("learning round %d: personalised the model%s", slot.number, scores)

@@ -26,7 +26,7 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.datasets.rebuilt_home import load_origin
 from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
 from bflnode.node.privacy.outputs.final_scores import is_update_withdrawn
-from bflnode.node.privacy.outputs.pending_personalisation import load_pending
+from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending, is_postponed
 from bflnode.node.privacy.outputs.personal_models import latest_model, personal_memory
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.task_history import recent_tasks
@@ -76,6 +76,8 @@ class Scorer:
         self._background = background
         self._test_set = test_set
         self._done: dict[Hash, int] = {}
+        self._provisional: set[Hash] = set()
+        """The tasks that were evaluated while their last personalised model was postponed."""
         self._failures = 0
         self.problem = ""
         self._last: tuple[CompareJob, CompareResult] | None = None
@@ -94,9 +96,14 @@ class Scorer:
 
     async def catch_up(self) -> bool:
         """Fetch and evaluate what is new; False if something has to be tried again."""
-        is_complete = True
+        is_complete, home = True, self._gate.store.home
+        for key in [key for key in self._provisional if not is_postponed(home, key)]:
+            self._provisional.remove(key)
+            self._done.pop(key, None)
         for task, last, model in list(self._pending()):
-            if load_pending(self._gate.store.home, task.id) is not None:  # the comparison needs the personalised model
+            if is_postponed(home, task.id):
+                self._provisional.add(task.id)
+            if awaited_pending(home, task.id) is not None:  # the comparison needs the personalised model
                 is_complete = False
                 continue
             try:

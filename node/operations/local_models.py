@@ -18,6 +18,7 @@ from bflnode.node.api.errors import InspectionError, QuestionError, UnreachableE
 from bflnode.node.api.learning_types import Model, Task
 from bflnode.node.api.site_model_text import (
     NEW_SPLIT_WARNING,
+    POSTPONED_BASELINE,
     UNSCORED_WARNING,
     baseline_text,
     choice_text,
@@ -32,7 +33,7 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.formatting import printable
 from bflnode.node.privacy.datasets.store import DatasetStore
-from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
+from bflnode.node.privacy.outputs.pending_baselines import is_baseline_postponed, pending_rounds
 from bflnode.node.privacy.outputs.personal_models import (
     RESTORE_ADVICE,
     DamagedModelError,
@@ -271,6 +272,9 @@ def wait_for_baselines(
             steps.update(FINAL_SCORING, partial(str, f"waiting for the final scores of {names}"))
         said = left
         time.sleep(BASELINE_POLL_S if left else BASELINE_POLL_S / 2)
+    for name, home in homes.items():
+        if is_baseline_postponed(home, task):
+            warn(printable(f"at {name}, {POSTPONED_BASELINE}"))
 
 
 def local_model(home: Home, found: Model, notify: Notify = ignore) -> tuple[StoredModel, bytes]:

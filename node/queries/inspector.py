@@ -57,7 +57,7 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, public_json
 from bflnode.node.privacy.outputs.final_scores import site_task
 from bflnode.node.privacy.outputs.lost_records import lost_approval, lost_approval_text, removed_keys
-from bflnode.node.privacy.outputs.pending_personalisation import load_pending
+from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
 from bflnode.node.runtime.member_names import MemberNames
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state.journal import Journal, RoundEntry, thinned
@@ -853,7 +853,7 @@ class Inspector:
         """Whether the round's personalisation is pending. Released programs expect its scores in every entry."""
         if entry.post is not None or entry.received is None or (home := self._sources.home) is None:
             return False
-        pending = load_pending(home, Hash(bytes.fromhex(entry.task)))
+        pending = awaited_pending(home, Hash(bytes.fromhex(entry.task)))
         return pending is not None and pending.number == entry.number
 
 

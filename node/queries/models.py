@@ -23,8 +23,22 @@ from bflnode.fl.data.class_rates import SITE
 from bflnode.fl.scoring.site_scores import ModelMetrics, SiteScores
 from bflnode.fl.train.interpolation import MEMORY
 from bflnode.node.api.learning_types import Memory, Model, ModelLine
-from bflnode.node.api.site_model_text import NEW_SPLIT_WARNING, choice_text, class_labels
-from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY, SHARED, ModelScore, SiteModels
+from bflnode.node.api.site_model_text import (
+    NEW_SPLIT_WARNING,
+    POSTPONED_BASELINE,
+    POSTPONED_PERSONALISATION,
+    choice_text,
+    class_labels,
+)
+from bflnode.node.api.site_model_types import (
+    BEST_ROUND,
+    GLOBAL,
+    LOCAL_ONLY,
+    PERSONALISED,
+    SHARED,
+    ModelScore,
+    SiteModels,
+)
 from bflnode.node.api.task_kinds import consequences
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
@@ -35,6 +49,7 @@ from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
 from bflnode.node.privacy.outputs.final_scores import SiteFiles, SiteTask, load_scores, site_files
 from bflnode.node.privacy.outputs.label_warnings import label_warning
 from bflnode.node.privacy.outputs.lost_records import unscored_reason
+from bflnode.node.privacy.outputs.pending_baselines import is_baseline_postponed
 from bflnode.node.privacy.outputs.personal_models import personal_memory
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.results import result_cautions
@@ -310,6 +325,8 @@ def with_site_models(found: Model, store: DatasetStore, part: SiteTask) -> Model
         site["baseline_rounds_left"] = files.baseline_rounds_left
     if files.is_personalising:
         site["is_personalising"] = True
+    if files.postponed:
+        site["postponed"] = list(files.postponed)
     is_provisional = files.is_personalising or (files.baseline_rounds_left > 0 and site["status"] == "scored")
     if files.version and not has_stopped_training(task):
         site["status"] = "training"
@@ -420,6 +437,8 @@ def _cautions(used: UsedData, files: SiteFiles, found: Model) -> list[str]:
     part, personal = files.part, files.personal
     if files.is_personalising:
         return ["The latest personalised model is not finished yet: a running node finishes it, also after a restart."]
+    if PERSONALISED in files.postponed:
+        return [POSTPONED_PERSONALISATION]
     if files.has_withdrawn_update:
         return [_deleted_model_caution(used), *_cluster_cautions(part)]
     if personal is not None and has_stopped_training(part.task) and used.precedes_withdrawal:
@@ -446,6 +465,8 @@ def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
     """Why a scored task has no local-only model, although no round of its baseline is left."""
     if not load_configuration(home).training.control:
         return "`training.control` is off"
+    if is_baseline_postponed(home, task.id.hex()):
+        return POSTPONED_BASELINE
     if used.precedes_withdrawal:
         return "a withdrawal has deleted the baseline"
     rounds = Journal(home.rounds).entries(task=task.id)

@@ -152,6 +152,20 @@ def used_data(store: DatasetStore, task: TaskView) -> UsedData:
     return UsedData(store, task.id, None if task.participant is None else task.participant.data_commitment)
 
 
+def is_awaited(store: DatasetStore, name: str) -> bool:
+    """Whether a dataset's file is missing although the owner has not removed it, as after a restore."""
+    if store.path(name).is_file():
+        return False
+    events = (one.event for one in reversed(store.ledger.entries("")) if one.dataset == name)
+    return next((event for event in events if event in (Event.ADDED, Event.REMOVED)), None) is not Event.REMOVED
+
+
+def require_present(store: DatasetStore, name: str) -> None:
+    """Raise `DatasetError`, with the next step, if a dataset's file is missing."""
+    if not store.path(name).is_file():
+        raise DatasetError(f"dataset {name} is missing: run `bflnode data add {name}` with its old source and options")
+
+
 def tasks_with_files(store: DatasetStore, names: Collection[str]) -> list[str]:
     """Hexadecimal ids of the tasks whose local files may derive from these datasets.
 

@@ -35,8 +35,8 @@ from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
-from .pending_baselines import pending_rounds
-from .pending_personalisation import load_pending
+from .pending_baselines import is_baseline_postponed, pending_rounds
+from .pending_personalisation import is_postponed, load_pending
 from .personal_models import StoredModel, copy_model, latest_model, stored_models
 
 
@@ -113,6 +113,8 @@ class SiteFiles:
     """Whether the personalised model would have to be made from an update that precedes a withdrawal."""
     is_personalising: bool = False
     """Whether the personalised model of a settled round is still to come."""
+    postponed: tuple[str, ...] = field(default=(), compare=False)
+    """The kinds of model whose last try has failed. Nobody waits for them, so they do not count as unfinished."""
 
     @property
     def default(self) -> str:
@@ -142,12 +144,15 @@ def site_files(store: DatasetStore, part: SiteTask) -> SiteFiles:
         with suppress(DatasetError):
             version = store.recipe_version(dataset)
     rounds_left = len(pending_rounds(store.home, key))
-    local = None if rounds_left else latest_model(store.home, LOCAL_ONLY, key)
+    postponed: tuple[str, ...] = (LOCAL_ONLY,) if is_baseline_postponed(store.home, key) else ()
+    local = None if rounds_left or postponed else latest_model(store.home, LOCAL_ONLY, key)
     pending = load_pending(store.home, part.task.id)  # first, because the model is stored before this is removed
     personal = latest_model(store.home, PERSONALISED, key)
     is_withdrawn = personal is None and is_update_withdrawn(store, part.task, part.last, part.commitment)
     is_personalising = pending is not None and (pending.number <= part.round or has_stopped_training(part.task))
-    return SiteFiles(part, dataset, version, personal, local, rounds_left, is_withdrawn, is_personalising)
+    if is_personalising and is_postponed(store.home, part.task.id):
+        is_personalising, postponed = False, (PERSONALISED, *postponed)
+    return SiteFiles(part, dataset, version, personal, local, rounds_left, is_withdrawn, is_personalising, postponed)
 
 
 def is_update_withdrawn(

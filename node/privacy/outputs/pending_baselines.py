@@ -1,6 +1,7 @@
 """The rounds of local-only baselines that a site has yet to train. The list outlives a restart and a withdrawal.
 
 data/rounds/baselines/TASK.ROUND.ATTEMPT.BASE   an empty file for each; BASE is the model that the site received
+data/rounds/baselines/TASK.postponed            present after a failure until the next try
 """
 
 import re
@@ -24,7 +25,7 @@ class PendingRound:
 
 
 def pending_rounds(home: Home, task: str = "") -> list[PendingRound]:
-    """The pending rounds of one task or of all, in the order of training."""
+    """The pending rounds of one task or of all, in the order of training. A postponed baseline has none."""
     with disk_errors(_folder(home), "listing the pending baselines"):
         names = [_NAME.fullmatch(path.name) for path in _folder(home).glob(f"{task}*")]
     found = [
@@ -33,6 +34,7 @@ def pending_rounds(home: Home, task: str = "") -> list[PendingRound]:
             BlobId(bytes.fromhex(name["base"])),
         )
         for name in filter(None, names)
+        if not is_baseline_postponed(home, name["task"])
     ]
     return sorted(found, key=lambda one: (one.slot.number, one.slot.attempt))
 
@@ -49,6 +51,24 @@ def remove_pending(home: Home, *rounds: PendingRound) -> None:
     with disk_errors(_folder(home), "removing a round of the baseline"):
         for pending in rounds:
             _path(home, pending).unlink(missing_ok=True)
+
+
+def is_baseline_postponed(home: Home, task: str) -> bool:
+    """Whether a task's baseline has failed, and waits for another try."""
+    return (_folder(home) / f"{task}.postponed").exists()
+
+
+def postpone_baseline(home: Home, task: str) -> None:
+    """Hide a task's rounds from `pending_rounds`, so that nobody waits for them."""
+    with disk_errors(_folder(home), "postponing a baseline"):
+        (_folder(home) / f"{task}.postponed").touch()
+
+
+def resume_baselines(home: Home, task: str = "") -> None:
+    """Undo `postpone_baseline` for one task or for all."""
+    with disk_errors(_folder(home), "resuming a baseline"):
+        for path in _folder(home).glob(f"{task}*.postponed"):
+            path.unlink(missing_ok=True)
 
 
 def _folder(home: Home) -> Path:

@@ -6,6 +6,7 @@ data/own/TASK.pending-base       the round's base model
 data/own/TASK.pending-earlier    the previous round's base model, for momentum
 data/own/TASK.pending-previous   the moving average so far
 data/own/TASK.pending-new-*      the results, until they are stored
+data/own/TASK.pending-postponed  present after a failure until the next try; empty, so that a full disk has room for it
 
 The inputs are hard links, so they take no time or space. A withdrawal deletes them with the task's other local models.
 """
@@ -25,13 +26,13 @@ from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
 from bflnode.node.privacy.held import ensure_folder
 from bflnode.node.state.privacy_ledger import Entry, Event
-from bflnode.node.workers.job_files import repeat_result
+from bflnode.node.workers.job_files import remove_results, repeat_result
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
 from .personal_models import latest_model
 
-PendingFile = Literal["trained", "base", "earlier", "previous", "new-model", "new-average"]
+PendingFile = Literal["trained", "base", "earlier", "previous", "new-model", "new-average", "postponed"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +90,31 @@ def load_pending(home: Home, task: Hash) -> PendingPersonalisation | None:
     return None
 
 
+def is_postponed(home: Home, task: Hash) -> bool:
+    """Whether a task's pending round has failed, and waits for another try."""
+    return pending_file(home, task, "postponed").exists()
+
+
+def awaited_pending(home: Home, task: Hash) -> PendingPersonalisation | None:
+    """`load_pending` for callers that would wait for the round: None while it is postponed."""
+    return None if is_postponed(home, task) else load_pending(home, task)
+
+
+def postpone_pending(store: DatasetStore, task: Hash) -> None:
+    """Mark a round as postponed, unless a withdrawal has just deleted it, and free the space of its partial results."""
+    home = store.home
+    remove_results([pending_file(home, task, "new-model"), pending_file(home, task, "new-average")])
+    with store.ledger.locked(), disk_errors(home.own_models, "postponing a personalisation"):
+        if _record_path(home, task).exists():
+            pending_file(home, task, "postponed").touch(KEY_MODE)
+
+
+def resume_pending(home: Home, task: Hash) -> None:
+    """Undo `postpone_pending`."""
+    with disk_errors(home.own_models, "resuming a personalisation"):
+        pending_file(home, task, "postponed").unlink(missing_ok=True)
+
+
 def tasks_with_pending_files(home: Home) -> list[Hash]:
     """The tasks with a pending round, or with its leftovers."""
     with disk_errors(home.own_models, "listing the pending personalisations"):
@@ -101,12 +127,17 @@ def store_pending(
 ) -> None:
     """Link a round's inputs, and then store its record durably. An input that a withdrawal has deleted is left out.
 
+    The round replaces a postponed one, unless that is later: a restored node may train while it replays old blocks.
+
     Raises:
         PolicyError: people were withdrawn from the dataset during training.
     """
     home = store.home
     with store.ledger.locked():
         check_withdrawals(store, pending.entry)
+        if (stored := load_pending(home, task)) is not None and stored.number > pending.number:
+            return
+        discard_pending(home, task)
         ensure_folder(home.own_models)
         for name, source in inputs.items():
             if source.is_file():

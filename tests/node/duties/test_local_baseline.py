@@ -19,7 +19,7 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
-from bflnode.node.duties import baseline_schedule, local_baseline
+from bflnode.node.duties import baseline_schedule, failures, local_baseline
 from bflnode.node.duties.local_baseline import Controls, Trained
 from bflnode.node.operations import local_models, waiting
 from bflnode.node.privacy.context import Context
@@ -28,8 +28,8 @@ from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.runtime.node import Node
 from bflnode.node.testnets.processes import poll
 from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.trainer import Trainer
-from bflnode.node.workers.worker_protocol import TrainJob
+from bflnode.node.workers.trainer import JobError, Trainer
+from bflnode.node.workers.worker_protocol import RefusalReason, TrainJob
 from bflnode.node.workers.worker_start import set_idle_priority
 from tests.node.command_line import read, run
 from tests.node.duties.test_final_scoring import scored
@@ -75,7 +75,7 @@ def local_model(home):
 
 
 @pytest.mark.slow
-async def test_a_baseline_that_is_deferred_and_restarted_equals_a_prompt_one(tmp_path, monkeypatch):
+async def test_a_baseline_that_is_deferred_restarted_and_postponed_equals_a_prompt_one(tmp_path, monkeypatch):
     options = {"validators": 1, "rounds": 3, "control": True, "agreed": {"wait_for_all": True}}
     [prompt] = small_network(tmp_path, **options).homes
     late = Home(shutil.copytree(prompt.root.parent, tmp_path / "late") / prompt.root.name)
@@ -107,7 +107,24 @@ async def test_a_baseline_that_is_deferred_and_restarted_equals_a_prompt_one(tmp
         said = " ".join(run("model", *command, "--home", late.root).output.split())
         assert "baseline has 2 rounds left to train" in said
 
+    async def on_a_full_disk(_controls, job):
+        raise JobError(job, RefusalReason.DISK, "No space left on device")
+
+    monkeypatch.setattr(failures, "FIRST_RETRY_S", 1000)
+    with monkeypatch.context() as patch:
+        patch.setattr(Controls, "_train", on_a_full_disk)
+        async with running([late]) as [node]:
+            site = await scored(node)
+            assert (site["postponed"], "postponed" in site["no_baseline_reason"]) == (["local-only"], True)
+            assert "No space left" in node.evaluation_problems()[0]
+            assert "postponed" in (await by_command(node, "model", "eval", "--which", "local-only")).output
+
+    moved = late.shard.rename(tmp_path / "moved")
     async with running([late]) as [node]:
+        await eventually(lambda: "dataset shard is missing" in controls_of(node).problem)
+        moved.rename(late.shard)
+        monkeypatch.setattr(failures.Retries, "is_due", lambda *_: True)
+        await eventually(lambda: not controls_of(node).problem)
         assert "local-only" in {score["kind"] for score in (await scored(node))["scores"]}
         assert [entry.control_accuracy for entry in node.journal.entries()] == accuracies
     assert local_model(late) == local_model(prompt)

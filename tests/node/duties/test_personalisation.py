@@ -2,6 +2,7 @@
 
 import logging
 import shlex
+import shutil
 
 import pytest
 import trio
@@ -11,7 +12,11 @@ from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.store.tables import all_tasks
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.train.local import measure
+from bflnode.node.api.site_model_text import POSTPONED_PERSONALISATION
+from bflnode.node.api.site_scores import site_warnings
 from bflnode.node.config.home import Home
+from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.duties import failures
 from bflnode.node.privacy.outputs.pending_personalisation import tasks_with_pending_files
 from bflnode.node.privacy.outputs.personal_models import stored_models
 from bflnode.node.queries.reader import open_reader
@@ -19,10 +24,13 @@ from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime.round_log import ROUND_LOGGER
 from bflnode.node.studies.sites import Sites
 from bflnode.node.studies.training import TrainingResults
-from bflnode.node.workers.trainer import TrainerError
-from bflnode.node.workers.worker_protocol import PersonalJob
+from bflnode.node.workers.trainer import JobError, TrainerError
+from bflnode.node.workers.worker_protocol import PersonalJob, RefusalReason
 from tests.node.command_line import read, run
+from tests.node.duties.test_base_choice import add_images
 from tests.node.duties.test_final_scoring import LINEAR_TASK, scored, write_table
+from tests.node.duties.test_label_check import succeed
+from tests.node.duties.test_own_models import IMAGES, write_recipe
 from tests.node.duties.test_personal_models import MLP, REGULARISED, network, replayed, stored_model
 from tests.node.networks import eventually
 from tests.node.nodes import (
@@ -184,7 +192,20 @@ async def test_a_cancelled_task_keeps_the_model_of_its_last_round(tmp_path, monk
     assert list(node.home.own_models.glob("*.average")) == []
 
 
-async def test_a_lost_worker_is_replaced_and_a_lasting_failure_is_reported(tmp_path, monkeypatch):
+def fill_disk(node, monkeypatch):
+    """Fail the node's personalisation as its worker does on a full disk."""
+    execute = node.trainer._execute
+
+    async def failing(job, on_progress):
+        if isinstance(job, PersonalJob):
+            raise JobError(job, RefusalReason.DISK, "No space left on device")
+        return await execute(job, on_progress)
+
+    monkeypatch.setattr(node.trainer, "_execute", failing)
+
+
+async def test_a_lost_worker_is_replaced_and_a_lasting_failure_postpones_the_round(tmp_path, monkeypatch):
+    monkeypatch.setattr(failures, "FIRST_RETRY_S", 1000)
     async with opened(network(tmp_path, validators=1, rounds=2)) as [node]:
         execute, fails = node.trainer._execute, iter([True, False])
 
@@ -195,14 +216,71 @@ async def test_a_lost_worker_is_replaced_and_a_lasting_failure_is_reported(tmp_p
 
         monkeypatch.setattr(node.trainer, "_execute", failing)
         async with going([node]):
+            await until_ended(node)
+            site = await scored(node)
+            assert (site["status"], site["postponed"]) == ("scored", ["personalised"])
+            assert f"Warning from a: {POSTPONED_PERSONALISATION}" in site_warnings({"a": site})
+            [problem] = node.evaluation_problems()
+            assert "is postponed: the trainer process was killed" in problem
+            said = (await by_command(node, "model", "eval", "--prior")).stderr
+            assert ("postponed" in said, "waiting" in said) == (True, False)
+            assert not node.participant.personaliser.is_behind()
+            assert [one["number"] for one in await RpcMethods(node, "").call("journal", {})] == [1, 2]
+            assert [one.round for one in stored_models(node.home, "personalised")] == [1]
+
+            fails = iter([False])
+            monkeypatch.setattr(failures.Retries, "is_due", lambda *_: True)
             await until_done([node])
-            assert (await scored(node))["status"] == "scored"
-        assert node.evaluation_problems() == ["the personalised model of round 2: the trainer process was killed"]
-    assert [one.round for one in stored_models(node.home, "personalised")] == [1]
+            site = await scored(node)
+            assert (site["cautions"], site["scores"][-1]["round"], node.evaluation_problems()) == ([], 2, [])
+        assert stored_model(node.home).read_bytes() == MLP.dump(replayed(node, REGULARISED).model.classifier)
 
 
-@pytest.mark.parametrize("runs_first", [False, True], ids=["before the job", "after the job"])
-async def test_a_withdrawal_after_the_commitment_leaves_no_personalised_model(tmp_path, monkeypatch, runs_first):
+async def test_a_later_round_replaces_a_postponed_one_and_removing_the_dataset_ends_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(failures, "FIRST_RETRY_S", 0)
+    async with opened(network(tmp_path, validators=1, rounds=2)) as [node]:
+        fill_disk(node, monkeypatch)
+        async with going([node]):
+            await until_ended(node)
+            await eventually(lambda: "of round 2" in node.participant.personaliser.problem)
+            node.participant.gate.store.remove("shard")
+            await eventually(lambda: not node.participant.personaliser.problem)
+    assert tasks_with_pending_files(node.home) == []
+
+
+@pytest.mark.usefixtures("forked_recipes")
+async def test_the_manuals_restore_finishes_the_pending_round_of_an_own_model(tmp_path, monkeypatch):
+    peer, home = network(tmp_path, validators=1, clients=1, rounds=1)
+    recipe, task = write_recipe(tmp_path / "own", IMAGES), tmp_path / "task.toml"
+    task.write_text('name = "colours"\nreward = 0.1\nrounds = 1\nwait_for_all = true\nparticipants = 2\nrecipe = "own"')
+    async with running([peer, home]) as nodes:
+        await until_done(nodes)
+        fill_disk(nodes[1], monkeypatch)
+        await succeed(nodes[0], "task", "publish", task, "--yes")
+        await eventually(lambda: all(len(all_tasks(node.chain.tree)) == 2 for node in nodes))
+        for number, node in enumerate(nodes):
+            await add_images(node, tmp_path / f"images{number}", 0)
+            RecipeStore(node.home).add(recipe, ["images"])
+        await until_done(nodes[:1])
+        key = all_tasks(nodes[0].chain.tree)[1].id.hex()
+    lost = home.root.rename(tmp_path / "lost")
+    for folder in ("config", "data/privacy", "data/own", "data/recipes"):
+        shutil.copytree(lost / folder, home.root / folder)
+
+    async with running([peer, home]) as [_, node]:
+        await eventually(lambda: "dataset images is missing" in node.participant.personaliser.problem)
+        await eventually(lambda: node.blobs.has(all_tasks(node.chain.tree)[1].terms.manifest))
+    for step in (("add", "images", tmp_path / "images1", "--task", "colours"), ("withdraw", "--confirm-list", "--yes")):
+        result = await trio.to_thread.run_sync(run, "data", *step, "--home", home.root)
+        assert result.exit_code == 0, result.output
+    async with running([peer, home]) as [_, node]:
+        site = await scored(node, "colours")
+        assert (site["status"], site["cautions"], node.evaluation_problems()) == ("scored", [], [])
+    assert [one.round for one in stored_models(home, "personalised", key)] == [1]
+
+
+@pytest.mark.parametrize("moment", ["before the job", "after the job", "postponed"])
+async def test_a_withdrawal_after_the_commitment_leaves_no_personalised_model(tmp_path, monkeypatch, moment):
     (tmp_path / "sites").mkdir()
     for seed, name in enumerate(["east", "west"], 1):
         write_table(tmp_path / "sites" / f"{name}.csv", 200, seed)
@@ -210,15 +288,22 @@ async def test_a_withdrawal_after_the_commitment_leaves_no_personalised_model(tm
     assert run("testnet", "init", "--sites", tmp_path / "sites", *settings, "-o", tmp_path / "net").exit_code == 0
     home = Home(tmp_path / "net" / "east")
     async with opened([home, Home(tmp_path / "net" / "west")], training={"control": False}) as nodes:
-        is_held, may_go = hold_personalisation(nodes[0], monkeypatch, 2, runs_first=runs_first)
+        is_held, may_go = hold_personalisation(nodes[0], monkeypatch, 2, runs_first=moment == "after the job")
+        if moment == "postponed":
+            fill_disk(nodes[0], monkeypatch)
+        personaliser = nodes[0].participant.personaliser
         async with going(nodes):
             await until_ended(nodes[0])
-            await eventually(is_held.is_set)
+            await eventually(lambda: is_held.is_set() or "of round 2" in personaliser.problem)
+            if moment == "postponed":
+                await scored(nodes[0])
             result = await by_command(nodes[0], "data", "withdraw", "P1-0", "--yes")
             assert result.exit_code == 0, result.output
-            assert list(home.own_models.iterdir()) == []
+            assert [
+                path for path in home.own_models.iterdir() if moment != "postponed" or path.suffix != ".scores"
+            ] == []
             may_go.set()
-            await eventually(lambda: not nodes[0].participant.personaliser.is_behind())
+            await eventually(lambda: not (personaliser.is_behind() or personaliser.problem))
             site = await scored(nodes[0])
             assert (site["default"], nodes[0].evaluation_problems()) == ("shared", [])
             assert "A withdrawal has deleted" in site["cautions"][0]

@@ -3,6 +3,7 @@ import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -47,6 +48,16 @@ def test_everything_appended_is_read_back_after_reopening(store: ChainStore) -> 
             assert reopened.block_by_id(block.id) == block
             assert reopened.commit(height) == commit
             assert reopened.transaction(transaction.id) == StoredTransaction(transaction, height, 0)
+
+
+def test_a_block_is_written_in_one_synced_batch(store: ChainStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    """LevelDB syncs in native code, so this observes the calls to the real database."""
+    block, commit, changes = transfer_block(store, store.load_state(), 1)
+    database = Mock(wraps=store._database)
+    monkeypatch.setattr(store, "_database", database)
+    store.append(block, commit, changes)
+    writes = [one for one in database.method_calls if one[0] in ("write_batch", "put", "delete")]
+    assert (writes, store.block(1)) == ([call.write_batch(sync=True)], block)
 
 
 def test_blocks_are_cut_to_what_is_there(store: ChainStore) -> None:

@@ -254,3 +254,16 @@ def test_contexts_follow_their_clients_when_an_heir_joins_the_round():
     actors = [harness.actor(client.account) for client in harness.round.clients]
     assert actors[0] != heir
     assert harness.round.screen.sites == tuple(replace(sites[actor], position=at) for at, actor in enumerate(actors))
+
+
+def test_expulsions_in_one_round_stop_at_the_minimum_number_of_clients():
+    harness, sites = network(actors=6), range(6)
+    harness.registers = False
+    publish(harness, rounds=4, clients_start=6, clients_min=5)
+    accept(harness)
+    harness.block(*(harness.register(site, task=harness.task_id) for site in sites))
+    for _ in range(3):
+        play(harness, (10_000,) * 2 + (100,) * 4)
+    standings = [(one.reputation, one.is_leaving) for one in map(harness.participant, sites)]
+    assert standings == [(-3, True), (-3, False), *[(3, False)] * 4]
+    assert harness.task.clients == 5

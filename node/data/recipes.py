@@ -2,6 +2,7 @@
 
 HOME/data/recipes/ID/code/            the approved files
 HOME/data/recipes/ID/approval.json    for which datasets and requesters
+HOME/data/recipes/ID/is_built         true or false, once `add` has tried to build its model
 HOME/data/recipes/ID/state/RUN/       files that the recipe keeps between rounds, per task and dataset version
 HOME/data/recipes/ID/logs/RUN.log     its output, which may contain records
 """
@@ -57,6 +58,7 @@ RECOUNT_S = 120.0
 _failed_counts: dict[tuple[Installation, int], tuple[float, str]] = {}
 
 _APPROVAL = "approval.json"
+_IS_BUILT = "is_built"
 _ARCHITECTURE = re.compile(rf"{RECIPE_PREFIX}([0-9a-f]{{{ID_DIGITS}}})")
 
 
@@ -130,6 +132,7 @@ class RecipeStore:
         sandbox: bool | None = None,
         readable: Sequence[Path] = (),
         builds: bool = False,
+        on_build_error: Callable[[ModelBuildError], None] | None = None,
     ) -> Approval:
         """Copy a recipe into the home and approve it.
 
@@ -150,9 +153,10 @@ class RecipeStore:
             sandbox: see `Approval`; by default as earlier approvals and `training.sandbox` say.
             readable: see `Approval`. These replace the earlier paths, and imply the sandbox.
             builds: whether the recipe, which is a recipe.py, must build its model first, with the default settings.
+            on_build_error: receives a failure of that build, which then does not prevent the approval.
 
         Raises:
-            ModelBuildError: it cannot.
+            ModelBuildError: the build failed, and there is no `on_build_error`.
             RecipeError: the folder is not the expected recipe, the sandbox is not available, or counting failed.
         """
         python = interpreter(python) if python else ""
@@ -170,11 +174,12 @@ class RecipeStore:
                 accounts = earlier.requesters if requesters is None else map(account_text, requesters)
                 confined = self.sandbox(earlier)
                 counts: dict[str, int | None] = {}
+                is_built = None
                 for name in list(inputs) or [""]:
                     with trial(code, python, node_config) as plain:
                         installation = replace(plain, sandbox=confined)
                         if builds and not counts:
-                            self._build(installation, inputs.get(name))
+                            is_built = self._build(installation, inputs.get(name), on_build_error)
                         if name:
                             counts[name] = samples or self._count(installation, name)
                 approval = Approval(
@@ -188,7 +193,7 @@ class RecipeStore:
                     sandbox=earlier.sandbox,
                     readable=earlier.readable,
                 )
-                self._install(code, approval)
+                self._install(code, approval, is_built)
         return approval
 
     @contextmanager
@@ -310,6 +315,28 @@ class RecipeStore:
         """Build an approved recipe's model; raises `RecipeFailedError` unless it has the task's frozen tensors."""
         self._run_once(installation, lambda: build_model(installation, None, self._config()))
 
+    def is_built(self, architecture_id: str) -> bool | None:
+        """Whether the model has been built since `add` last tried that; None if it never has tried."""
+        path = self.place(architecture_id) / _IS_BUILT
+        with disk_errors(path, "reading a recipe's approval"), suppress(FileNotFoundError):
+            return path.read_bytes() == b"true"
+        return None
+
+    def require_built(self, installation: Installation) -> None:
+        """If `add` could not build a recipe's model, build it now; raises `RecipeFailedError` until that succeeds."""
+        architecture_id = recipe_architecture(installation.digest)
+        if self.is_built(architecture_id) is not False:
+            return
+        try:
+            self.check_base_model(installation)
+        except RecipeFailedError as error:
+            raise RecipeFailedError(
+                f"its recipe cannot build the model here: {str(error).rstrip('.')}. Repeat `bflnode recipe add`, "
+                "which names any missing files"
+            ) from error
+        with disk_errors(self._root, "recording a recipe's build"):
+            write_durably(self.place(architecture_id) / _IS_BUILT, b"true", mode=0o600)
+
     def _run_once(self, installation: Installation, run: Callable[[], Result]) -> Result:
         """Make a call whose process is not kept. Raises `RecipeFailedError`, also for a recent failure."""
         with disk_errors(self._root, "reading a recipe's approval"):
@@ -364,11 +391,18 @@ class RecipeStore:
             readable=versions[0].readable if versions else (),
         )
 
-    def _build(self, installation: Installation, data: Path | None) -> None:
+    def _build(
+        self, installation: Installation, data: Path | None, on_error: Callable[[ModelBuildError], None] | None
+    ) -> bool:
         try:
             build_model(installation, data, self._config())
         except RecipeError as error:
-            raise ModelBuildError(error, installation.sandbox) from error
+            failure = ModelBuildError(error, installation.sandbox)
+            if on_error is None:
+                raise failure from error
+            on_error(failure)
+            return False
+        return True
 
     def _config(self) -> RecipeConfig:
         return RecipeConfig(device=load_configuration(self._home).training.device)
@@ -379,13 +413,15 @@ class RecipeStore:
             return None
         return count_samples(installation, path, self._config())
 
-    def _install(self, code: Path, approval: Approval) -> None:
+    def _install(self, code: Path, approval: Approval, is_built: bool | None) -> None:
         place = self.place(approval.architecture_id)
         place.mkdir(exist_ok=True)
         sync_tree(code)
         with suppress(FileNotFoundError):
             (place / "code").rename(code.with_name("replaced"))
         code.rename(place / "code")
+        if is_built is not None:
+            write_durably(place / _IS_BUILT, json.dumps(is_built).encode(), mode=0o600)
         write_durably(place / _APPROVAL, approval.model_dump_json(indent=2).encode(), mode=0o600)
         sync_folder(self._root)
 

@@ -24,13 +24,14 @@ from bflnode.fl.models.task_model import TaskModel, manifest_bytes
 from bflnode.fl.recipes.module_samples import module_samples
 from bflnode.fl.tensors.weights import check_weights
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
+from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_dependencies import validation_obstacle
 from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.trainer import JobError
 from bflnode.node.workers.worker_protocol import MatrixJob, PublicProbe
 from bflnode.storage.blob_store import BlobStore
 
-from .context import Tools
+from .context import Tools, look_at_data
 from .errors import CannotFulfilError, DatasetUnusableError
 from .models import approved_recipe, check_model, fetch_method, fetch_task_model
 from .waiting import sharing_of
@@ -56,7 +57,7 @@ class Acceptance:
             check_model(specification, duty.terms, model)
             profile = task_profile(specification, duty.terms)
             if profile.valuation_needs_approval or profile.aggregation_needs_approval:
-                await approved_recipe(self._tools, duty.task, model)
+                await self._require_recipe(duty, model)
             await self._fetch(duty)
             await fetch_method(self._tools, specification, duty.terms)
             await trio.to_thread.run_sync(check_files, self._tools.blobs, specification, model)
@@ -65,6 +66,12 @@ class Acceptance:
         except (ValueError, Rejection) as error:
             raise CannotFulfilError(f"task {specification.name!r} is not accepted: {error}") from error
         return TaskAccept(duty.task)
+
+    async def _require_recipe(self, duty: AcceptTask, model: TaskModel) -> None:
+        """A validator that has to run the task's recipe needs the owner's approval, and a model that builds."""
+        if (approved := await approved_recipe(self._tools, duty.task, model)) is not None:
+            recipes = RecipeStore(self._tools.open_gate().store.home)
+            await look_at_data(duty.specification, partial(recipes.require_built, approved.installation), may_hang=True)
 
     async def _try_prototypes(self, duty: AcceptTask, model: TaskModel) -> None:
         """Run the recipe on the probe set: a validator that accepts may become the task's aggregator."""

@@ -32,8 +32,10 @@ from bflnode.node.privacy.owner.enrolment import (
     approval_entry,
     approve,
     candidates,
+    has_unbuilt_model,
     register_command,
     reject,
+    require_built,
     usable_datasets,
 )
 from bflnode.node.privacy.owner.overview import offer
@@ -96,6 +98,9 @@ class PreparedApproval:
     def record(self, reviewed: Entry | None = None) -> None:
         """Approve the task, unless its data or the overridden analyses are no longer those of the reviewed entry."""
         consent, named, reviewed = self.choices.consent, self.choices.named, reviewed or self.entry
+        if has_unbuilt_model(self.gate, self.task):
+            self.check()
+            require_built(self.gate, self.task, self.entry.dataset)
         with self._listing_risks():
             approve(self.gate, self.context, self.task, self.entry.dataset, consent, named=named, reviewed=reviewed)
 

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from bflnode.fl.data.manifest import ModuleSpec
     from bflnode.fl.recipes.declaration import Declaration
     from bflnode.node.config.home import Home
+    from bflnode.node.data.recipe_sandbox import ModelBuildError
     from bflnode.node.data.recipes import Approval, NodeConfig, RecipeStore
 
 _folder_argument = click.argument("folder", type=OwnPath(exists=True, file_okay=False))
@@ -231,14 +232,14 @@ def recipe_add(
     """Install a copy of a recipe, and approve it for datasets or for validation.
 
     Review the code first: it can hide records in the weights. Without the sandbox it can also read the node's keys and
-    other datasets, and use the network. A recipe.py must be able to build its model here, in its sandbox.
+    other datasets, and use the network. A recipe.py that cannot build its model here, in its sandbox, is approved with
+    a warning, but no task can use it until the model builds.
 
     Adding the same files again extends their approval, and keeps the settings that you do not repeat. A new version
     with the same name keeps the interpreter, the requesters and the sandbox. A running node needs no restart.
     """
     from bflnode.consensus.codec.keys import parse_account
     from bflnode.fl.recipes.settings import declared_settings, settings_summary
-    from bflnode.node.data.recipe_sandbox import ModelBuildError
     from bflnode.node.data.recipes import RecipeStore
 
     if not datasets and not options["validates"]:
@@ -258,13 +259,11 @@ def recipe_add(
         is_native = (folder / "recipe.py").is_file()
         unset = [name for name, one in declared_settings(folder).items() if one.default is None]
         builds = is_native and not (unset or options["samples"])
-        try:
-            with long_step(notify, "installing the recipe, building its model, and running it to count the samples"):
-                digits = (expected or "").lower()
-                approval = store.add(folder, datasets, accounts, expected=digits, builds=builds, **options)
-        except ModelBuildError as error:
-            _show_output(error.output)
-            raise CommandError(printable(build_advice(error, click.get_current_context().params))) from error
+        with long_step(notify, "installing the recipe, building its model, and running it to count the samples"):
+            digits = (expected or "").lower()
+            approval = store.add(
+                folder, datasets, accounts, expected=digits, builds=builds, on_build_error=_warn_of_build, **options
+            )
         answer = _approval_json(store, approval)
         allowed = settings_summary(declared_settings(Path(answer["folder"])))
         earlier = [one.digest[:12] for one in store.earlier_versions(approval.name, approval.digest)[:1]]
@@ -277,7 +276,7 @@ def recipe_add(
             ("changes", f"`bflnode recipe diff {shlex.quote(str(folder))} {one}` compares it with the earlier version")
             for one in earlier
         ),
-        *([("model", _built_text(unset, is_built=builds))] if is_native else []),
+        *([("model", _built_text(unset, was_tried=builds, is_built=answer["is_built"]))] if is_native else []),
         ("logs", answer["logs"]),
         *([("python", approval.python)] if approval.python else []),
         ("access", f"the recipe {approval.reach}" + ("" if approval.sandbox else "; --sandbox prevents that")),
@@ -302,7 +301,9 @@ def recipe_list(home: "Home", as_json: bool) -> None:
             one.name,
             one.digest[:12],
             *_uses(home, one),
-            "intact" if listed["is_intact"] else "changed: add it again",
+            "intact" + ", model not built" * (listed["is_built"] is False)
+            if listed["is_intact"]
+            else "changed: add it again",
             one.sandbox,
         )
         for one, listed in zip(approvals, answer, strict=True)
@@ -366,9 +367,16 @@ def recipe_diff(folder: Path, reference: str | None, home: "Home", as_json: bool
     emit({"approved": found[0].digest, "digest": digest, "files": list(map(asdict, changes))}, as_json, render)
 
 
-def _built_text(unset: list[str], *, is_built: bool) -> str:
+def _warn_of_build(error: "ModelBuildError") -> None:
+    _show_output(error.output)
+    notify(printable(f"warning: {build_advice(error, click.get_current_context().params)}"))
+
+
+def _built_text(unset: list[str], *, was_tried: bool, is_built: bool | None) -> str:
+    if is_built is False:
+        return "not built: no task can use the recipe until its model builds"
     reason = f"the setting {unset[0]} has no default" if unset else "of --samples"
-    return "built here" if is_built else f"not built, because {reason}: try it with `bflnode recipe check`"
+    return "built here" if was_tried else f"not built, because {reason}: try it with `bflnode recipe check`"
 
 
 def _find_approval(store: "RecipeStore", reference: str) -> "Approval":
@@ -450,7 +458,11 @@ def _approval_json(store: "RecipeStore", approval: "Approval") -> dict[str, Any]
     with suppress(RecipeError):
         is_intact = recipe_digest(place / "code") == approval.digest
     paths = {"folder": str(place / "code"), "logs": str(place / "logs")}
-    about = {"architecture": approval.architecture_id, "is_intact": is_intact}
+    about = {
+        "architecture": approval.architecture_id,
+        "is_intact": is_intact,
+        "is_built": store.is_built(approval.architecture_id),
+    }
     return approval.model_dump() | paths | about | {"send_frozen": _sent_frozen(place / "code")}
 
 

@@ -19,11 +19,11 @@ def build_advice(error: "ModelBuildError", given: Mapping[str, Any]) -> str:
     elif steps:
         steps.append("repeat this command")
     advice = ", then ".join(steps) or "correct the cause in its output, such as a missing base model"
-    return f"the recipe is not approved, because it cannot build its model here: {advice}"
+    return f"the recipe cannot build its model here: {advice}"
 
 
 def _add_command(given: Mapping[str, Any], readable: Sequence[str]) -> str:
-    """The same command with other readable paths. Every error gets `--home` when it is printed."""
+    """The same command with other readable paths."""
     settings = (f"{key}={json.dumps(value, ensure_ascii=False)}" for key, value in given["node_config"].items())
     values: dict[str, Iterable[object]] = {
         "--data": given["datasets"],
@@ -32,6 +32,7 @@ def _add_command(given: Mapping[str, Any], readable: Sequence[str]) -> str:
         "--python": [given["python"]],
         "--node-config": settings,
         "--sandbox-read": readable,
+        "--home": [given["home"].root] if "home" in given else [],
     }
     words = [word for option, each in values.items() for one in each if one for word in (option, str(one))]
     return shlex.join(["bflnode", "recipe", "add", str(given["folder"]), *words, *["--validate"] * given["validates"]])

@@ -228,6 +228,8 @@ def _recipe_histogram(gate: Gate, task: TaskView, name: str) -> tuple[int, ...]:
     samples = recipes.samples(specification.architecture, name)
     if task.profile.takes_imported_data or not task.profile.publishes_class_counts:  # counting classes checks it too
         check_base_model(gate, task, name)
+    if has_unbuilt_model(gate, task):
+        require_built(gate, task, name)
     if not task.profile.publishes_class_counts:
         return uniform_histogram(samples, specification.classes)
     if task.profile.takes_imported_data:
@@ -239,10 +241,29 @@ def _recipe_histogram(gate: Gate, task: TaskView, name: str) -> tuple[int, ...]:
     return _levelled((counts + (0,) * specification.classes)[: specification.classes])
 
 
+def has_unbuilt_model(gate: Gate, task: TaskView) -> bool:
+    """Whether a task's recipe was approved although its model failed to build, and has not built it since."""
+    recipes = RecipeStore(gate.store.home)
+    return task.profile.needs_code_approval and recipes.is_built(task.specification.architecture) is False
+
+
 def check_base_model(gate: Gate, task: TaskView, name: str) -> None:
-    """If a task records frozen tensors, build its model with the recipe that is approved for a dataset, and compare."""
-    if describes_module(task.terms) and (installation := _installation(gate, task, name)).frozen:
+    """Build a task's model with a dataset's recipe, if that has failed so far or has frozen tensors to compare."""
+    if has_unbuilt_model(gate, task) and manifest_model(gate.store.home, task) is not None:
+        require_built(gate, task, name)  # compares them too
+    elif describes_module(task.terms) and (installation := _installation(gate, task, name)).frozen:
         RecipeStore(gate.store.home).check_base_model(installation)
+
+
+def require_built(gate: Gate, task: TaskView, name: str) -> None:
+    """`RecipeStore.require_built` with a task's settings, or with the recipe's defaults until the manifest arrives."""
+    recipes = RecipeStore(gate.store.home)
+    if manifest_model(gate.store.home, task) is None:
+        requester = None if task.is_founding else task.requester
+        approved = recipes.installation(task.specification.architecture, task.id, requester, name)
+        recipes.require_built(replace(approved, data_version=gate.store.recipe_version(name)))
+    else:
+        recipes.require_built(_installation(gate, task, name))
 
 
 def _installation(gate: Gate, task: TaskView, name: str) -> Installation:

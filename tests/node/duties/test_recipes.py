@@ -173,7 +173,9 @@ async def test_a_node_that_restarts_reveals_the_random_model_that_it_committed_t
 async def test_shapley_pay_waits_for_approvals_and_gives_a_harmful_client_nothing(tmp_path, monkeypatch):
     monkeypatch.setattr(runner, "RECONSIDER_S", 0.1)
     homes, folder = small_network(tmp_path, validators=3, alpha=0).homes, tiny_recipe(tmp_path / "own")
-    source = (folder / "recipe.py").read_text()
+    source, broken = (folder / "recipe.py").read_text(), tmp_path / "broken"
+    source += f"\nplain = build_model\ndef build_model():\n    assert not os.path.exists({str(broken)!r})\n"
+    source += "    return plain()\n"
     (folder / "recipe.py").write_text(source.replace("0.5 *", 'config.node_config["rate"] *'))
     for home, rate in zip(homes, (0.5, 0.5, -0.005), strict=True):
         sandbox = home is not homes[0] and not bubblewrap_obstacle()  # validators must agree with and without it
@@ -188,7 +190,15 @@ async def test_shapley_pay_waits_for_approvals_and_gives_a_harmful_client_nothin
         await eventually(lambda: "--validate" in nodes[2].participant.reason_against(task))
         assert all_tasks(nodes[0].chain.tree)[1].status is TaskStatus.PROPOSED
 
-        RecipeStore(homes[2]).add(folder, ["shard"], validates=True, node_config={"rate": -0.005})
+        broken.touch()
+        assert (await by_command(nodes[2], "recipe", "add", folder, "--validate", "--no-sandbox")).exit_code == 0
+        await eventually(lambda: "cannot build the model" in nodes[2].participant.reason_against(task))
+        refused = await by_command(nodes[2], "task", "approve", "own")
+        assert (refused.exit_code, "cannot build the model" in refused.stderr) == (1, True)
+        assert all_tasks(nodes[0].chain.tree)[1].status is TaskStatus.PROPOSED
+
+        broken.unlink()
+        RecipeStore(homes[2]).add(folder, ["shard"], sandbox=sandbox)
         await until_done(nodes)
         paid = [WORTH.get(nodes[0].chain.tree, task + node.key.account).amount for node in nodes]
         assert min(paid[:2]) > paid[2] == 0

@@ -3,8 +3,10 @@
 The recipes here have no frozen tensors, and so differ from any task that records some, without importing torch.
 """
 
+import json
 import re
 import shlex
+import shutil
 from dataclasses import replace
 
 import numpy as np
@@ -14,8 +16,9 @@ from bflnode.consensus.chain.terms import THIRD_TRAINING_VERSION, RecipeTraining
 from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
 from bflnode.fl.data.manifest import ModuleSpec, TaskManifest
 from bflnode.fl.tensors.weights import serialize
+from bflnode.node.data.recipe_sandbox import ModelBuildError
 from bflnode.node.data.recipes import RecipeFailedError, RecipeStore
-from bflnode.node.stewardship.approvals import task_warnings
+from bflnode.node.stewardship.approvals import Choices, prepare_approval, task_warnings
 from bflnode.node.tasks.recipe_task import described_model
 from bflnode.storage.blob_store import BlobStore
 from tests.contrib.test_recipe_sandbox import skip_without_bubblewrap
@@ -41,19 +44,55 @@ def add(site, *options):
 
 
 def advised_commands(result):
-    assert result.exit_code == 1, result.output
-    return [shlex.split(command) for command in re.findall("`(.*?)`", result.stderr.splitlines()[-1])]
+    assert result.exit_code == 0, result.output
+    [warning] = [line for line in result.stderr.splitlines() if line.startswith("warning: the recipe cannot build")]
+    return [shlex.split(command) for command in re.findall("`(.*?)`", warning)]
 
 
-def test_a_recipe_is_approved_only_once_its_base_model_is_there(tmp_path):
+def test_a_recipe_whose_base_model_is_missing_is_approved_with_a_warning(tmp_path):
     base = tmp_path / "base.npy"
     site = site_that_builds_with(tmp_path, f"np.load({str(base)!r})")
-    refused = add(site, "--no-sandbox")
-    assert (refused.exit_code, site.recipes.approvals()) == (1, [])
-    assert f"cannot build its model here: provide {base}" in refused.stderr
-    assert "not built, because of --samples" in add(site, "--data", "scans", "--samples", 9).stdout
+    assert "not built, because of --samples" in add(site, "--data", "scans", "--samples", 9, "--no-sandbox").stdout
+    added = add(site, "--json")
+    assert (added.exit_code, json.loads(added.stdout)["is_built"]) == (0, False)
+    assert f"warning: the recipe cannot build its model here: provide {base}" in added.stderr
+    assert "model not built" in run("recipe", "list", "--home", site.home.root).stdout
     np.save(base, 0)
     assert "built here" in add(site).stdout
+
+
+@pytest.mark.slow
+def test_a_failed_build_does_not_excuse_a_failed_count(tmp_path):
+    site = site_that_builds_with(tmp_path, "raise OSError")
+    with pytest.raises(ModelBuildError):
+        site.recipes.add(site.code, validates=True, builds=True)
+    assert (add(site, "--data", "scans").exit_code, site.recipes.approvals()) == (1, [])
+    shutil.copy(site.home.shard, site.scans / "data.npz")
+    assert "no task can use the recipe" in add(site, "--data", "scans").stdout
+
+
+def approve(site):
+    prepare_approval(site.gate, site.context, site.task(1), Choices("scans")).record()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_manifest", [True, False])
+@pytest.mark.parametrize("step", [approve, lambda site: site.register(1, "scans")], ids=["approve", "register"])
+def test_a_site_stays_out_until_the_model_builds(tmp_path, monkeypatch, step, has_manifest):
+    monkeypatch.setattr("bflnode.node.data.recipes.RECOUNT_S", 0)
+    base = tmp_path / "base.npy"
+    site = site_that_builds_with(tmp_path, f"np.load({str(base)!r})")
+    add(site, "--no-sandbox")
+    site.allow()  # builds nothing, and so must not lift the refusal
+    if not has_manifest:
+        site.change(1, terms=replace(site.task(1).terms, manifest=b"m" * 32))
+    before = site.gate.ledger.entries()
+    with pytest.raises(RecipeFailedError, match="cannot build the model here"):
+        step(site)
+    assert site.gate.ledger.entries() == before
+    np.save(base, 0)
+    step(site)
+    assert site.recipes.is_built(site.spec.architecture_id)
 
 
 def test_a_setting_without_a_default_does_not_prevent_approval(tmp_path):

@@ -474,6 +474,10 @@ class Sent(TypedDict):
     to: NotRequired[str]
     amount: NotRequired[int]
     """`bflnode transfer` adds the recipient and the amount."""
+    is_resumed: NotRequired[bool]
+    """Whether a command reports an earlier command's payment, and has made none of its own."""
+    sent_ms: NotRequired[int]
+    """The time at which that earlier payment was sent."""
 
 
 class Waiting(TypedDict):

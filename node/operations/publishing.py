@@ -53,11 +53,12 @@ def publish_draft(
     is_attempt: IsAttempt | None = None,
     record: Callable[[str], None] | None = None,
     follow: Callable[[Sent], object] | None = None,
+    is_new: bool = False,
 ) -> Sent:
     """Serve a task's files and pay for the task. The transaction's id is the task's.
 
     `record` gets the id of each new transaction before it is sent, so that `is_attempt` can recognise it later. Without
-    them, only an attempt with the draft's own settings is resumed. `follow` is as in `send`.
+    them, only an attempt with the draft's own settings is resumed. `follow` and `is_new` are as in `send`.
 
     Raises as `send`, and `PolicyError` if the gate refuses a file that comes from this site's data.
     """
@@ -76,7 +77,15 @@ def publish_draft(
 
     matches = is_attempt or partial(publishes_draft, order)
     return send(
-        reader, home, order.body, wait_s=wait_s, notify=notify, prepare=serve_files, is_attempt=matches, follow=follow
+        reader,
+        home,
+        order.body,
+        wait_s=wait_s,
+        notify=notify,
+        prepare=serve_files,
+        is_attempt=matches,
+        follow=follow,
+        is_new=is_new,
     )
 
 

@@ -11,19 +11,26 @@ from bflnode.node.api.errors import NOT_FOUND, InspectionError, RpcError
 from bflnode.node.api.methods import Questions
 from bflnode.node.api.nonces import pending_reason, rejection_code, with_unused_nonce
 from bflnode.node.config.home import Home
+from bflnode.node.formatting import moment
 from bflnode.node.queries.reader import Reader
-from bflnode.node.state.unconfirmed import IsAttempt, attempts_at, unconfirmed_payments
+from bflnode.node.state.unconfirmed import PAYMENTS, IsAttempt, attempts_at, unconfirmed_payments
 from bflnode.node.wait_notices import long_step, print_to_stderr
 
 from .errors import NodeStoppedError, NotIncludedError, NotReadyError, OperationError
 from .waiting import WAIT_S, HaltWatch, Notify, halt_text, ignore, on_interrupt
 
 VALID_FOR_MS = 3_600_000
-"""What no block has taken for an hour is void: its sender can be sure that it won't come later."""
+"""What no block has taken for an hour is void: its sender can be sure that it won't come later.
+
+All releases use this value, so a stored transaction's expiry also gives the time at which it was sent."""
 
 POLL_S = 0.2
 
-MAY_GO_THROUGH = "The request may still go through: repeat the command, which does not pay twice."
+_RETRY = "repeat the command, which does not pay twice"
+_RETRY_NEW = "repeat the command without --new, so that it does not pay twice"
+_INTERRUPTED = "The request may still go through: {}."
+
+MAY_GO_THROUGH = _INTERRUPTED.format(_RETRY)
 
 
 def require_running(reader: Reader, home: Home) -> None:
@@ -43,11 +50,13 @@ def send(
     prepare: Callable[[Transaction], None] | None = None,
     is_attempt: IsAttempt | None = None,
     follow: Callable[[Sent], object] | None = None,
+    is_new: bool = False,
 ) -> Sent:
     """Sign a body as the home's account, send it, and wait for its block.
 
-    If an earlier call sent the same payment and then timed out or was interrupted, that payment is resumed. If
-    another transaction of the account uses the nonce first, the body is signed again with the next one.
+    If an earlier call sent the same payment and then timed out or was interrupted, that payment is resumed at any
+    age, and the result has `is_resumed` set and its `sent_ms`. If another transaction of the account uses the nonce
+    first, the body is signed again with the next one.
 
     Args:
         reader: the running node, over RPC or in this process.
@@ -59,6 +68,7 @@ def send(
         prepare: is called with each newly signed transaction before it is sent, and may raise to prevent that.
         is_attempt: recognises the earlier attempts of a request whose body depends on defaults.
         follow: the caller's last step before it reports the payment, which stays unconfirmed if that step raises.
+        is_new: pay even if an equal payment is unconfirmed.
 
     Raises:
         NotReadyError: no block has the transaction in time.
@@ -69,7 +79,8 @@ def send(
     if chain.get("is_halted"):
         notify(f"{halt_text(chain['advice'], reader.names())}. No block can include the transaction until it continues")
     now_ms = max(chain["head_time_ms"], time.time_ns() // 1_000_000)
-    with attempts_at(home, chain["chain_id"], body, is_attempt) as attempts, on_interrupt(MAY_GO_THROUGH):
+    retry, advice = (_RETRY_NEW, _INTERRUPTED.format(_RETRY_NEW)) if is_new else (_RETRY, MAY_GO_THROUGH)
+    with attempts_at(home, chain["chain_id"], body, is_attempt, is_new=is_new) as attempts, on_interrupt(advice):
 
         def attempt(nonce: int) -> Sent:
             key, chain_id = home.load_account_key(), ChainId(bytes.fromhex(chain["chain_id"]))
@@ -77,7 +88,7 @@ def send(
             if prepare is not None:
                 prepare(transaction)
             attempts.add(transaction)
-            return submit(reader, transaction, wait_s, notify)
+            return submit(reader, transaction, wait_s, notify, retry)
 
         answer = _resume(reader, attempts.earlier, own["nonce"], now_ms)
         if answer is None:
@@ -87,13 +98,13 @@ def send(
                 if not attempts.earlier:
                     attempts.clear()
                 raise
+            if isinstance(body, PAYMENTS):
+                answer["is_resumed"] = False
         else:
-            notify(
-                f"an earlier command sent this as transaction {answer['id']} and got no confirmation: resuming it. "
-                "To pay a second time, repeat the command once it is confirmed."
-            )
+            earlier = f"transaction {answer['id']} at {moment(answer['sent_ms'])}"
+            notify(f"an earlier command sent this as {earlier} and got no confirmation: resuming it")
             if wait_s is not None:
-                answer = wait_for_block(reader, answer["id"], wait_s, notify)
+                answer.update(wait_for_block(reader, answer["id"], wait_s, notify))
         if follow is not None:
             follow(answer)
         if answer["status"] == "included" or not attempts.earlier:
@@ -113,10 +124,11 @@ def included_payments(reader: Questions, home: Home) -> list[Body]:
 def _resume(reader: Questions, earlier: Sequence[Transaction], nonce: int, now_ms: int) -> Sent | None:
     """An earlier transaction that is or may still get in a block. `nonce` is the account's, read before this call."""
     for transaction in earlier:
-        if found := _find(reader, transaction):
-            return found
-        if transaction.nonce >= nonce and transaction.valid_until_ms >= now_ms:  # peers may still have it
-            return submit(reader, transaction, wait_s=None)
+        found = _find(reader, transaction)
+        if found is None and transaction.nonce >= nonce and transaction.valid_until_ms >= now_ms:
+            found = submit(reader, transaction, wait_s=None)  # peers may still have it
+        if found is not None:
+            return {**found, "is_resumed": True, "sent_ms": transaction.valid_until_ms - VALID_FOR_MS}
     return None
 
 
@@ -130,17 +142,28 @@ def _find(reader: Questions, transaction: Transaction) -> Sent | None:
     return {"id": found["id"], "status": found["status"], "height": found["height"]}
 
 
-def submit(reader: Questions, transaction: Transaction, wait_s: float | None = WAIT_S, notify: Notify = ignore) -> Sent:
+def submit(
+    reader: Questions,
+    transaction: Transaction,
+    wait_s: float | None = WAIT_S,
+    notify: Notify = ignore,
+    retry: str = _RETRY,
+) -> Sent:
     """Hand a signed transaction to the running node, and wait for its block; raises as `send`."""
     answer = reader.broadcast_tx(transaction=transaction.encoded.hex())
-    return answer if wait_s is None else wait_for_block(reader, answer["id"], wait_s, notify)
+    return answer if wait_s is None else wait_for_block(reader, answer["id"], wait_s, notify, retry)
 
 
-def wait_for_block(reader: Questions, identifier: str, wait_s: float = WAIT_S, notify: Notify = ignore) -> Sent:
-    """Wait until a block includes a transaction; raises as `send`. Without `notify`, a long wait is printed."""
+def wait_for_block(
+    reader: Questions, identifier: str, wait_s: float = WAIT_S, notify: Notify = ignore, retry: str = _RETRY
+) -> Sent:
+    """Wait until a block includes a transaction; raises as `send`. Without `notify`, a long wait is printed.
+
+    `retry` is the advice after a time-out or an interrupt.
+    """
     deadline, why, halt = time.monotonic() + wait_s, "", HaltWatch(reader)
     report, step = print_to_stderr if notify is ignore else notify, f"transaction {identifier} is waiting for a block"
-    with long_step(report, step, lambda: why + halt.text), on_interrupt(MAY_GO_THROUGH):
+    with long_step(report, step, lambda: why + halt.text), on_interrupt(_INTERRUPTED.format(retry)):
         while time.monotonic() < deadline:
             try:
                 found = reader.tx(reference=identifier)
@@ -154,6 +177,5 @@ def wait_for_block(reader: Questions, identifier: str, wait_s: float = WAIT_S, n
             time.sleep(POLL_S)
     raise NotReadyError(
         f"transaction {identifier} is still pending after {wait_s:g} s{why}. It may still be included: check later "
-        "with `bflnode tx`, or repeat the command, which does not pay twice"
-        + (halt.text or ". `bflnode health` shows whether the chain has halted")
+        f"with `bflnode tx`, or {retry}" + (halt.text or ". `bflnode health` shows whether the chain has halted")
     )

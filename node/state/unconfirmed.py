@@ -1,12 +1,13 @@
 """Payments whose command ended without a confirmation, so that repeating the command does not pay twice.
 
 `data/unconfirmed/` has a file for each such payment, with its signed transactions in hexadecimal, one per line.
-Its name has the hash of the first transaction's body, which only keeps payments apart. A body may depend on defaults,
-so a repeated request finds its file by the transactions in it.
+The hash in its name only keeps payments apart. A body may depend on defaults, so a repeated request finds its file by
+the transactions in it.
 """
 
 import fcntl
 import os
+import secrets
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -54,17 +55,24 @@ class Attempts:
 
 
 @contextmanager
-def attempts_at(home: Home, chain_id: str, body: Body, is_attempt: IsAttempt | None = None) -> Iterator[Attempts]:
+def attempts_at(
+    home: Home, chain_id: str, body: Body, is_attempt: IsAttempt | None = None, *, is_new: bool = False
+) -> Iterator[Attempts]:
     """The unconfirmed attempts at a payment, by default those with this body.
 
-    An equal command that is still running makes a separate payment.
+    An equal command that is still running makes a separate payment. So does `is_new`, which leaves equal payments
+    unconfirmed. Of several such payments, the latest is resumed first.
     """
     if not isinstance(body, PAYMENTS):
         yield Attempts()
         return
     matches = is_attempt or partial(has_body, body)
-    earlier = (path for path, transaction in _stored(home, chain_id) if matches(transaction))
-    path = next(earlier, payment_file(home, chain_id, type(body), body.to_bytes()))
+    if is_new:
+        path = payment_file(home, chain_id, type(body), secrets.token_bytes())
+    else:
+        stored = sorted(_stored(home, chain_id), key=lambda one: (one[1].nonce, one[1].valid_until_ms), reverse=True)
+        earlier = (path for path, transaction in stored if matches(transaction))
+        path = next(earlier, payment_file(home, chain_id, type(body), body.to_bytes()))
     with disk_errors(path, "recording the payment"):
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         file = path.open("a+b")

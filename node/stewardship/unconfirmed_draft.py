@@ -5,7 +5,9 @@ the command's arguments. Its file is in `data/unconfirmed/`.
 """
 
 import json
+import os
 from collections.abc import Mapping
+from itertools import count
 from typing import Any
 
 from bflnode.consensus.chain.transaction import Decide
@@ -23,20 +25,39 @@ from .sent_decisions import APPLIED, SentDecisions, sent_key
 
 
 class UnconfirmedDraft:
-    """The draft that these arguments, without any default, have sent before."""
+    """The draft that these arguments, without any default, have sent last. With `is_new`, a further one."""
 
-    def __init__(self, home: Home, chain: Decisions, arguments: Mapping[str, Any]) -> None:
+    def __init__(self, home: Home, chain: Decisions, arguments: Mapping[str, Any], *, is_new: bool = False) -> None:
         self._home, self._chain, self._sent = home, chain, SentDecisions(home)
-        self._path = payment_file(home, chain["chain_id"], Decide, json.dumps(arguments, sort_keys=True).encode())
+        self._path = first = payment_file(
+            home, chain["chain_id"], Decide, json.dumps(arguments, sort_keys=True).encode()
+        )
+        for number in count(1):
+            following = first.with_suffix(f".{number}")
+            if not (self._path if is_new else following).exists():
+                break
+            self._path = following
+        self._sent_ms: int | None = None
 
     def earlier(self) -> DecisionFile | None:
         """Its latest version, if that is pending or applied."""
         if not self._path.exists():
             return None
         file = read_decision([self._path], ChainId(bytes.fromhex(self._chain["chain_id"])))
-        if (sent := self._sent.get(sent_key(file))) is None:
-            return file if self._applied(file) else None
-        return sent.file if sent.is_listed or self._applied(sent.file) else None
+        sent = self._sent.get(sent_key(file))
+        file = file if sent is None else sent.file
+        applied = self._applied(file)
+        if applied is None and (sent is None or not sent.is_listed):
+            return None
+        with disk_errors(self._path, "reading an unconfirmed decision"):
+            stored_ms = self._path.stat().st_mtime_ns // 1_000_000
+        self._sent_ms = min(stored_ms, applied["time_ms"]) if applied else stored_ms  # a copied home has newer files
+        return file
+
+    @property
+    def resumption(self) -> dict[str, Any]:
+        """The keys of the command's answer that say whether `earlier` has found a draft, and when that was sent."""
+        return {"is_resumed": False} if self._sent_ms is None else {"is_resumed": True, "sent_ms": self._sent_ms}
 
     def outcome(self, file: DecisionFile) -> dict[str, Any] | None:
         """The command's answer for that version; None while it is pending."""
@@ -44,7 +65,7 @@ class UnconfirmedDraft:
             return None
         block = {"id": one["transaction"], "number": one["number"], "height": one["height"], "trust": one["trust"]}
         steps = [*next_steps(self._home, file)]
-        return described(file) | block | {"status": "included", "effects": [], "next_steps": steps}
+        return described(file) | block | self.resumption | {"status": "included", "effects": [], "next_steps": steps}
 
     def _applied(self, file: DecisionFile) -> Decision | None:
         """Another draft may have done this one's work, and has then given it its number."""
@@ -58,6 +79,8 @@ class UnconfirmedDraft:
         with disk_errors(self._path, "recording the decision"):
             self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             write_durably(self._path, format_record(file).encode())
+            if self._sent_ms is not None:
+                os.utime(self._path, ns=(self._sent_ms * 1_000_000, self._sent_ms * 1_000_000))
 
     def clear(self) -> None:
         """Forget the draft, whose outcome the user now knows."""

@@ -2,6 +2,7 @@
 
 import hashlib
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -13,10 +14,11 @@ from bflnode.consensus.chain.transaction import TaskPublish, Transaction
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import TOKEN
 from bflnode.fl.sums.plans.keys import ANALYSIS_KEYS
+from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.api.learning_types import Task, TaskLine
 from bflnode.node.config.home import Home
 from bflnode.node.config.toml_file import first_fault
-from bflnode.node.formatting import tokens_text
+from bflnode.node.formatting import moment, tokens_text
 from bflnode.node.operations.drafting import draft_task
 from bflnode.node.operations.plan_trial import trial_notes
 from bflnode.node.operations.publishing import publish_draft, require_publishable
@@ -113,7 +115,7 @@ class Request:
             if (found := self._earlier_task(reader, order)) is None:
                 found = self._send(reader, order)
             else:
-                self._report_reuse(found, order)
+                self._report_reuse(reader, found, order)
         return found
 
     def _repetition(self, order: Draft) -> Repetition:
@@ -130,11 +132,16 @@ class Request:
         contents = {**with_contents(given, Path()), "is_named": self.is_named, "propensity_models": models}
         return Call(given, identity=request_identity(contents))
 
-    def _report_reuse(self, found: Task, order: Draft) -> None:
+    def _report_reuse(self, reader: Reader, found: Task, order: Draft) -> None:
         repetition = self._repetition(order)
         repetition.record_reuse(found["id"])
+        when = "earlier"
+        with suppress(InspectionError, RpcError):  # its block may be pruned
+            payment = reader.tx(reference=found["id"])
+            if payment["status"] == "included":
+                when = f"at {moment(payment['time_ms'])}"
         self.report(
-            f"Reusing task {found['name']} (number {found['number']}), and paying nothing. "
+            f"Reusing task {found['name']} (number {found['number']}), and paying nothing. It was paid for {when}. "
             f"{self._REPEATING}, give another name."
         )
         for warning in filter(None, (repetition.weights_warning(found), self._difference(found, order))):
@@ -167,7 +174,7 @@ class Request:
             raise
         found = reader.task(reference=sent["id"])
         if not repetition.has_signed(found["id"]):
-            self._report_reuse(found, order)
+            self._report_reuse(reader, found, order)
             return found
         self.report(
             f"Published task {found['name']} (number {found['number']}) for {tokens_text(plan['cost'])}. Unspent "

@@ -75,7 +75,7 @@ class TrainingRequest(Request):
                 found = self._send(reader, order)
                 records.add(found["id"], call)
             else:
-                self._report_reuse(found, order)
+                self._report_reuse(reader, found, order)
                 if records.digests(found["id"]):  # a new record would hide a release's task from its other calls
                     records.add(found["id"], call)
             if code and found["architecture"] != order.body.specification.architecture:

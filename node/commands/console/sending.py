@@ -1,10 +1,11 @@
 """The command line's side of `operations.sending`: options, exit codes and output."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.formatting import short
+from bflnode.node.formatting import moment, short
 from bflnode.node.operations.waiting import WAIT_S
 
 from .advice import with_home
@@ -26,6 +27,12 @@ def sending_options(function: Function) -> Function:
     return wait(home_option(json_option(function)))
 
 
+def new_option(function: Function) -> Function:
+    """`--new`, for the commands that resume an unconfirmed request."""
+    text = "Send a new request even if an equal one was interrupted or timed out. Use it for recurring payments."
+    return click.option("--new", "is_new", is_flag=True, help=text)(function)
+
+
 @command_errors()
 def require_running(reader: "Reader", home: "Home") -> None:
     """Only a running node can send; raises `CommandError`."""
@@ -35,11 +42,13 @@ def require_running(reader: "Reader", home: "Home") -> None:
 
 
 @command_errors()
-def send(reader: "Reader", home: "Home", body: "Body", own: "chain_types.Account", *, wait: bool) -> "chain_types.Sent":
+def send(
+    reader: "Reader", home: "Home", body: "Body", own: "chain_types.Account", *, wait: bool, is_new: bool = False
+) -> "chain_types.Sent":
     """Sign and send a body as the account `own`; raises `CommandError`, or `RpcError` if the node refuses it."""
     from bflnode.node.operations import sending
 
-    return sending.send(reader, home, body, account=own, wait_s=wait_seconds(wait), notify=notify)
+    return sending.send(reader, home, body, account=own, wait_s=wait_seconds(wait), notify=notify, is_new=is_new)
 
 
 @command_errors()
@@ -66,6 +75,17 @@ def wait_seconds(wait: bool) -> float | None:
 def emit_sent(answer: "chain_types.Sent", as_json: bool, subject: str = "") -> None:
     """Say what became of a transaction. `subject` says what it does, such as its amount and recipient."""
     emit(answer, as_json, lambda sent: paragraph(f"{subject}: " * bool(subject) + _outcome_text(sent)))
+    if not as_json:
+        show_resumed(answer)
+
+
+def show_resumed(answer: Mapping[str, Any], noun: str = "payment") -> None:
+    """Say on standard output if the reported outcome is that of an earlier command."""
+    if answer.get("is_resumed"):
+        paragraph(
+            f"This is the earlier {noun}, sent at {moment(answer['sent_ms'])}: no new {noun} was made. "
+            "To make another, repeat the command with --new."
+        )
 
 
 def _outcome_text(answer: "chain_types.Sent") -> str:

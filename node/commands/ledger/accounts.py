@@ -18,7 +18,7 @@ from bflnode.node.commands.console.options import (
     task_option,
 )
 from bflnode.node.commands.console.output import emit, facts, notify, table
-from bflnode.node.commands.console.sending import emit_sent, require_running, send, sending_options
+from bflnode.node.commands.console.sending import emit_sent, new_option, require_running, send, sending_options
 from bflnode.node.formatting import task_label
 
 from .round_text import STOPPED, task_command
@@ -310,14 +310,25 @@ def _render_queue(answer: "chain_types.Queue", label: Labels, task: str | None, 
 @click.argument("words", metavar="[ACCOUNT TOKENS]", nargs=-1)
 @click.option("--to", "recipient", metavar="ACCOUNT", help="Recipient's name, account id or id prefix.")
 @click.option("--amount", metavar="TOKENS", help="Number of tokens to send, such as 2 or 0.25.")
+@new_option
 @sending_options
 def transfer(
-    recipient: str | None, amount: str | None, wait: bool, home: "Home", as_json: bool, words: tuple[str, ...] = ()
+    recipient: str | None,
+    amount: str | None,
+    wait: bool,
+    home: "Home",
+    as_json: bool,
+    words: tuple[str, ...] = (),
+    *,
+    is_new: bool = False,
 ) -> None:
     """Send tokens from this node's account.
 
     Give the recipient and the amount as arguments, or with --to and --amount. The node must be running. A transfer
     expires if no block includes it within an hour.
+
+    After a time-out or an interrupt, the next equal transfer only reports the earlier one, however much later it comes.
+    Give --new for recurring payments.
     """
     from bflnode.node.formatting import parse_tokens, plain_tokens
 
@@ -332,7 +343,7 @@ def transfer(
         subject = f"transfer of {plain_tokens(micro_tokens)} tokens to {labels_of(reader, home).with_id(to['account'])}"
         if note := _treasury_note(reader, home, to["account"]):
             notify(note)
-        answer = _send(reader, home, to, micro_tokens, wait=wait)
+        answer = _send(reader, home, to, micro_tokens, wait=wait, is_new=is_new)
     emit_sent({**answer, "to": to["account"], "amount": micro_tokens}, as_json, subject)
 
 
@@ -365,7 +376,7 @@ def _treasury_note(reader: "Reader", home: "Home", account_id: str) -> str:
 
 
 def _send(
-    reader: "Reader", home: "Home", to: "chain_types.Account", micro_tokens: int, *, wait: bool
+    reader: "Reader", home: "Home", to: "chain_types.Account", micro_tokens: int, *, wait: bool, is_new: bool
 ) -> "chain_types.Sent":
     from bflnode.consensus.chain.transaction import Transfer
     from bflnode.consensus.codec.keys import parse_account
@@ -374,14 +385,14 @@ def _send(
     from bflnode.node.state.decision_file import MORE_TOKENS
 
     own = reader.account()
-    for body in included_payments(reader, home):
+    for body in () if is_new else included_payments(reader, home):
         if isinstance(body, Transfer) and body.amount == micro_tokens and _is_key_of(reader, body.to, to["account"]):
             return send(reader, home, body, own, wait=wait)
     if own["balance"] < micro_tokens:
         free, wanted = tokens_text(own["balance"]), tokens_text(micro_tokens)
         shortfall = f"{free} are available, the transfer needs {wanted}"
         raise CommandError(f"insufficient-funds: {shortfall}: send less. {MORE_TOKENS}")
-    return send(reader, home, Transfer(parse_account(to["account"]), micro_tokens), own, wait=wait)
+    return send(reader, home, Transfer(parse_account(to["account"]), micro_tokens), own, wait=wait, is_new=is_new)
 
 
 def _is_key_of(reader: "Reader", key: "AccountId", account_id: str) -> bool:

@@ -20,7 +20,7 @@ from bflnode.node.commands.console.options import (
     rpc_url,
 )
 from bflnode.node.commands.console.output import emit, facts, notify, printable, table
-from bflnode.node.commands.console.sending import hand_in, require_running, sending_options
+from bflnode.node.commands.console.sending import hand_in, new_option, require_running, sending_options, show_resumed
 from bflnode.node.formatting import moment, percent, short
 
 from .decision_actions import EQUAL as EQUAL
@@ -124,8 +124,9 @@ def decision() -> None:
 @click.option("--yes", is_flag=True, help="With --send, do not ask for confirmation at a terminal.")
 @click.option("-o", "--output", "--out", "out", type=FILE, help="Write the draft to this file.")
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
+@new_option
 @reading_options
-def draft(out: Path | None, force: bool, home: "Home", as_json: bool, **given: Any) -> None:
+def draft(out: Path | None, force: bool, home: "Home", as_json: bool, is_new: bool = False, **given: Any) -> None:
     """Draft a decision for the members to approve.
 
     All actions apply together, or none. On a chain that votes by stake, at most one may change a stake. MEMBER is a
@@ -140,6 +141,8 @@ def draft(out: Path | None, force: bool, home: "Home", as_json: bool, **given: A
 
     if out is None and not given.get("send"):
         raise click.UsageError("give --send to send the draft to the members, or --output FILE to write it to a file.")
+    if is_new and not given.get("send"):
+        raise click.UsageError("--new needs --send.")
     if given.get("send") and rpc_url():
         raise click.UsageError("--send signs with a home's key: give --home instead of --rpc.")
     if out is not None:
@@ -149,7 +152,7 @@ def draft(out: Path | None, force: bool, home: "Home", as_json: bool, **given: A
         omitted = ("send", "yes", *["valid_blocks"] * (given["valid_blocks"] == VALID_BLOCKS))
         arguments = {key: value for key, value in given.items() if value and key not in omitted}
         with reading(home) as reader:
-            attempt = UnconfirmedDraft(home, consortium(reader), arguments)
+            attempt = UnconfirmedDraft(home, consortium(reader), arguments, is_new=is_new)
         if _resume(home, attempt, out, asks=asks, as_json=as_json):
             return
     with reading(home) as reader:
@@ -159,6 +162,8 @@ def draft(out: Path | None, force: bool, home: "Home", as_json: bool, **given: A
             raise click.UsageError(f"give 1 to {MAX_ACTIONS} actions, such as --add-member or --remove.")
         body = Decide(len(chain["decisions"]) + 1, chain["height"] + given["valid_blocks"], actions)
         file = DecisionFile(ChainId(bytes.fromhex(chain["chain_id"])), body)
+        if is_new:
+            _require_no_equal_pending(home, file)
         answer = review(reader, home, file)
         if given.get("no_vote") and _forgets_no_vote(chain, actions):
             answer["effects"].append(
@@ -179,18 +184,32 @@ def _resume(home: "Home", attempt: "UnconfirmedDraft", out: Path | None, *, asks
     """Finish the decision that an equal command has sent without a confirmation; False if there is none."""
     if (file := attempt.earlier()) is None:
         return False
-    notify(
-        f"an earlier command sent this as decision {file.code} and got no confirmation: resuming it. To decide it a "
-        "second time, repeat the command once it is applied."
-    )
+    notify(f"an earlier command sent this as decision {file.code} and got no confirmation: resuming it")
     if (outcome := attempt.outcome(file)) is None:
         _sign_and_send(home, file, out, asks=asks, as_json=as_json, attempt=attempt)
         return True
     if out is not None:
         _write(out, file)
-    emit(outcome, as_json, _show_applied)
+    emit(outcome, as_json, _show_outcome)
     attempt.clear()
     return True
+
+
+def _require_no_equal_pending(home: "Home", file: "DecisionFile") -> None:
+    """Nodes end a pending draft once an equal one is applied, so two of them would take effect only once."""
+    from bflnode.node.stewardship.sent_decisions import SentDecisions, includes_actions
+
+    for sent in SentDecisions(home).of_chain(file.chain_id):
+        if sent.is_listed and includes_actions(sent.file.decision.actions, file.decision.actions):
+            raise CommandError(
+                f"the equal decision {sent.file.code} is still pending, and only one of the two would apply: repeat "
+                "this command once `bflnode decision list` shows it as applied"
+            )
+
+
+def _show_outcome(answer: dict[str, Any]) -> None:
+    (_show_applied if answer["status"] == "included" else show_sent)(answer)
+    show_resumed(answer, "decision")
 
 
 def _forgets_no_vote(chain: "Decisions", actions: tuple["Action", ...]) -> bool:
@@ -347,8 +366,8 @@ def _sign_and_send(
         _write(out, file)
     if attempt is not None:
         attempt.store(file)
-    answer = send_approved(home, file) | {"effects": effects}
-    emit(answer, as_json, _show_applied if answer["status"] == "included" else show_sent)
+    answer = send_approved(home, file) | {"effects": effects} | (attempt.resumption if attempt else {})
+    emit(answer, as_json, _show_outcome)
     if attempt is not None and (answer["status"] == "included" or answer["obstacle"]):
         attempt.clear()
 

@@ -9,7 +9,14 @@ import click
 from bflnode.node.commands.console.members import Labels, labels_of
 from bflnode.node.commands.console.options import CommandError, examples, reading, reading_options
 from bflnode.node.commands.console.output import emit, facts, table
-from bflnode.node.commands.console.sending import emit_sent, require_running, send, sending_options, wait_for_block
+from bflnode.node.commands.console.sending import (
+    emit_sent,
+    new_option,
+    require_running,
+    send,
+    sending_options,
+    wait_for_block,
+)
 from bflnode.node.formatting import moment, percent, short
 
 if TYPE_CHECKING:
@@ -96,8 +103,9 @@ def _render_validator(answer: "chain_types.Validator", label: Labels) -> None:
 
 @validator.command(epilog=examples("bflnode validator bond 5", "bflnode validator bond 0.5 --no-wait --json"))
 @click.argument("amount", metavar="TOKENS")
+@new_option
 @sending_options
-def bond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
+def bond(amount: str, wait: bool, home: "Home", as_json: bool, is_new: bool = False) -> None:
     """Bond tokens from this node's balance as stake.
 
     With enough stake, the node validates from the next block on. A network that names its validators refuses this: use
@@ -112,19 +120,20 @@ def bond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
     with reading(home) as reader:
         require_running(reader, home)
         own = reader.account()
-        if own["balance"] < micro_tokens and Bond(micro_tokens) not in included_payments(reader, home):
+        if own["balance"] < micro_tokens and (is_new or Bond(micro_tokens) not in included_payments(reader, home)):
             free, wanted = tokens_text(own["balance"]), tokens_text(micro_tokens)
             raise CommandError(
                 f"insufficient-funds: {free} are available, the bond needs {wanted}: bond less. {MORE_TOKENS}"
             )
-        answer = send(reader, home, Bond(micro_tokens), own, wait=wait)
+        answer = send(reader, home, Bond(micro_tokens), own, wait=wait, is_new=is_new)
     emit_sent(answer, as_json, f"bond of {plain_tokens(micro_tokens)} tokens")
 
 
 @validator.command(epilog=examples("bflnode validator unbond 2.5", "bflnode validator unbond all --json"))
 @click.argument("amount", metavar="TOKENS|all")
+@new_option
 @sending_options
-def unbond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
+def unbond(amount: str, wait: bool, home: "Home", as_json: bool, is_new: bool = False) -> None:
     """Unbond tokens from this node's stake.
 
     The tokens are released after the unbonding period, and can be slashed until then. While other validators are
@@ -138,10 +147,10 @@ def unbond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
     with reading(home) as reader:
         require_running(reader, home)
         stake = reader.validator()["stake"]
-        earlier = (one for one in included_payments(reader, home) if isinstance(one, Unbond))
+        earlier = (one for one in included_payments(reader, home) if isinstance(one, Unbond) and not is_new)
         resumed = (one for one in earlier if one.amount == wanted_tokens or (wanted_tokens is None and not stake))
         body = next(resumed, None) or Unbond(_unbonded_amount(reader, stake, wanted_tokens))
-        answer = send(reader, home, body, reader.account(), wait=wait)
+        answer = send(reader, home, body, reader.account(), wait=wait, is_new=is_new)
     emit_sent(answer, as_json, f"unbonding of {plain_tokens(body.amount)} tokens")
 
 

@@ -26,7 +26,15 @@ from bflnode.node.commands.console.options import (
     require_terminal,
 )
 from bflnode.node.commands.console.output import emit, notify, reading_bar, table
-from bflnode.node.commands.console.sending import emit_sent, require_running, send, sending_options, wait_seconds
+from bflnode.node.commands.console.sending import (
+    emit_sent,
+    new_option,
+    require_running,
+    send,
+    sending_options,
+    show_resumed,
+    wait_seconds,
+)
 from bflnode.node.commands.console.spellings import dataset_name
 from bflnode.node.formatting import moment, short, task_label
 
@@ -181,6 +189,7 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
     metavar="NAME",
     help="Dataset for --approve and for the default dictionary; needed if this node has several.",
 )
+@new_option
 @sending_options
 @command_errors()
 def task_publish(
@@ -213,8 +222,10 @@ def task_publish(
     repetition = Repetition(home, publish_call(content, folder, options), order)
     if options["approve"]:
         _require_consent(order, approval)
+    is_new = options.get("is_new", False)
+    is_attempt = (lambda _: False) if is_new else repetition.is_attempt
     with reading(home) as reader:
-        plan = review_draft(reader, home, order, repetition.is_attempt)
+        plan = review_draft(reader, home, order, is_attempt)
         if dry_run:
             from bflnode.node.operations.outlook import outlook_notes
             from bflnode.node.operations.plan_trial import trial_notes
@@ -222,7 +233,7 @@ def task_publish(
             plan["notes"] += [*outlook_notes(home, order), *trial_notes(home, order)]
             emit(plan, as_json, render_plan)
             return
-        require_publishable(reader, home, order, plan, repetition.is_attempt)
+        require_publishable(reader, home, order, plan, is_attempt)
         if not yes:
             require_terminal("review the task with --dry-run, then give --yes")
             render_plan(plan)
@@ -232,7 +243,7 @@ def task_publish(
             for line in (*unprotected, *chain_notice(plan["on_chain"]), *plan["notes"]):
                 click.echo(line, err=True)
             click.echo(plan["start"], err=True)
-        answer = _publish(reader, home, order, repetition, wait=wait)
+        answer = _publish(reader, home, order, repetition, wait=wait, is_new=is_new)
     answer |= {"start": plan["start"], "on_chain": plan["on_chain"]}
     answer |= {"notes": plan["notes"]} if plan["notes"] else {}
     if options["approve"]:
@@ -241,7 +252,9 @@ def task_publish(
         emit(answer, as_json, _render_published)
 
 
-def _publish(reader: "Reader", home: "Home", order: "Draft", repetition: "Repetition", *, wait: bool) -> dict[str, Any]:
+def _publish(
+    reader: "Reader", home: "Home", order: "Draft", repetition: "Repetition", *, wait: bool, is_new: bool
+) -> dict[str, Any]:
     """Pay or resume, and wait for the validators. An interrupt of that wait leaves the payment unconfirmed."""
     from bflnode.node.operations.publishing import publish_draft, wait_for_acceptance
 
@@ -262,6 +275,7 @@ def _publish(reader: "Reader", home: "Home", order: "Draft", repetition: "Repeti
         is_attempt=repetition.is_attempt,
         record=repetition.record_attempt,
         follow=follow if wait else None,
+        is_new=is_new,
     )
     return {**sent, **accepted}
 
@@ -328,9 +342,12 @@ def draft_for_chain(
 def _render_published(answer: dict[str, Any], *, is_approving: bool = False) -> None:
     found: learning_types.Task | None = answer.get("task")
     if found is None:
-        click.echo(f"transaction {answer['id']} is waiting for a block: check the outcome with `bflnode tx ID`")
+        state = f"in block {answer['height']}" if answer["status"] == "included" else "waiting for a block"
+        click.echo(f"transaction {answer['id']} is {state}: check the outcome with `bflnode tx ID`")
+        show_resumed(answer)
         return
     click.echo(f"task {found['name']} ({short(found['id'])}) is in block {answer['height']}")
+    show_resumed(answer)
     if reason := found.get("status_reason"):
         click.echo(reason)
     if found["status"] == "cancelled":

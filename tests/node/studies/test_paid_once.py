@@ -9,6 +9,7 @@ import pytest
 
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.node.commands.training import publish_settings
+from bflnode.node.formatting import moment
 from bflnode.node.operations import drafting, publishing
 from bflnode.node.studies import study, training_request
 from bflnode.node.studies.recipe_values import COPIES_AMP_STATE
@@ -113,10 +114,11 @@ def test_an_interrupted_call_returns_its_task_under_every_other_default(node, pa
     assert list(set(returned.values())) == paid()
 
 
-def test_a_testnets_defaults_are_not_the_callers_arguments(node, paid, monkeypatch):
+def test_a_testnets_defaults_are_not_the_callers_arguments(node, lines, paid, monkeypatch):
     first = node.train("linear", name="sites")
     monkeypatch.setattr(Sites, "defaults", nest({"participants": 7, "training.epochs": 2}))
     assert [node.train("linear", name="sites").id] == [first.id] == paid()
+    assert f"It was paid for at {moment(read('tx', first.id)['time_ms'])}." in " ".join(lines)
 
 
 def test_an_interrupt_while_validators_accept_the_task_leaves_it_unconfirmed(paid, monkeypatch):
@@ -126,7 +128,9 @@ def test_an_interrupt_while_validators_accept_the_task_leaves_it_unconfirmed(pai
     with monkeypatch.context() as patch:
         patch.setattr(publishing, "wait_for_acceptance", interrupt)
         assert run(*PUBLISH).exit_code != 0
-    assert [read(*PUBLISH)["id"]] == paid()
+    new, resumed = read(*PUBLISH, "--new"), run(*PUBLISH).stdout
+    assert ([new["id"]], new["is_resumed"]) == (paid()[1:], False)
+    assert (paid()[0][:8] in resumed, "This is the earlier payment, sent at 20" in resumed) == (True, True)
 
 
 def test_a_command_with_another_argument_or_file_publishes_anew_but_a_moved_file_does_not(paid):

@@ -1,5 +1,6 @@
 """Repeating a payment after a time-out pays once; repeating a confirmed one pays again."""
 
+import time
 from dataclasses import replace
 
 import pytest
@@ -39,9 +40,9 @@ class Node:
         self.make_block()
         return {"id": reference, "status": status, "height": 1, "obstacle": None}
 
-    def pay(self, wait=True):
+    def pay(self, wait=True, is_new=False):
         own = {"nonce": len(self.included), "next_nonce": len(self.included + self.waiting)}
-        return sending.send(self, self.home, TRANSFER, own, wait=wait)["id"]
+        return sending.send(self, self.home, TRANSFER, own, wait=wait, is_new=is_new)["id"]
 
 
 @pytest.fixture
@@ -62,6 +63,29 @@ def test_only_a_confirmed_payment_is_made_again(node, meanwhile):
     meanwhile(node)
     assert (node.pay(), node.included) == (first, [first])
     assert [first, node.pay(), node.pay(wait=False), node.pay()] == node.included
+
+
+@pytest.mark.parametrize("wait", [True, False])
+def test_a_retry_years_later_says_when_the_payment_was_sent(node, wait):
+    node.make_block()
+    node.time_ms, own = 2**45, {"nonce": 1, "next_nonce": 1}
+    retried, following = (sending.send(node, node.home, TRANSFER, own, wait=wait) for _ in range(2))
+    assert (retried["is_resumed"], following["is_resumed"], "sent_ms" in following) == (True, False, False)
+    assert retried["sent_ms"] / 1000 == pytest.approx(time.time(), abs=300)
+
+
+def test_a_new_payment_leaves_an_equal_one_unconfirmed(node):
+    second, first = node.pay(is_new=True), node.pay()
+    assert node.included == [first, second]
+
+
+def test_a_new_payment_that_times_out_is_resumed_first(node, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(sending, "WAIT_S", 0)
+        for _ in range(3):
+            with pytest.raises(CommandError, match="repeat the command without --new"):
+                node.pay(is_new=True)
+    assert [node.pay() for _ in range(4)] == node.included[::-1]
 
 
 def test_an_expired_payment_is_signed_again(node):

@@ -316,10 +316,12 @@ def own_data(home: Home, found: Model) -> Path:
 
 def column_mapping(home: Home, task: str) -> bytes:
     """The mapping with which this home reads tables for a task's model; empty if it has none."""
+    from bflnode.fl.tables.shared_mapping import SiteMapping
+
     with open_reader(home) as reader:
         found = reader.model(task=task)
     try:
-        return load_shard(own_data(home, found), exact=False).answers
+        return SiteMapping.of(load_shard(own_data(home, found), exact=False))
     except DatasetError:
         return b""
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+import torch
 
 from bflnode import client, load_model, studies
 from bflnode.fl.data.samples import load_shard
@@ -46,6 +47,7 @@ def rows(*homes):
 def export(*kinds):
     Path("out").mkdir(exist_ok=True)
     for node in NODES:
+        torch.save(load_model(f"net/{node}", which="global"), f"out/{node}-pickled")
         for kind in kinds:
             read("model", "export", "--home", f"net/{node}", "--which", kind, "--force", "-o", f"out/{node}-{kind}")
 

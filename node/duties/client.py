@@ -108,13 +108,12 @@ class ClientWork(Work):
         if obstacle := training_obstacle(duty.specification, duty.terms):
             raise CannotFulfilError(f"cannot join task {duty.specification.name!r}: {obstacle}")
         await self._fetch_schema(duty.terms)
-        runs_recipe = describes_module(duty.terms)
-        if runs_recipe:  # checking its base model and counting its classes need its manifest
+        if describes_module(duty.terms):  # checking its base model and counting its classes need its manifest
             with trio.move_on_after(SCHEMA_PATIENCE_S), suppress(UnknownArchitecture):
                 await fetch_task_model(self._tools, duty.specification, duty.terms)
         context, task = self._task(duty.task, duty.specification, duty.terms)
         enrol = partial(register_by_node, self._gate, context, task, self._old_salt(task.id))
-        registration = await look_at_data(duty.specification, enrol, may_hang=runs_recipe)
+        registration = await look_at_data(duty.specification, enrol, may_hang=task.profile.needs_code_approval)
         await self._log_new_split(context, task)
         return registration
 

@@ -122,7 +122,7 @@ def lose_disk(party: Party, others: list[Party]) -> None:
     assert spent + 1e-9 >= released[before["account"]] > 0, (spent, released)
 
 
-def main(root: Path) -> None:
+def main(root: Path, victims: int) -> None:
     with four_parties(root) as parties:
         found(parties)
         expected = safeguards(parties[0])
@@ -132,7 +132,7 @@ def main(root: Path) -> None:
             approve_task(party)
         wait_for_pay(parties[1])
 
-        for index, party in enumerate(parties):
+        for index, party in enumerate(parties[:victims]):
             others = [*parties[index + 1 :], *parties[:index]]
             stop_and_move(party, others[0])
             lose_disk(party, others)
@@ -144,4 +144,4 @@ def main(root: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main(Path(sys.argv[1]), int(sys.argv[2]))

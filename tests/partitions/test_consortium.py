@@ -17,10 +17,14 @@ def test_four_parties_found_by_invitation_run_a_task_and_decide_while_the_follow
 
 
 def test_four_validators_follow_printed_commands_and_each_stops_moves_and_loses_its_disk(tmp_path: Path) -> None:
-    run_scenario("mishaps", tmp_path)
+    run_scenario("mishaps", tmp_path, "4")
 
 
-def run_scenario(module: str, tmp_path: Path) -> None:
+def test_four_validators_follow_printed_commands_and_the_founder_stops_moves_and_loses_its_disk(tmp_path):
+    run_scenario("mishaps", tmp_path, "1")
+
+
+def run_scenario(module: str, tmp_path: Path, *arguments: str) -> None:
     try:
         require_permission()
     except NotPermitted as error:
@@ -30,7 +34,7 @@ def run_scenario(module: str, tmp_path: Path) -> None:
     environment["BFLNODE_TRAINING__CONTROL"] = "false"  # no scenario reads the local-only baseline
 
     finished = subprocess.run(
-        unshare_command([str(ready_python()), "-m", f"tests.partitions.{module}", str(tmp_path)]),
+        unshare_command([str(ready_python()), "-m", f"tests.partitions.{module}", str(tmp_path), *arguments]),
         capture_output=True,
         text=True,
         check=False,

@@ -72,7 +72,7 @@ def _matched_columns(table: Table, answers: Answers) -> Iterator[NDArray[np.uint
             column = table.column(name)
             cells, indices = column.cells()
             matched = np.flatnonzero(matching_labels(column, cells, values))
-            candidates, codes = [cells[index] for index in matched], np.zeros(len(cells), np.uint32)
+            candidates, codes = [cells[index] for index in matched.tolist()], np.zeros(len(cells), np.uint32)
             for text in values:
                 codes[matched[matching_labels(column, candidates, [text])]] = MappedCell("missing", name, text).code
             yield codes[indices]

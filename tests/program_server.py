@@ -43,7 +43,8 @@ def serve(arguments: Sequence[str]) -> NoReturn:
 
     def end(*_: object) -> None:
         for process in callers:
-            os.kill(process, signal.SIGKILL)
+            with contextlib.suppress(ProcessLookupError):  # the loop has just reaped it
+                os.kill(process, signal.SIGKILL)
         sys.exit()
 
     signal.signal(signal.SIGTERM, end)

@@ -64,14 +64,25 @@ def ready_python(*modules: str) -> str:
 
     It has imported `modules` too. All processes of a test run share it.
     """
-    folder = fork_server().client.socket_path.with_name(f"{zlib.crc32(' '.join(modules).encode()):08x}")
+    with shared_folder(f"{zlib.crc32(' '.join(modules).encode()):08x}") as folder:
+        return served_python(folder, "tests.program_server:serve", f"{folder}/socket", *modules)
+
+
+@contextmanager
+def shared_folder(name: str) -> Iterator[Path]:
+    """A folder that lasts as long as the test run, locked against the run's other processes."""
+    folder = fork_server().client.socket_path.with_name(name)
     folder.mkdir(exist_ok=True)
     with (folder / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (folder / "socket").exists():
-            arguments = (f"{folder}/socket", *modules)
-            fork_server().client.start(StartProcess("node", "tests.program_server:serve", arguments, f"{folder}/log"))
-            _caller(folder)
+        yield folder
+
+
+def served_python(folder: Path, entry: str, *arguments: str) -> str:
+    """The Python of the program server in a `shared_folder`. The first call has the fork server start it."""
+    if not (folder / "socket").exists():
+        fork_server().client.start(StartProcess("node", entry, arguments, f"{folder}/log"))
+        _caller(folder)
     return os.fspath(folder / "python")
 
 

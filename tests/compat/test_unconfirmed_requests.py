@@ -61,7 +61,8 @@ def test_each_request_is_paid_once_although_members_and_defaults_have_changed(
         repeated = node.train("linear", name="confirmed", seed=seed).id, node.train(seed=seed).id
         cancel_all(home)
         changed = read(*command, "--set", "rounds=3")["id"]
-        resumed = read(*command, "--set", "rounds=2")["id"]
+        resumed = read(*command, "--set", "rounds=2")
 
-    assert [*repeated, resumed] == paid
+    assert ([*repeated, resumed["id"]], resumed["is_resumed"]) == (paid, True)
+    assert resumed["sent_ms"] == pytest.approx(read("tx", paid[-1], "--home", home.root)["time_ms"], abs=120_000)
     assert published(home)[before:] == [*paid, changed]

@@ -34,7 +34,7 @@ from .verdicts import with_right_verdicts
 
 RECORDED_SITES = ("north", "east")
 
-FORMATS = (6, 7, 8)
+FORMATS = (6, 7, 8, 9)
 
 
 def set_clock_back(folder, monkeypatch, site="north"):
@@ -140,7 +140,7 @@ def test_a_notebooks_stored_results_are_the_same(archive, task, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("offline_hub")
-@pytest.mark.parametrize("number", [*FORMATS, 9])
+@pytest.mark.parametrize("number", FORMATS)
 def test_a_notebook_program_runs_unchanged(number, short_path, tmp_path):
     before = json.loads((unpack(f"{number}/notebook", tmp_path) / "program.json").read_text())
     python = sys.executable if number == 8 else ready_python(*RECIPE_IMPORTS)  # one clean start suffices

@@ -53,6 +53,7 @@ GRADIENT = {
     "has_classes": True,
     "takes_imported_data": True,
     "has_error_feedback": False,
+    "chooses_group": False,
 }
 PROTECTED = {"publishes_class_counts": False, "needs_current_chain": True, "allows_memory": False}
 MASKED = PROTECTED | {

@@ -32,7 +32,10 @@ MAX_LOG_BYTES = 8 * 2**20
 TAIL_BYTES = 64 * 2**10
 """Enough for a chain of long tracebacks."""
 
-_SANDBOX_HINT = b"The recipe ran in the sandbox, without a network. --sandbox-read PATH lets it read further files.\n"
+_SANDBOX_HINT = (
+    b"The recipe ran in the sandbox, without a network. To let it read further files, give `bflnode recipe add` "
+    b"or `recipe check` --sandbox-read PATH.\n"
+)
 
 _HUB_HINT = (
     b"For a Hugging Face model, run `hf download NAME`, and give the path that it prints to `bflnode recipe add` or "

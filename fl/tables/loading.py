@@ -232,7 +232,7 @@ def _draft(
         raise DatasetError(_with_doubts(str(error), site.table)) from error
     own = replace(site.answers, column={}, factor={}, offset={}, value={})
     if own != site.answers:
-        text = "%s: the mapping keys column, factor, offset and value have no effect on a drafted schema"
+        text = "%s: the mapping keys column, factor, offset and value do not change the drafted schema itself"
         _log.warning(text, site.table.path)
     return _select_rows(replace(site, answers=own), draft.schema), draft
 

@@ -473,7 +473,7 @@ def _no_baseline_reason(home: Home, used: UsedData, task: Task) -> str:
     if any("control" in entry.metrics for entry in rounds):
         return "the baseline's file is missing; restore data/own/ from a backup"
     if not rounds:
-        return "this home has no record of training in the task"
+        return "this home has no record of a baseline in the task, as after a restore"
     if task.status is TaskStatus.CANCELLED:
         return "the task was cancelled before its baseline had trained"
     return (

@@ -523,7 +523,7 @@ def _show_list(chain: "Decisions", names: dict[str, str]) -> None:
                 named.get(one["account"]),
                 short(one["account"]),
                 plain_tokens(one["stake"]),
-                "once its node runs" if is_awaited(one) else percent(one["votes"] / total),
+                "once it is healthy" if is_awaited(one) else percent(one["votes"] / total),
             )
             for one in chain["members"]
         ],

@@ -3,6 +3,7 @@
 import gc
 import logging
 import os
+import pickle
 import sys
 import tarfile
 import tempfile
@@ -90,8 +91,25 @@ def short_path() -> Iterator[Path]:
 
 @pytest.fixture(scope="module")
 def forked_recipes() -> Iterator[None]:
-    """Fork the module's recipes and testnets with torch imported. Not for tests of the sandbox or of a clean start."""
+    """Also fork the testnets that the module starts, and so their recipes. Not for tests of the sandbox."""
     with starting_at_once(*RECIPE_IMPORTS):
+        yield
+
+
+@pytest.fixture(scope="module")
+def cached_baselines() -> Iterator[None]:
+    """Fit a table's baseline once in this process. Every `model eval` would fit the same one again, for seconds."""
+    from bflnode.fl.serving import baseline
+
+    fit, fitted = baseline.fit_baseline, {}
+
+    def fit_once(train, **options):
+        if (key := pickle.dumps((train, options))) not in fitted:
+            fitted[key] = fit(train, **options)
+        return fitted[key]
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(baseline, "fit_baseline", fit_once)
         yield
 
 

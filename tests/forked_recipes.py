@@ -1,18 +1,14 @@
 """Forks the recipes that use torch from a process that has imported it, which saves each about seven CPU seconds.
 
 This holds in the test process and in every node, worker and program of the fork server. A recipe still gets a new
-interpreter in the sandbox, with another Python such as `CLEAN_PYTHON`, and if it does not mention torch.
+interpreter in the sandbox, with another Python, and if it does not mention torch.
 """
 
 import subprocess
-from pathlib import Path
 from types import SimpleNamespace
 
 from bflnode.fl.recipes import process
 from tests.ready_python import REAL_PYTHON, RECIPE_IMPORTS, ready_python
-
-CLEAN_PYTHON = str(Path(REAL_PYTHON).with_name("python3" if Path(REAL_PYTHON).name == "python" else "python"))
-"""Another name of the running interpreter, for tests of a recipe's start, environment or process tree."""
 
 
 def fork_recipes():

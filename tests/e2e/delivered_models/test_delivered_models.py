@@ -24,6 +24,8 @@ from tests.e2e.delivered_models.notebook_cases import NotebookWays, held_out_bat
 from tests.e2e.delivered_models.ways_out import Ways, held_out_samples
 from tests.e2e.test_first_year import ask
 
+pytestmark = pytest.mark.usefixtures("cached_baselines")
+
 EVENTS = ("undisturbed", "early-backup", "restored", "continued")
 """In the order in which they happen."""
 

@@ -37,7 +37,7 @@ from tests.node.rpc.test_public_fields import ANSWERS, withheld_values
 from tests.ready_python import ready_python
 from tests.screens import one_screen
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("cached_baselines")]
 
 ROUNDS = 3
 

@@ -20,7 +20,7 @@ from bflnode.storage.chain_store import ChainStore
 from bflnode.studies import start_testnet
 from tests.fork_server import forking
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_recipes")]
 
 ROUNDS = 3
 

@@ -24,6 +24,8 @@ from tests.node.nodes import by_command, running, until
 from tests.node.privacy.sites import patients
 from tests.node.reports.cases import result
 
+pytestmark = pytest.mark.usefixtures("cached_baselines")
+
 DATA = ("south.csv", "--schema", "schema.toml", "--unit", "patient")
 PEOPLE = ("south1", "south2", "south3")
 EXACT = {"epsilon": 0, "solver": "newton"}

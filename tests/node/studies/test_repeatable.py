@@ -15,9 +15,8 @@ from bflnode.node.studies import task as task_module
 from bflnode.node.testnets import processes
 from bflnode.studies import UnreachableError, start_testnet
 from tests.node.command_line import complaint, read, run
-from tests.ready_python import starting_at_once
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_recipes")]
 
 RANDOM = np.random.default_rng(0)
 FRAME = pd.DataFrame({"age": RANDOM.uniform(20, 90, 600), "pulse": RANDOM.uniform(50, 120, 600)})
@@ -60,7 +59,6 @@ def test_a_seed_gives_the_same_models_even_if_the_waiting_node_is_killed():
     assert events == []
 
 
-@starting_at_once()
 def test_the_command_that_waits_for_a_result_outlasts_a_restart_but_not_a_node_that_stays_away(tmp_path, monkeypatch):
     def notify(line):
         if events and events[0][0] in line:
@@ -93,14 +91,13 @@ def test_a_seed_repeats_the_split_of_tables_but_not_privacy_noise(tmp_path):
     assert Home(tmp_path / "moved").load_testnet_seed() == b"" != net.home.load_testnet_seed()
 
 
-@starting_at_once()
 def test_an_unseeded_testnet_has_no_seed_and_a_wait_ends_if_the_node_stays_away(monkeypatch):
     def report(line):
         if line.startswith("linear: "):
             processes.kill(net.home)
 
     monkeypatch.setattr(task_module, "RECONNECT_S", 0.1)
-    with start_testnet(FRAME, 2, outcome="state", report=report) as net, pytest.raises(UnreachableError):
+    with start_testnet(FRAME, 2, outcome="state", config=CONFIG, report=report) as net, pytest.raises(UnreachableError):
         net.train("linear", name="linear").wait()
 
     assert not net.home.testnet_seed_file.exists()

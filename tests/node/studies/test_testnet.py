@@ -38,7 +38,6 @@ def accuracy_at(node, model):
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("forked_recipes")
 def test_the_notebook_trains_an_own_model_and_leaves_nothing():
     names = {"__name__": "__main__"}
     shown = [notebook.run_cell(cell, names) for cell in notebook.cells(ROOT / "examples/own_model.ipynb")]

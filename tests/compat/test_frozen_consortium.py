@@ -169,8 +169,9 @@ def test_the_withdrawn_patient_stays_out_of_a_new_import(tmp_path: Path) -> None
     options = ("--schema", sites / "north-trial.schema", "--unit", "patient", "--budget", "trial")
     [(preview, before)] = (item for item in recorded(tmp_path, "north").items() if item[0].startswith("data withdraw"))
     now = output(tmp_path, "north", preview)
-    [logs] = (place for place in now["out_of_reach"] if place.startswith("the logs"))
-    assert_same_values(before | {"out_of_reach": [*before["out_of_reach"], logs]}, now)
+    added = now["out_of_reach"][len(before["out_of_reach"]) :]
+    assert [" ".join(place.split()[:2]) for place in added] == ["the logs", "your column", "data that", "other homes:"]
+    assert_same_values(before | {"out_of_reach": [*before["out_of_reach"], *added]}, now)
 
     read("data", "add", "later", sites / "north-trial.csv", *options, *north)
 

@@ -41,9 +41,9 @@ from .withdrawn_records import with_records
 
 OUT_OF_REACH = (
     "your source files and your backups: delete the rows there",
-    "your column mapping files, and models that you exported with a mapping: delete any of their cells there",
     "models, results and samples that were published, and updates that this node has already committed to",
     "the logs in the home's run/ folder, where an error can quote a value: delete them while the node is stopped",
+    "your column mapping files, and models that you exported with a mapping: delete any of their cells there",
 )
 """What no withdrawal changes."""
 

@@ -328,7 +328,7 @@ def transfer(
     expires if no block includes it within an hour.
 
     After a time-out or an interrupt, the next equal transfer only reports the earlier one, however much later it comes.
-    Give --new for recurring payments.
+    Give --new for recurring payments. Retry without it, and check that the reported payment is not an older one.
     """
     from bflnode.node.formatting import parse_tokens, plain_tokens
 

@@ -33,8 +33,8 @@ TAIL_BYTES = 64 * 2**10
 """Enough for a chain of long tracebacks."""
 
 _SANDBOX_HINT = (
-    b"The recipe ran in the sandbox, without a network. To let it read further files, give `bflnode recipe add` "
-    b"or `recipe check` --sandbox-read PATH.\n"
+    b"The recipe ran in the sandbox, without a network. --sandbox-read PATH lets it read further files. Tasks and "
+    b"their publication use the paths of `bflnode recipe add FOLDER --data NAME --sandbox-read PATH`.\n"
 )
 
 _HUB_HINT = (

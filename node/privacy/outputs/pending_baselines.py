@@ -27,14 +27,14 @@ class PendingRound:
 def pending_rounds(home: Home, task: str = "") -> list[PendingRound]:
     """The pending rounds of one task or of all, in the order of training. A postponed baseline has none."""
     with disk_errors(_folder(home), "listing the pending baselines"):
-        names = [_NAME.fullmatch(path.name) for path in _folder(home).glob(f"{task}*")]
+        names = {path.name: _NAME.fullmatch(path.name) for path in _folder(home).glob(f"{task}*")}
     found = [
         PendingRound(
             Slot(Hash(bytes.fromhex(name["task"])), int(name["round"]), int(name["attempt"])),
             BlobId(bytes.fromhex(name["base"])),
         )
-        for name in filter(None, names)
-        if not is_baseline_postponed(home, name["task"])
+        for name in filter(None, names.values())
+        if f"{name['task']}.postponed" not in names
     ]
     return sorted(found, key=lambda one: (one.slot.number, one.slot.attempt))
 

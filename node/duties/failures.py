@@ -158,7 +158,7 @@ class Retries:
         return task not in self._due_s or trio.current_time() >= self._due_s[task]
 
     def clear(self, task: Hash) -> None:
-        """The work is done, or no longer wanted."""
+        """Forget a task's cause and backoff."""
         for values in (self._problems, self._pauses_s, self._due_s):
             values.pop(task, None)
 

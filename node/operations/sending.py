@@ -20,7 +20,7 @@ from .errors import NodeStoppedError, NotIncludedError, NotReadyError, Operation
 from .waiting import WAIT_S, HaltWatch, Notify, halt_text, ignore, on_interrupt
 
 VALID_FOR_MS = 3_600_000
-"""What no block has taken for an hour is void: its sender can be sure that it won't come later.
+"""A transaction expires after an hour, so its sender knows that no later block can include it.
 
 All releases use this value, so a stored transaction's expiry also gives the time at which it was sent."""
 

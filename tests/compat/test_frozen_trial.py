@@ -30,7 +30,6 @@ def test_every_output_keeps_its_keys_types_and_values(trial, monkeypatch):
 
 def test_the_report_is_the_same_and_the_chain_verifies(trial):
     before, now = recorded(trial, "report"), read("testnet", "report", trial)
-    del before["options"]  # they may quote cells, which is a leak and no promise
 
     assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
     assert_same_values(before, now, tolerance=1e-4)

@@ -101,12 +101,14 @@ def outcome(archive, home):
         for number in range(1, rounds + 1):
             shown = read("round", number, *options)
             found[task, number, "clusters"] = [(one["members"], one["output"]) for one in shown["clusters"]]
+            has_fifth_site = (archive.name, task) == ("9/pending", "clusters") and number < rounds
+            assert len(shown["clients"]) == len(SITES) + has_fifth_site
             for client in shown["clients"]:
                 found[task, number, client["account"]] = (client["model"], client["exclusion"], client["screening"])
         scores = read("model", "list", "--scores", *options)
         found[task, "models"] = [(one["kind"], one["id"]) for one in scores["scores"]]
         participants = read("task", "show", task, "--home", home)["participants"]
-        found[task, "bases"] = [(one["base"], one["included"], one["is_leaving"]) for one in participants]
+        found[task, "bases"] = [(one["base"], one.get("included"), one["is_leaving"]) for one in participants]
         if task == "valued":
             with connect(home) as node:
                 values = [node.reward(client=one["account"], task=task)["worth"] for one in participants]

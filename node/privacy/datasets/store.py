@@ -19,7 +19,7 @@ from bflnode.fl.data.overlap import fingerprints, merged, shared_records
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard, save_shard
 from bflnode.fl.data.splitting import is_split_by, split_by_key
 from bflnode.fl.dp.former_people import Former, former_file, load_former
-from bflnode.fl.tables.checks.mapped_cells import without_counts
+from bflnode.fl.tables.checks.mapped_cells import without_cells, without_counts
 from bflnode.fl.tables.values.table import Table
 from bflnode.fl.tables.views import keys
 from bflnode.fl.tables.views.derivation import Derivation, Filter, NotDerivableError
@@ -238,7 +238,7 @@ class DatasetStore:
         """`add` with a policy that has inherited already; `source` is the dataset's file with all its columns.
 
         Tables and private datasets get the keyed split at once; others get it before their first private task.
-        `pinned` are the versions that tasks with exact sums have used.
+        `pinned` are the versions that tasks still depend on.
         """
         self._ensure_key()
         if shard.is_table:
@@ -249,13 +249,20 @@ class DatasetStore:
             finish_withdrawal(self)
             stored = without_withdrawn(self, name, shard, source)
             if pinned and shard.answers:
-                # Unchanged data must get the version that it had before 0.9.0, or those tasks would refuse it.
-                earlier = replace(without_counts(stored.shard), answers=shard.answers)
-                if earlier.answers != stored.shard.answers or shard.train.mapped_cells is not None:
-                    stored = replace(stored, shard=earlier) if self._version_for(name, earlier) in pinned else stored
+                stored = replace(stored, shard=self._pinned_form(name, stored.shard, shard.answers, pinned))
             self._set_policy(name, policy.model_copy(update={"unit": shard.unit or policy.unit}), stored.shard)
             self._replace(name, stored.shard)
         return stored
+
+    def _pinned_form(self, name: str, shard: Shard, mapping: bytes, pinned: Collection[str]) -> Shard:
+        """The dataset as it was stored before 0.9.0, if that has a pinned version; otherwise unchanged."""
+        if shard.train.mapped_cells is None and shard.answers == mapping:
+            return shard
+        for answers in (mapping, without_cells(mapping)):  # the latter after a withdrawal from such a dataset
+            earlier = replace(without_counts(shard), answers=answers)
+            if self._version_for(name, earlier) in pinned:
+                return earlier
+        return shard
 
     def _version_for(self, name: str, shard: Shard) -> str:
         """The version that a dataset would have; the caller holds the ledger's lock."""

@@ -19,7 +19,9 @@ from bflnode.node.privacy.datasets.store import DatasetStore, version_of
 from bflnode.node.privacy.datasets.table_content import with_view_digest
 from bflnode.node.privacy.datasets.used_data import DataStatus, used_data
 from bflnode.node.privacy.datasets.withdrawal import check_numbering, require_identifiers
+from bflnode.node.privacy.datasets.withdrawal_checks import Filtered
 from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.outputs.pending_personalisation import load_pending, tasks_with_pending_files
 from bflnode.node.privacy.policy import Policy
 from bflnode.node.state.privacy_ledger import Event
 
@@ -86,11 +88,11 @@ def store_dataset(
     else:
         is_private = is_private or result.policy.privacy == "required"
         numbering = check_numbering(store, people, result.policy.budget)
-        exact = {task.key for task in context.tasks if task.profile.pins_data}
-        pinned = {one.version for one in store.ledger.entries() if one.task in exact and one.version}
+        pinned = _pinned_versions(store, context)
         saved = store.save(name, dataset, result.policy, is_private=is_private, source=people.table, pinned=pinned)
         shard, withdrawn_rows = saved.shard, saved.rows
         warnings += filter(None, [saved.warning, *numbering.warnings(name, saved)])
+        warnings += _earlier_form_warnings(name, dataset, saved)
     warnings += Relatives(gate, context).weaker_datasets(name, people)  # a new object, which sees the new dataset
     warnings += exact_sums_warnings(gate, context, name, before)
     warnings += (f"{one.text}: {one.advice}" for one in changed_unit(gate, name))
@@ -98,6 +100,26 @@ def store_dataset(
         warnings += kept_model_warnings(store, name)
     warnings += key_warnings(shard)
     return StoredDataset(shard, withdrawn_rows, result.inherited, tuple(warnings))
+
+
+def _pinned_versions(store: DatasetStore, context: Context) -> set[str]:
+    """The dataset versions that open tasks, tasks with exact sums and pending personalisations depend on."""
+    tasks = {task.key for task in context.tasks if task.is_open or task.profile.pins_data}
+    pending = (load_pending(store.home, task) for task in tasks_with_pending_files(store.home))
+    used = {one.version for one in store.ledger.entries() if one.task in tasks and one.version}
+    return used | {one.version for one in pending if one is not None}
+
+
+def _earlier_form_warnings(name: str, given: Shard, saved: Filtered) -> list[str]:
+    """The consequences of storing a table in the form of version 0.8, which a pinned version requires."""
+    if given.train.mapped_cells is None or saved.shard.train.mapped_cells is not None:
+        return []
+    quotes = "may quote people who have withdrawn, and " if saved.rows else ""
+    return [
+        f"dataset {name} is stored as version 0.8 stored it, because a task depends on that content. Its column "
+        f"mapping {quotes}has no counts of persons, so exported global models keep only its short codes. Unless the "
+        "task has exact sums, add the dataset again after the task and its personalisation have ended"
+    ]
 
 
 def source_people(relatives: Relatives, name: str, source: Source) -> People:

@@ -31,6 +31,7 @@ from bflnode.node.privacy.datasets.withdrawal_checks import check_withdrawals
 from bflnode.node.privacy.datasets.withdrawal_list import load_withdrawals
 from bflnode.node.privacy.datasets.withdrawal_plan import plan_withdrawal
 from bflnode.node.privacy.datasets.withdrawing import withdraw
+from bflnode.node.privacy.outputs.pending_personalisation import PendingPersonalisation, discard_pending, store_pending
 from bflnode.node.privacy.outputs.personal_models import keep_personal_model
 from bflnode.node.privacy.owner.enrolment import Consent, approve
 from bflnode.node.privacy.owner.setup import genesis_context
@@ -411,4 +412,25 @@ def test_an_older_datasets_mapping_is_named_and_its_pinned_version_survives_anot
     said = attempt(owner, "north7", "--yes").stdout
     assert "NOT REACHED: the stored column mapping of dataset old may quote them in value.ward" in said
     store.add("old", shard)
+    assert b"Lyon" not in store.load("old").answers
+
+
+def test_an_older_dataset_is_restored_with_the_version_that_a_pending_personalisation_needs(owner):
+    rows, store, task = people(), owner.store, bytes(32)
+    rows[7]["ward"] = "moved to Lyon"
+    (owner.folder / "table.toml").write_text('value.ward."moved to Lyon" = "a"')
+    file, encoding = owner.file(rows), schema("age", "ward")
+    store.add("old", without_counts(shard_of(file, encoding, "code")))
+    attempt(owner, "north7", "--yes")
+    version = store.version("old")
+    pending = PendingPersonalisation(1, 0, "old", version, True, 0, None, "", 0, False, "")
+    store_pending(store, task, pending, {"trained": file})
+    store.path("old").unlink()
+
+    restored = run(*owner.arguments("old", file, encoding, *UNIT))
+
+    assert store.version("old") == version
+    assert "may quote people who have withdrawn" in " ".join(restored.stderr.split())
+    discard_pending(store.home, task)
+    assert "version 0.8" not in run(*owner.arguments("old", file, encoding, *UNIT, "--force")).stderr
     assert b"Lyon" not in store.load("old").answers

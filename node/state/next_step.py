@@ -135,16 +135,21 @@ def _trees_obstacle(finished: FinishedTask) -> str:
     """Why this network cannot grow trees on this table; empty if it can."""
     if not finished.rules.has_trees:
         return "federated trees need a later edition: see `bflnode chain upgrade status`"
-    if finished.sites < MIN_TREE_SITES:
+    return trees_obstacle(finished.sites, finished.task.specification.classes, finished.schema)
+
+
+def trees_obstacle(sites: int, classes: int, schema: Schema | None) -> str:
+    """Why so many sites cannot grow trees on a table; empty if they can."""
+    if sites < MIN_TREE_SITES:
         return f"federated trees need at least {MIN_TREE_SITES} sites"
-    if finished.task.specification.classes > forest.MAX_CLASSES:
+    if classes > forest.MAX_CLASSES:
         return f"federated trees predict at most {forest.MAX_CLASSES} classes"
-    return "" if _tree_depth(finished.schema) else "the table has too many columns for federated trees"
+    return "" if tree_depth(schema) else "the table has too many columns for federated trees"
 
 
-def _tree_depth(schema: Schema | None) -> int:
-    """The default depth, or the greatest one whose histograms fit a site's vector; 0 if none does."""
-    depths = range(forest.DEFAULT_DEPTH, 0, -1)
+def tree_depth(schema: Schema | None, wanted: int = forest.DEFAULT_DEPTH) -> int:
+    """The wanted depth, or the greatest one whose histograms fit a site's vector; 0 if none does."""
+    depths = range(wanted, 0, -1)
     if schema is None:
         return depths[0]
     sizes = {depth: size_bytes(Layout(schema, forest.DEFAULT_TREES, depth).length) for depth in depths}
@@ -159,7 +164,7 @@ def _trees(finished: FinishedTask) -> NextStep:
         settings["epsilon"] = 0
     if profile.offers_shared_noise:
         settings["shared_noise"] = False
-    if (depth := _tree_depth(finished.schema)) != forest.DEFAULT_DEPTH:
+    if (depth := tree_depth(finished.schema)) != forest.DEFAULT_DEPTH:
         settings["depth"] = depth
     conflicts = "Leave out the solver, training and aggregation settings. " if profile.trains_locally else ""
     return NextStep(kind="trees", settings=settings, reason=f"{_BOOSTING_LEADS}.", caution=conflicts + TREES_COST)

@@ -1,0 +1,1 @@
+"""Chooses the model of a trial (`--architecture auto`), and the trial to run next."""

@@ -31,6 +31,7 @@ from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.checks.checking import checked
 from bflnode.fl.tables.checks.questions import log_questions
 from bflnode.fl.tables.draft.draft_options import DraftOptions
+from bflnode.fl.tables.draft.mapped_values import with_mapped_names, with_mapped_values
 from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.loading import SiteTable, TableOptions, read_site
 from bflnode.fl.tables.readers.formats import table_name
@@ -264,6 +265,7 @@ def draft_options(wish: Wish, settings: TaskSettings) -> DraftOptions:
         columns=settings.selected_columns,
         for_analysis=kind is not None,
         is_descriptive=kind is not None and kind.reports_levels,
+        for_trees=settings.grows_trees,
     )
     return replace(options, **wish.drafting)
 
@@ -378,7 +380,10 @@ def _common_schema(
         raise DatasetError(
             f"name the target, which is the column to predict, or write {written} with `bflnode data schema`"
         )
-    schema = common_schema([read.table for read in tables.values()], wish.target, wish.cuts, options=options)
+    mapped = [
+        with_mapped_values(with_mapped_names(one.table, one.answers), one.answers.value) for one in tables.values()
+    ]
+    schema = common_schema(mapped, wish.target, wish.cuts, options=options)
     for name, read in tables.items():
         findings = checked(read.table, schema, read.answers).findings
         finding = next((one for one in findings if one.is_serious), None)

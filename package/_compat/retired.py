@@ -184,6 +184,8 @@ RETIRED = {
     },
     "fl.tables.draft.drafting": {
         "LIMIT_SCALES": "_compat.names.fl.draft_drafting",
+        "MAX_LEVELS": "fl.tables.draft.categories",
+        "MAX_VISITS": "fl.tables.draft.categories",
     },
     "fl.tables.readers.parquet": {
         "START": "_compat.names.fl.readers_parquet",

@@ -24,6 +24,7 @@ class DraftOptions:
         event: the target value that is the event, or the positive class; empty if it is evident from the values.
         reference: entries `COLUMN=LEVEL`, each of which makes the column a category with that level first.
         is_descriptive: whether the analysis fits no model, so that a target without `time` needs no event.
+        for_trees: keep as many frequent levels as trees have bins. Other models would pay for them with privacy noise.
     """
 
     regression: bool | None = None
@@ -36,6 +37,7 @@ class DraftOptions:
     event: str = ""
     reference: tuple[str, ...] = ()
     is_descriptive: bool = False
+    for_trees: bool = False
 
     def arguments(self) -> list[str]:
         """Return the options as arguments of `bflnode data schema`."""
@@ -46,6 +48,7 @@ class DraftOptions:
             "--regression": self.regression,
             "--classification": self.regression is False,
             "--for-analysis": self.for_analysis,
+            "--for-trees": self.for_trees,
         }
         words = [word for key, value in valued if value for word in (f"--{key}", value)]
         return [*words, *(flag for flag, is_set in flags.items() if is_set)]

@@ -35,13 +35,14 @@ from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED
 from bflnode.fl.tables.schemas.persons import MAX_CATEGORY_VALUES, count_persons, is_personal, likely_persons
 from bflnode.fl.tables.schemas.schema import LATEST_VERSION, Schema
 from bflnode.fl.tables.schemas.schema_text import schema_text, toml_key, toml_value
-from bflnode.fl.tables.schemas.translation import OTHER, distinct, translated, translated_labels
+from bflnode.fl.tables.schemas.translation import distinct, translated, translated_labels
 from bflnode.fl.tables.values.cells import match_keys
 from bflnode.fl.tables.values.spread import STRAY_SPREADS, centre_and_spread, is_zero_isolated, stray_zeros
 from bflnode.fl.tables.values.table import MIN_PERSONS, Column, Table
 from bflnode.fl.tables.values.units import quantity_of, stated_unit
 
 from . import semantics
+from .categories import frequent_category, is_name, look_personal, merge_remark
 from .draft_options import AUTOMATIC, DraftOptions
 from .events import with_evident_event, with_named_event
 from .leakage import leakage_warning, numeric_leakage_warning
@@ -53,11 +54,11 @@ MIN_ROWS = MIN_PERSONS
 MAX_CODES = 5
 """Up to so many different whole numbers are taken for codes, such as 1 to 4 for kinds of pain, not for a quantity."""
 
-MAX_LEVELS = 30
-"""Levels of a category that are worth an input each."""
-
 MAX_CLASSES = 20
 """Different values of a target that are taken for classes; more numbers make it a numeric target."""
+
+MAX_GRADES = 10
+"""A target with more different numbers, such as a grade of 0 to 20, is numeric if some are too rare for a class."""
 
 MAX_ANALYSIS_LEVELS = 100
 """Levels of a covariate in an analysis, each of which gets a coefficient."""
@@ -75,15 +76,12 @@ TAIL_SCALES, TAIL_SHARE = 4, 0.005
 MAGNITUDES = (1e-30, 1e30)
 """The smallest scale and the largest value of a drafted column: exported models compute in float32."""
 
-MAX_VISITS = 20
-"""Many values that look like names or record numbers are taken for persons up to this median number of rows each."""
-
 DRAFT_WARNING = (
     "A drafted schema is outside the differential privacy guarantee: its levels and ranges come from the table "
     "without noise. Review it before you share it"
 )
 
-_NAME_OR_NUMBER = re.compile(r"[A-ZÀ-Þ][^\W\d]*(?:[-,.' ]+[A-ZÀ-Þ][^\W\d]*)+|\S*\d{4}\S*|\S+@\S+")
+_RARE_CLASSES = "rows with rarer values than these classes are left out, unless you add those values to a class"
 
 _NAMES_RARE_VALUE = f"lists a value that fewer than {MIN_ROWS} persons have: check that you may share it"
 
@@ -122,9 +120,9 @@ class Draft:
     left_out: Mapping[str, str] = field(default_factory=dict)
 
     def decisions(self) -> list[str]:
-        """List the excluded columns and the remarks, one line each."""
+        """List the excluded columns and the remarks, one line each. The table's check reports rare classes."""
         excluded = [f"left out: {printable(name)} {why}" for name, why in self.left_out.items()]
-        return [*excluded, *(f"{name}: {remark}" for name, remark in self.remarks.items())]
+        return [*excluded, *(f"{name}: {remark}" for name, remark in self.remarks.items() if remark != _RARE_CLASSES)]
 
     def to_text(self) -> str:
         """The file that people edit."""
@@ -166,15 +164,18 @@ def drafted(
     remarks: dict[str, str] = {}
     left_out: dict[str, str] = {}
     classes, numeric_target, time = tuple[TargetClass, ...](), None, None
-    if _is_regression(wanted, options, has_classes=bool(cuts or names or options.time or options.event)):
+    if _is_regression(wanted, persons, options, has_classes=bool(cuts or names or options.time or options.event)):
         numeric_target = drafted_outcome(table, wanted.name, remarks, persons)
         if options.regression is None:
-            _remark(remarks, wanted.name, "drafted as a numeric target (regression); for classes, give --cut")
+            flags = "--cut" if _value_count(wanted) > MAX_CLASSES else "--cut or --classification"
+            _remark(remarks, wanted.name, f"drafted as a numeric target (regression); for classes, give {flags}")
     elif cuts:
         classes = _cut(table, wanted, sorted(set(cuts)))
     else:
         known = without_na(table, wanted)
         classes = _classes(table, known, remarks, persons, 1 if options.for_analysis else MIN_ROWS)
+        if options.regression is None and len(classes) > MAX_GRADES and wanted.numbers is not None:
+            _remark(remarks, wanted.name, f"drafted as {len(classes)} classes; for a quantity, give --regression")
         _remark(remarks, wanted.name, "" if known is wanted else na_remark(wanted.name))
         _remark(remarks, wanted.name, missing_word_remark(table, wanted.name, [one.name for one in classes]))
     if names:
@@ -187,6 +188,8 @@ def drafted(
         time = drafted_outcome(table, options.time, remarks, persons)
         _remark(remarks, time.name, f"the time until the event {wanted.name} = {classes[1].name}")
     columns, values = _inputs(table, wanted, persons, options, remarks=remarks, left_out=left_out)
+    if options.for_trees and sum(len(one.features) + 1 for one in columns) > MAX_ROW:  # trees add indicators
+        return drafted(table, target, cuts, names, options=replace(options, for_trees=False))
     if not columns:
         reasons = "".join(f"; {printable(name)} {why}" for name, why in list(left_out.items())[:3])
         raise DatasetError(f"{table.path} has no column besides {wanted.name!r} to predict it from{reasons}")
@@ -241,14 +244,22 @@ def _leakage_warnings(table: Table, schema: Schema) -> dict[str, str]:
     return {found.column.name: leakage_warning(found, labels, schema.target) for found in inputs}
 
 
-def _is_regression(target: Column, options: DraftOptions, *, has_classes: bool) -> bool:
+def _is_regression(target: Column, persons: NDArray[np.uint64], options: DraftOptions, *, has_classes: bool) -> bool:
     if options.regression and has_classes:
         raise DatasetError("regression has no classes and no survival time: omit --cut, --classes, --event and --time")
     if options.regression is not None or has_classes:
         return bool(options.regression)
     if target.numbers is None or target.is_date or semantics.is_code(target):
         return False
-    return len(np.unique(target.numbers[~np.isnan(target.numbers)])) > MAX_CLASSES
+    values = _value_count(target)
+    if MAX_GRADES < values <= MAX_CLASSES and not options.for_analysis and not semantics.is_class_name(target.name):
+        return bool(count_persons(distinct(target)[1], persons).min() < MIN_ROWS)
+    return values > MAX_CLASSES
+
+
+def _value_count(own: Column) -> int:
+    assert own.numbers is not None, "the column is numeric"
+    return len(np.unique(own.numbers[~np.isnan(own.numbers)]))
 
 
 def drafted_outcome(table: Table, name: str, remarks: dict[str, str], persons: NDArray[np.uint64]) -> NumberColumn:
@@ -294,6 +305,7 @@ def _inputs(
     """Draft the input columns, and return their values by name; fills in `remarks` and `left_out`."""
     columns, values = list[SchemaColumn](), dict[str, Column]()
     taken, features = {comparable("" if target is None else target.name), comparable(options.time)}, 0
+    is_limited = target is not None and not options.for_trees  # a draft for trees gives up levels first
     questioned = {doubt.column for doubt in table.doubts}
     for own in map(table.column, options.columns) if options.columns else table.columns:
         if own is target or own.name == options.time or own.name in options.exclude:
@@ -311,7 +323,7 @@ def _inputs(
         plain = semantics.with_limits(own, table.structure.likely_decimal) if is_open else own
         for name, found in (derived or {own.name: semantics.with_numeric_labels(plain)}).items():
             column: SchemaColumn | str
-            if not _is_name(name) or not _is_name(found.name):
+            if not is_name(name) or not is_name(found.name):
                 column = f"needs a name of at most {MAX_NAME} printable characters: rename it"
             elif comparable(name) in taken:
                 column = "has the name of another column, apart from letter case: rename it"
@@ -325,7 +337,7 @@ def _inputs(
                     if known is not found:
                         column = replace(column, missing=("NA",))
                         _remark(remarks, name, na_remark(name))
-            if target is not None and not isinstance(column, str) and features + len(column.features) > MAX_ROW:
+            if is_limited and not isinstance(column, str) and features + len(column.features) > MAX_ROW:
                 column = f"would exceed the limit of {MAX_ROW} features"
             if isinstance(column, str):
                 if is_requested:
@@ -351,10 +363,6 @@ def _repeated_column(table: Table, own: Column) -> Column | None:
         return None
     (values, codes), (own_values, own_codes) = distinct(first), distinct(own)
     return first if np.array_equal(values, own_values) and np.array_equal(codes, own_codes) else None
-
-
-def _is_name(text: str) -> bool:
-    return 0 < len(text) <= MAX_NAME and is_printable(text)
 
 
 def _remark(remarks: dict[str, str], name: str, text: str) -> None:
@@ -409,9 +417,12 @@ def drafted_column(
             # On a smaller scale, the 0 of a binary column that is mostly 1 would look like a missing value code.
             return column if isinstance(column, str) else replace(column, scale=max(column.scale, 1), transform="")
     counts, has_indicator = count_persons(places, persons), len(texts) > 1 and _needs_indicator(places < 0)
-    category = _category(own, texts, counts, has_indicator=has_indicator, is_code=is_code)
+    category = frequent_category(own, texts, counts, is_code=is_code, for_trees=options.for_trees)
     if options.for_analysis and (is_requested or not isinstance(category, str)):
         category = _complete_category(own, texts, counts, remarks)
+    elif not isinstance(category, str):
+        category = replace(category, has_indicator=has_indicator)
+        _remark(remarks, own.name, merge_remark(category, texts, counts, places, for_trees=options.for_trees))
     if is_code and not isinstance(category, str):
         _remark(remarks, own.name, "read as codes because of its name; for a quantity, write centre and scale")
     return category
@@ -438,9 +449,9 @@ def _complete_category(
     own: Column, texts: list[str], counts: NDArray[np.int64], remarks: dict[str, str]
 ) -> CategoryColumn | str:
     """A category with all its levels in ascending order; the first is an analysis's reference level."""
-    if len(texts) > MAX_ANALYSIS_LEVELS or not all(map(_is_name, texts)):
+    if len(texts) > MAX_ANALYSIS_LEVELS or not all(map(is_name, texts)):
         return f"has over {MAX_ANALYSIS_LEVELS} levels, or one that is too long or unprintable: group them"
-    if _look_personal(texts, counts) or (len(texts) > MAX_CATEGORY_VALUES and np.median(counts) < 2):
+    if look_personal(texts, counts) or (len(texts) > MAX_CATEGORY_VALUES and np.median(counts) < 2):
         return "looks like names or record numbers"
     if counts.min() < MIN_ROWS:
         _remark(remarks, own.name, _NAMES_RARE_VALUE)
@@ -462,38 +473,6 @@ def _merged_values(own: Column) -> tuple[list[str], NDArray[np.int64]]:
 
 def _needs_indicator(is_missing: NDArray[np.bool_]) -> bool:
     return bool(is_missing.sum() >= max(MIN_ROWS, GAP_SHARE * len(is_missing)))
-
-
-def _look_personal(texts: list[str], counts: NDArray[np.int64]) -> bool:
-    if len(texts) <= MAX_CATEGORY_VALUES or np.median(counts) > MAX_VISITS:
-        return False
-    return sum(_NAME_OR_NUMBER.fullmatch(text) is not None for text in texts) >= 0.9 * len(texts)
-
-
-def _category(
-    own: Column, texts: list[str], counts: NDArray[np.int64], *, has_indicator: bool, is_code: bool
-) -> CategoryColumn | str:
-    frequent = [place for place, text in enumerate(texts) if counts[place] >= MIN_ROWS and _is_name(text)]
-    kept = sorted(frequent, key=lambda place: -counts[place])[:MAX_LEVELS]
-    if len(texts) > MAX_LEVELS and semantics.is_number_with_words(own.name, texts):
-        return f"mixes numbers with text: list the texts as missing.{toml_key(own.name)} in the column mapping file"
-    if counts[frequent].sum() < counts.sum() / 2:
-        if len(texts) > MAX_LEVELS and semantics.is_free_text(texts):
-            return "looks like free text, which needs a task with a text encoder"
-        return f"has mostly values that fewer than {MIN_ROWS} persons share"
-    if _look_personal(texts, counts):
-        return "looks like names or record numbers"
-    if counts[kept].sum() < counts.sum() / 2:
-        return f"has too many categories for {MAX_LEVELS} levels to cover half of the rows: group them"
-    # In an order that tells nothing of how frequent they are: numbers come sorted, texts are sorted here.
-    levels = [
-        texts[place] for place in (sorted(kept) if own.numbers is not None else sorted(kept, key=texts.__getitem__))
-    ]
-    if (is_code or len(kept) < len(texts)) and OTHER not in map(comparable, levels):
-        levels.append(OTHER)
-    if len(levels) == 1 < len(texts):
-        return "is constant at this site"
-    return CategoryColumn(name=own.name, levels=tuple(levels), has_indicator=has_indicator)
 
 
 def _number(
@@ -592,7 +571,7 @@ def _classes(
             f"{MAX_CLASS_NAME} printable characters"
         )
     if len(names) < len(texts):
-        remarks[names[-1]] = "the last class; rows with rarer values are left out unless you add those to a class"
+        remarks[names[-1]] = _RARE_CLASSES
     elif counts.min() < MIN_ROWS:
         remarks[texts[int(counts.argmin())]] = _NAMES_RARE_VALUE
     ordered = names if target.numbers is not None else sorted(names)

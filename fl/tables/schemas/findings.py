@@ -60,6 +60,11 @@ def counts_text(counts: Mapping[str, int]) -> str:
     return shown + (f" and {len(counts) - len(frequent)} more values" if len(counts) > len(frequent) else "")
 
 
+def share_text(share: float) -> str:
+    """Format a proportion in whole percent."""
+    return "under 1 %" if share < 0.01 else f"{100 * share:.0f} %"
+
+
 def rows_text(count: int) -> str:
     """Format a row count."""
     return "1 row" if count == 1 else f"{count} rows"

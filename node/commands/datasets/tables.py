@@ -84,7 +84,8 @@ def draft_options(function: Function) -> Function:
     kind = click.option(
         "--regression/--classification",
         default=None,
-        help="Whether the target is a number or a class; default: a number if it has over 20 distinct values.",
+        help="Whether the target is a number or a class; default: a number if it has over 20 distinct values, "
+        "or over 10 of which some are too rare to be classes.",
     )
     time = click.option(
         "--time", metavar="COLUMN", help="For survival data: the follow-up time. The target then marks the event."
@@ -109,6 +110,7 @@ def draft_options_of(given: Mapping[str, Any], *, for_analysis: bool = False) ->
         numeric=names("numeric"),
         categorical=names("categorical"),
         for_analysis=for_analysis,
+        for_trees=bool(given.get("for_trees")),
         event=given.get("event") or "",
         reference=tuple(given.get("reference") or ()),
     )
@@ -192,6 +194,11 @@ def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableO
     "--for-analysis",
     is_flag=True,
     help="Draft for a statistical analysis: list every level, even a rare one, and keep small integers as quantities.",
+)
+@click.option(
+    "--for-trees",
+    is_flag=True,
+    help="Draft for gradient-boosted trees: keep up to 126 frequent levels of a category instead of 30.",
 )
 @click.option("-o", "--output", type=FILE, help="Schema file to write; default: standard output.")
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")

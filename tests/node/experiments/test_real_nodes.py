@@ -88,11 +88,12 @@ def folder(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def network(folder):
-    """Each task's settled rounds on real nodes, and each site's seed."""
+def network(folder, request):
+    """Each selected task's settled rounds on real nodes, and each site's seed."""
+    selected = [item.callspec.params["name"] for item in request.session.items if item.path == request.path]
     config = {"training": {"control": False}}
     with forking(), start_testnet(sites=folder / "sites", seed=0, config=config, directory=folder / "net") as net:
-        for name in TASKS:
+        for name in selected:
             net.train(**task_settings(folder, name), wait_for_all=True).wait(600)
     with ChainStore.open(net.home.chain) as store:
         state = store.load_state()

@@ -39,7 +39,7 @@ def sent(study, rounds):
     return study.sent(study.task("describe"), rounds)
 
 
-@pytest.mark.parametrize("seed", range(63))
+@pytest.mark.parametrize("seed", [pytest.param(one, marks=[pytest.mark.release] * (one >= 21)) for one in range(63)])
 def test_every_point_of_an_ordinary_trial_is_near_the_pooled_estimate(seed):
     case = trial(seed)
     times = () if seed % 3 else (case.end / 4, case.end / 2, case.end)

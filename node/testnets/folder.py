@@ -113,6 +113,8 @@ class TestnetOptions:
             founded network; see `one_dataset`.
         labels: the labels table of the images in `data`.
         image_column: that table's column of file names.
+        is_auto: whether `make_testnet` has replaced the architecture `auto` in `agreed` by `auto_settings`.
+        auto_settings: the settings, by dotted key, that `auto` has added or would add.
     """
 
     validators: int = DEFAULTS.participants
@@ -165,6 +167,8 @@ class TestnetOptions:
     data: str = ""
     labels: str = ""
     image_column: str = ""
+    is_auto: bool = False
+    auto_settings: Mapping[str, Any] = field(default_factory=dict)
 
     @property
     def is_founded(self) -> bool:
@@ -418,7 +422,7 @@ def save_testnet(testnet: Testnet) -> None:
     """Write down what was asked for, and which nodes there are."""
     # These are omitted if unused, because earlier versions refuse unknown keys.
     optional = {"encoder", "recipe", "python", "drafting", "node_config", "clients", "test_share", "faulty", "is_live"}
-    optional |= {"repeats", "has_planted_groups", "data", "labels", "image_column"}
+    optional |= {"repeats", "has_planted_groups", "data", "labels", "image_column", "is_auto", "auto_settings"}
     options = {key: value for key, value in asdict(testnet.options).items() if value or key not in optional}
     if testnet.options.tasks == 1:
         del options["tasks"]

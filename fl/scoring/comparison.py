@@ -3,14 +3,14 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from statistics import fmean
-from typing import Literal
+from typing import Literal, Self
 
 import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import LabelledData
 
-from .evaluation import evaluate_outputs, log_probabilities
+from .evaluation import Evaluation, evaluate_outputs, log_probabilities, sample_losses
 from .metrics import metrics_of
 from .verdict import NEGLIGIBLE as NEGLIGIBLE
 from .verdict import Measured, Verdict, compare_with_alone
@@ -90,21 +90,43 @@ class Comparison:
     verdict: Verdict | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class Scored:
+    """One model's results on the test rows, which any number of comparisons can share."""
+
+    evaluation: Evaluation
+    score: Score
+    measured: Measured
+
+    @classmethod
+    def of(cls, outputs: Outputs, test: LabelledData) -> Self:
+        """Score a model's outputs. The result holds no view of the dataset's file."""
+        evaluation, units = evaluate_outputs(outputs, test), None if test.units is None else test.units.copy()
+        metrics = metrics_of(evaluation)
+        measured = Measured(metrics, len(test), sample_losses(outputs, test), units=units)
+        return cls(evaluation, Score(_calibration(outputs, test), **metrics), measured)
+
+
 def compare(test: LabelledData, shared: Outputs, tuned: Outputs | None, alone: Outputs | None) -> Comparison:
     """Compare the outputs of the global model, the fine-tuned model and the local-only baseline."""
+    personalised, local = (None if outputs is None else Scored.of(outputs, test) for outputs in (tuned, alone))
+    return compare_scored(test, Scored.of(shared, test), personalised, local)
+
+
+def compare_scored(test: LabelledData, shared: Scored, tuned: Scored | None, alone: Scored | None) -> Comparison:
+    """As `compare`, for models that have been scored."""
     calibrated = f"probability of {test.class_names[1] if test.classes == 2 else 'the predicted class'}"
     if test.targets is not None:
         calibrated = f"value of {test.class_names[0]}"
-    scores = _score(shared, test), None if tuned is None else _score(tuned, test)
+    scores = shared.score, None if tuned is None else tuned.score
     if alone is None:
         return Comparison(len(test), calibrated, *scores)
     kind, best = "global", shared
-    if tuned is not None and scores[1] is not None and scores[1].loss < scores[0].loss:
+    if tuned is not None and tuned.score.loss < shared.score.loss:
         kind, best = "personalised", tuned
-    measured = Measured.of(best, test), Measured.of(alone, test)
-    verdict = compare_with_alone(*measured, model=kind, round_number=None, is_table=True)
+    verdict = compare_with_alone(best.measured, alone.measured, model=kind, round_number=None, is_table=True)
     assert verdict is not None, "both models have a loss"
-    return with_verdict(Comparison(len(test), calibrated, *scores, _score(alone, test)), verdict)
+    return with_verdict(Comparison(len(test), calibrated, *scores, alone.score), verdict)
 
 
 def with_best_alone(linear: Comparison, best: Comparison, model: BaselineName, note: str = "") -> Comparison:
@@ -139,14 +161,14 @@ def mean_comparison(sites: Sequence[Comparison]) -> Comparison | None:
     return replace(mean, best_alone=BestAlone(models.pop() if len(models) == 1 else "mixed", best))
 
 
-def _score(outputs: Outputs, test: LabelledData) -> Score:
+def _calibration(outputs: Outputs, test: LabelledData) -> tuple[CalibrationBin, ...]:
     if test.targets is not None:
         predicted, observed = outputs[:, 0], test.targets.astype(np.float64)
     else:
         classes = np.ones_like(test.labels) if test.classes == 2 else outputs.argmax(axis=1)
         predicted = np.exp(log_probabilities(outputs)[np.arange(len(test)), classes])
         observed = (test.labels == classes).astype(np.float64)
-    return Score(_bins(predicted, observed, np.ones(len(test))), **metrics_of(evaluate_outputs(outputs, test)))
+    return _bins(predicted, observed, np.ones(len(test)))
 
 
 def _bins(

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from bflnode.fl.data.samples import Inputs, LabelledData, as_float
 from bflnode.fl.models import forest
 from bflnode.fl.models.architectures import Architecture, architecture
-from bflnode.fl.scoring.comparison import BaselineName, Comparison, Outputs, compare, with_best_alone
+from bflnode.fl.scoring.comparison import BaselineName, Comparison, Outputs, Scored, compare_scored, with_best_alone
 from bflnode.fl.scoring.decision_rule import ModelFunction
 from bflnode.fl.scoring.evaluation import sample_losses
 from bflnode.fl.scoring.verdict import Measured
@@ -51,6 +51,22 @@ Fold = tuple[LabelledData, LabelledData]
 
 
 @dataclass(frozen=True, slots=True)
+class ScoredBaseline:
+    """A `Baseline` on a site's test rows, which is the same in every round."""
+
+    linear: Scored
+    boosting: Scored | None
+    note: str
+
+    def compare(self, test: LabelledData, shared: Scored, tuned: Scored | None) -> Comparison:
+        """Compare the global and the fine-tuned model with it."""
+        linear = compare_scored(test, shared, tuned, self.linear)
+        if self.boosting is None:
+            return with_best_alone(linear, linear, "linear", self.note)
+        return with_best_alone(linear, compare_scored(test, shared, tuned, self.boosting), "boosting", self.note)
+
+
+@dataclass(frozen=True, slots=True)
 class Baseline:
     """A site's local-only models.
 
@@ -77,9 +93,13 @@ class Baseline:
 
     def compare(self, test: LabelledData, shared: Outputs, tuned: Outputs | None) -> Comparison:
         """Compare the outputs of the global and the fine-tuned model with this baseline."""
-        linear = compare(test, shared, tuned, self.linear(test.inputs))
-        best = linear if self.boosting is None else compare(test, shared, tuned, self.boosting(test.inputs))
-        return with_best_alone(linear, best, self.name, self.note)
+        personalised = None if tuned is None else Scored.of(tuned, test)
+        return self.scored(test).compare(test, Scored.of(shared, test), personalised)
+
+    def scored(self, test: LabelledData) -> ScoredBaseline:
+        """Its results on the test rows."""
+        boosting = None if self.boosting is None else Scored.of(self.boosting(test.inputs), test)
+        return ScoredBaseline(Scored.of(self.linear(test.inputs), test), boosting, self.note)
 
 
 def fit_baseline(train: LabelledData, *, is_blended: bool = False, boosts_small_sites: bool = False) -> Baseline:

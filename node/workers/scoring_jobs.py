@@ -15,16 +15,19 @@ from bflnode.fl.recipes.label_check import request_label_check, request_training
 from bflnode.fl.recipes.learner import recipe_learner, stop_processes
 from bflnode.fl.recipes.own_loop import assess_loop, with_baseline_state
 from bflnode.fl.recipes.own_model import class_counts
-from bflnode.fl.scoring.comparison import compare
+from bflnode.fl.scoring.comparison import Outputs, Scored, compare_scored
 from bflnode.fl.scoring.evaluation import evaluation_of
 from bflnode.fl.scoring.label_check import LabelCheck, checked_classes, reversal_text
 from bflnode.fl.scoring.label_significance import check_final_model
 from bflnode.fl.scoring.model_choice import choose_between
 from bflnode.fl.scoring.site_scores import Assessment, ModelMetrics, SiteScores, absent_labels
 from bflnode.fl.scoring.verdict import Measured, Verdict, compare_with_alone
-from bflnode.fl.serving.baseline import Baseline, baseline_network, fit_baseline, on_all_rows
+from bflnode.fl.serving.baseline import Baseline, ScoredBaseline, baseline_network, fit_baseline, on_all_rows
 from bflnode.fl.serving.own_model import OwnModel, RecipeRun
 from bflnode.fl.serving.site_model import SiteModel
+from bflnode.fl.sums.trees.histograms import MAX_REMEMBERED
+from bflnode.fl.sums.trees.incremental import IncrementalOutputs
+from bflnode.fl.sums.trees.local import with_site_intercept
 from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.node.api.site_model_types import BEST_ROUND, GLOBAL, LOCAL_ONLY
 from bflnode.node.task_profile import Personalisation, defines_inputs
@@ -212,27 +215,58 @@ def joint_tensors(joint: JointModel, model: TaskModel) -> Tensors:
 
 def run_comparison(job: CompareJob) -> CompareResult:
     """Do a `CompareJob`."""
-    path, chosen = Path(job.shard_path), task_model(job.architecture_id)
+    path = Path(job.shard_path)
     stored = path.stat()
     version = stored.st_ino, stored.st_mtime_ns
-    baseline = _baseline(path, version, job.is_blended, job.boosts_small_sites) if job.has_baseline else None
-    shard, model = load_shard(path, exact=False), site_model_for(job)
-    weights, test = Path(job.model_path).read_bytes(), shard.test
-    shared = model.function(weights)
-    if job.memory is not None:
-        with combined_model(job.model_path, job.memory, chosen) as combined:
-            weights = bytes(combined)
-    tuned = model.function(weights, shard.train)(test.inputs) if job.is_personalised else None
-    alone = None if baseline is None else baseline.linear(test.inputs)
-    outputs = shared(test.inputs)
-    comparison = compare(test, outputs, tuned, None) if baseline is None else baseline.compare(test, outputs, tuned)
+    baseline = _scored_baseline(path, version, job.is_blended, job.boosts_small_sites) if job.has_baseline else None
+    shard, weights = load_shard(path, exact=False), Path(job.model_path).read_bytes()
+    if (now := path.stat()).st_ino != stored.st_ino or now.st_mtime_ns != stored.st_mtime_ns:
+        return run_comparison(job)  # the dataset was replaced, so the remembered results are for other rows
+    outputs, personalised = _test_outputs(job, weights, shard, version)
+    test = shard.test
+    shared, tuned = Scored.of(outputs, test), None if personalised is None else Scored.of(personalised, test)
+    comparison = (
+        compare_scored(test, shared, tuned, None) if baseline is None else baseline.compare(test, shared, tuned)
+    )
     if test.targets is not None:
         return CompareResult(comparison)
-    post, control = (None if logits is None else evaluation_of(logits, test.labels) for logits in (tuned, alone))
+    post, control = tuned.evaluation if tuned else None, baseline.linear.evaluation if baseline else None
     if job.test_set_path is None:
         return CompareResult(comparison, post, control)
     test = load_shard(Path(job.test_set_path), exact=False).test
-    return CompareResult(comparison, post, control, evaluation_of(shared(test.inputs), test.labels).accuracy)
+    outputs = site_model_for(job).function(weights)(test.inputs)
+    return CompareResult(comparison, post, control, evaluation_of(outputs, test.labels).accuracy)
+
+
+def _test_outputs(
+    job: CompareJob, weights: bytes, shard: Shard, version: tuple[int, int]
+) -> tuple[Outputs, Outputs | None]:
+    """The outputs of the global model and of any personalised model on the site's test rows."""
+    model, own, inputs = site_model_for(job), weights, shard.test.inputs
+    if job.memory is not None:
+        with combined_model(job.model_path, job.memory, task_model(job.architecture_id)) as combined:
+            own = bytes(combined)
+    if not model.network.trees:
+        tuned = model.function(own, shard.train)(inputs) if job.is_personalised else None
+        return model.function(weights)(inputs), tuned
+    on_train, on_test = _tree_outputs(job.shard_path, version, job.architecture_id)
+    shared = on_test(parse(weights, model.network.table), inputs)
+    if not job.is_personalised:
+        return shared, None
+    return shared, on_test(with_site_intercept(parse(own, model.network.table), shard.train, on_train), inputs)
+
+
+@lru_cache(maxsize=MAX_REMEMBERED)
+def _tree_outputs(_path: str, _version: tuple[int, int], _model: str) -> tuple[IncrementalOutputs, IncrementalOutputs]:
+    """For a dataset's training rows and its test rows."""
+    return IncrementalOutputs(), IncrementalOutputs()
+
+
+@lru_cache(maxsize=8)
+def _scored_baseline(
+    path: Path, version: tuple[int, int], is_blended: bool, boosts_small_sites: bool
+) -> ScoredBaseline:
+    return _baseline(path, version, is_blended, boosts_small_sites).scored(load_shard(path, exact=False).test)
 
 
 @lru_cache(maxsize=8)

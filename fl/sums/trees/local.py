@@ -1,9 +1,12 @@
 """Personalises a `trees` model at a site: its base score moves towards the site's own rows, and the trees stay."""
 
+from collections.abc import Callable
+
 import numpy as np
 
-from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.data.samples import Inputs, LabelledData
 from bflnode.fl.models.forest import forest_outputs
+from bflnode.fl.sums.linalg import Array
 from bflnode.fl.tensors.weights import Tensors
 
 from .histograms import probabilities
@@ -18,11 +21,13 @@ NEWTON_STEPS = 8
 """The loss is convex, and each step is bounded by one logit."""
 
 
-def with_site_intercept(model: Tensors, train: LabelledData) -> Tensors:
-    """The model with the most probable bias for the site's training rows."""
+def with_site_intercept(
+    model: Tensors, train: LabelledData, apply: Callable[[Tensors, Inputs], Array] = forest_outputs
+) -> Tensors:
+    """The model with the most probable bias for the site's training rows. `apply` gives its outputs."""
     if len(train) > MAX_ROWS:
         train = train.take(np.sort(np.random.default_rng(0).choice(len(train), MAX_ROWS, replace=False)))
-    outputs, offsets = forest_outputs(model, train.inputs), np.zeros(train.classes)
+    outputs, offsets = apply(model, train.inputs), np.zeros(train.classes)
     if train.targets is not None:
         offsets += (train.targets - outputs[:, 0]).sum() / (len(train) + PRECISION)
     else:

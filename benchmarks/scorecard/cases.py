@@ -15,8 +15,8 @@ SPLITS = (0, 1, 2)
 MAX_SITES, MAX_SITE_SHARE = 5, 0.6
 """A case uses up to five natural sites: the largest that can hold out 40 % of their samples."""
 
-OUTSIDE_SAMPLES = 1000
-"""The maximum for each natural site, or for all other sites together."""
+OUTSIDE_SAMPLES, LARGE_OUTSIDE_SAMPLES = 1000, 5000
+"""The maximum for each natural site, or for all other sites together; and the same in a large case."""
 
 ALPHA, MAX_DRAWS = 0.5, 1000
 """The Dirichlet concentration of label skew, and the attempts to give each site half the mean number of samples."""
@@ -37,15 +37,17 @@ class Case:
         sites: their number, unless the partition is natural.
         only_confirms: no default may be chosen by looking at this case's scores.
         encoder: the pretrained encoder whose embeddings the model takes; a text needs one.
+        sizes: each site's samples in a large case, descending. They replace `samples` and `sites`.
     """
 
     kind: Literal["images", "text", "table"]
     file: str
     partition: Literal["natural", "random", "label skew"]
-    samples: int
+    samples: int = 0
     sites: int = 4
     only_confirms: bool = False
     encoder: str = ""
+    sizes: tuple[int, ...] = ()
 
     @property
     def epsilons(self) -> tuple[str, ...]:
@@ -67,6 +69,20 @@ CASES = {
     "insurance": Case("table", "scorecard/insurance.csv", "natural", 500, only_confirms=True),
     "wages": Case("table", "scorecard/wages.csv", "natural", 200, only_confirms=True),
 }
+"""The small cases, which have default settings."""
+
+LARGE_CASES = {
+    "covertype": Case("table", "large/covertype.csv", "random", sizes=(2400,) * 5),
+    "bikes": Case("table", "large/bikes.csv", "random", sizes=(2750,) * 5),
+    "diamonds": Case("table", "large/diamonds.csv", "random", sizes=(24000, 12000, 6000, 2400, 1200)),
+    "stroke": Case("table", "large/stroke.csv", "natural", sizes=(4000, 2000, 1000, 400, 200)),
+    "hands": Case("images", "large/hands.npz", "random", sizes=(300,) * 5),
+    "reviews": Case("text", "large/reviews.csv", "random", sizes=(1200,) * 5),
+    "crashes": Case("table", "large/crashes.csv", "natural", sizes=(1050,) * 5, only_confirms=True),
+    "packages": Case("table", "large/packages.csv", "random", sizes=(5000, 2500, 1250, 500, 250), only_confirms=True),
+    "garments": Case("images", "large/garments.npz", "random", sizes=(1200, 600, 300, 120, 60), only_confirms=True),
+}
+"""The cases for `--architecture auto`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +149,8 @@ def load(case: Case, folder: Path) -> Dataset:
         inputs, outcomes, origins = table[["text"]], table["label"].to_numpy(), None
     else:
         inputs = pd.read_csv(path)
-        outcomes, origins = inputs.pop("outcome").to_numpy(), inputs.pop("site").to_numpy()
+        outcomes = inputs.pop("outcome").to_numpy()
+        origins = inputs.pop("site").to_numpy() if "site" in inputs else None
     if outcomes.dtype.kind in "if":
         return Dataset(inputs, outcomes.astype(float), (), origins)
     classes, labels = np.unique(outcomes, return_inverse=True)
@@ -143,13 +160,15 @@ def load(case: Case, folder: Path) -> Dataset:
 def partition(case: Case, data: Dataset, seed: int) -> Split:
     generator = np.random.default_rng(seed)
     order = generator.permutation(len(data.targets))
+    limit = LARGE_OUTSIDE_SAMPLES if case.sizes else OUTSIDE_SAMPLES
     if case.partition == "natural":
-        sites, outside = _natural_sites(data.origins, order, case.samples)
+        sites, outside = _natural_sites(case, data.origins, order, limit)
         weights = np.array([data.origins[outside] == data.origins[rows[0]] for rows in sites], dtype=float)
     else:
-        held, outside = order[: case.sites * case.samples], order[case.sites * case.samples :][:OUTSIDE_SAMPLES]
+        ends = np.cumsum(case.sizes or [case.samples] * case.sites)
+        held, outside = order[: ends[-1]], order[ends[-1] :][:limit]
         if case.partition == "random":
-            sites, weights = np.split(held, case.sites), np.ones((case.sites, len(outside)))
+            sites, weights = np.split(held, ends[:-1]), np.ones((len(ends), len(outside)))
         else:
             sites = _skewed_sites(data, held, case.sites, generator)
             weights = np.array([class_weights(data, rows, outside) for rows in sites])
@@ -159,10 +178,13 @@ def partition(case: Case, data: Dataset, seed: int) -> Split:
     return Split(data.take(used), named, outside_rows, weights / weights.sum(axis=1, keepdims=True))
 
 
-def _natural_sites(origins: np.ndarray, order: np.ndarray, samples: int) -> tuple[list[np.ndarray], np.ndarray]:
+def _natural_sites(
+    case: Case, origins: np.ndarray, order: np.ndarray, limit: int
+) -> tuple[list[np.ndarray], np.ndarray]:
     groups = sorted((order[origins[order] == origin] for origin in np.unique(origins)), key=len, reverse=True)
-    groups = [rows for rows in groups if samples <= MAX_SITE_SHARE * len(rows)][:MAX_SITES]
-    return [rows[:samples] for rows in groups], np.concatenate([rows[samples:][:OUTSIDE_SAMPLES] for rows in groups])
+    sizes = case.sizes or [case.samples for rows in groups if case.samples <= MAX_SITE_SHARE * len(rows)][:MAX_SITES]
+    parts = [np.split(rows, [size]) for rows, size in zip(groups[: len(sizes)], sizes, strict=True)]
+    return [held for held, _ in parts], np.concatenate([rest[:limit] for _, rest in parts])
 
 
 def _skewed_sites(data: Dataset, held: np.ndarray, sites: int, generator: np.random.Generator) -> list[np.ndarray]:

@@ -86,7 +86,7 @@ class AgainstAlone(TypedDict):
 
 
 class NextStep(TypedDict):
-    """The one change to try after the verdict `worse`, or a finding of the label check."""
+    """The one change to try after the verdict `worse`, a tie of trees, or a finding of the label check."""
 
     kind: Literal["rounds", "architecture", "trees", "labels", "none"]
     """`none` if the site's measurements support no change; `labels` if the data has to be checked before any."""

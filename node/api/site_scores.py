@@ -6,7 +6,7 @@ from statistics import fmean
 from bflnode.fl.data.class_rates import EQUAL
 
 from .site_model_text import POSTPONED_PERSONALISATION, next_step_text, shown_step
-from .site_model_types import GLOBAL, PERSONALISED, ModelScore, SiteModels
+from .site_model_types import GLOBAL, PERSONALISED, ModelScore, NextStep, SiteModels
 
 
 def is_scoring(site: SiteModels | None) -> bool:
@@ -58,14 +58,20 @@ def site_warnings(sites: Mapping[str, SiteModels]) -> list[str]:
 
 def common_next_step(sites: Mapping[str, SiteModels], *, in_python: bool = False) -> str:
     """One step for a task that all sites share: the one that most sites name. Empty if no site has a finding."""
+    names, step = commonest_step(sites)
+    return "" if step is None else next_step_text(step, in_python=in_python, sites=", ".join(names))
+
+
+def commonest_step(sites: Mapping[str, SiteModels]) -> tuple[list[str], NextStep | None]:
+    """The sites that name the commonest step, and that step. Any change comes before `none`."""
     steps = {name: step for name, site in sites.items() if (step := shown_step(site))}
     named: dict[str, list[str]] = {}
     for name, step in steps.items():
         named.setdefault(repr((step["kind"], sorted(step["settings"].items()))), []).append(name)
     if not named:
-        return ""
+        return [], None
     names = max(named.values(), key=lambda group: (steps[group[0]]["kind"] != "none", len(group)))
     step = steps[names[0]].copy()
     if any(steps[name]["reason"] != step["reason"] for name in names):  # a reason has one site's figures
         step["reason"] = f"The reason at {names[0]}: {step['reason']}"
-    return next_step_text(step, in_python=in_python, sites=", ".join(names))
+    return names, step

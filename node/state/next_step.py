@@ -1,6 +1,7 @@
 """Chooses the one change to try, for a site with the verdict `worse` or a finding of the label check.
 
-Without such a finding there is no advice. Every front end shows this result; `site_model_text` has the wording.
+Trees that only tie with training alone may also get more rounds. Otherwise there is no advice. Every front end shows
+this result; `site_model_text` has the wording.
 """
 
 from collections.abc import Sequence
@@ -105,8 +106,14 @@ def with_next_step(site: SiteModels, finished: FinishedTask) -> SiteModels:
         step = NextStep(kind="labels", settings={}, reason="These scores rely on them.", caution="")
     elif result is not None and result["outcome"] != "better" and not site["cautions"]:  # a caution names its remedy
         is_worse = result["outcome"] == "worse"
-        step = _next_step(result, finished, site) if is_worse else _no_step("No difference is significant.")
+        step = _next_step(result, finished, site) if is_worse else _after_tie(result, finished)
     return {**site, "against_alone": None if result is None else against_alone(result), "next_step": step}
+
+
+def _after_tie(result: Verdict, finished: FinishedTask) -> NextStep:
+    """Too few trees underfit, and then gain nothing from the other sites' rows."""
+    may_underfit = finished.network == forest.TREES and result["margin"] is not None
+    return (_more_rounds(result, finished) if may_underfit else None) or _no_step("No difference is significant.")
 
 
 def _next_step(result: Verdict, finished: FinishedTask, site: SiteModels) -> NextStep:

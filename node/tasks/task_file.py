@@ -42,7 +42,7 @@ from bflnode.fl.aggregate.registry import COMBINATIONS, SERVER_OPTIMISERS, STRAT
 from bflnode.fl.data.manifest import MAX_NAME, ModuleSpec, Preprocessing
 from bflnode.fl.data.recipe_settings import setting_values
 from bflnode.fl.formulas.plan import MAX_ANALYSES, MAX_IMPUTATIONS
-from bflnode.fl.models.architectures import MAX_CLASSES
+from bflnode.fl.models.architectures import ALL_NAMES, MAX_CLASSES
 from bflnode.fl.models.forest import DEFAULT_LEARNING_RATE, DEFAULT_TREES, MAX_DEPTH, TREES
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 from bflnode.fl.sums.plans.keys import PLAN_KEYS
@@ -125,6 +125,19 @@ def _checked_classes(names: tuple[str, ...]) -> tuple[str, ...]:
         if count > 1:
             raise ValueError(f"{shown(name)} is named {count} times: give each class a unique name")
     return names
+
+
+AUTO = "auto"
+"""The architecture that a trial replaces by its own choice, before any settings are parsed."""
+
+
+def _checked_architecture(name: str) -> str:
+    if name == AUTO:
+        raise ValueError(
+            "auto is only for the command line of `testnet run`, `init` and `up` with your own data (--data or "
+            f"--sites): choose from {', '.join(ALL_NAMES)}, or name an encoder"
+        )
+    return name
 
 
 def _intensity(value: object) -> tuple[float, float] | None:
@@ -301,7 +314,7 @@ class TaskSettings(Section):
     model_config = ConfigDict(populate_by_name=True, protected_namespaces=())
 
     name: Annotated[Text, Field(min_length=1, max_length=64)]
-    architecture: str
+    architecture: Annotated[str, AfterValidator(_checked_architecture)]
     """An id such as `cnn/3x64x64/7`, or `cnn` alone where data or a schema give the input shape and classes."""
     classes: Annotated[tuple[str, ...], Field(strict=False), AfterValidator(_checked_classes)] = ()
     """Class names in label order, by which participants match their datasets."""

@@ -99,6 +99,7 @@ from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.tasks.venues import TESTNET, Venue
 from bflnode.storage.blob_store import BlobStore
 
+from .auto.resolution import with_chosen_model
 from .demo import FUNDED_TASKS, LIVE_BLOCK_INTERVAL_MS
 from .faulty_nodes import make_faulty
 from .folder import (
@@ -172,6 +173,8 @@ def make_testnet(
     require_unused(directory)
     options = with_model_settings(options)
     check_series(options)
+    if options.is_founded:
+        options = with_chosen_model(options, progress)
     if options.sites:
         return make_of_sites(directory, options, progress, notify)
     if options.data:

@@ -106,7 +106,7 @@ def outcome_question(options: TestnetOptions, progress: Progress) -> str:
         return ""
     refuse_code_on_one_table(options)
     is_named = options.target or options.agreed.keys() & {"schema", "target", "analyses", "evaluate"}
-    if is_named or (not options.encoder and _schema_beside(path, wish_of(options))):
+    if is_named or (not options.encoder and usable_schema_beside(path, wish_of(options))):
         return ""
     table = read_site(path, TableOptions(unit=options.unit), progress).table
     candidates = [f"{name!r} ({values})" for name, values in outcome_candidates(table).items()]
@@ -195,7 +195,7 @@ def _recorded_warnings() -> Iterator[list[str]]:
         logger.removeHandler(recorder)
 
 
-def _schema_beside(path: Path, wish: Wish) -> Schema | None:
+def usable_schema_beside(path: Path, wish: Wish) -> Schema | None:
     """The schema in the table's folder, unless the options ask for another."""
     schema = None if wish.cuts or wish.drafting or "columns" in wish.settings else schema_beside(path)
     if schema is None or schema.is_dictionary or name_key(wish.target or schema.target) != name_key(schema.target):
@@ -205,7 +205,7 @@ def _schema_beside(path: Path, wish: Wish) -> Schema | None:
 
 def _with_schema(path: Path, wish: Wish, settings: TaskSettings, progress: Progress) -> Wish:
     """The wish with the schema beside the table, or else with the one that `data schema` would draft."""
-    if (schema := _schema_beside(path, wish)) is not None:
+    if (schema := usable_schema_beside(path, wish)) is not None:
         _log.warning("%s is read with the schema in %s", path, schema_file_beside(path))
     else:
         options = TableOptions(target=wish.target, unit=wish.unit, draft=draft_options(wish, settings))

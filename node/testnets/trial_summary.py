@@ -9,9 +9,9 @@ from pathlib import Path
 from bflnode.fl.scoring.intervals import CONFIDENT
 from bflnode.node.api.comparison_text import METRICS
 from bflnode.node.api.named_metrics import format_metric
+from bflnode.node.api.site_model_text import is_result_suitable
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, ModelScore
 from bflnode.node.api.site_scores import mean_metric, scored_metrics
-from bflnode.node.formatting import listed
 
 from .demo_summary import Json, Table
 from .folder import SampleCounts
@@ -83,20 +83,11 @@ def _outcome(site: Json) -> str:
 
 
 def noise_text(report: Json) -> str:
-    """The task's privacy noise, if it has any. It is blamed where a site's noise-free model of the same kind wins."""
+    """The task's privacy budget, if it has one."""
     if not (epsilon := report["chain"]["epsilon"]):
         return ""
-    sites = report["models"]
-    budget = f"(epsilon {epsilon:g}{', the default' * ('epsilon' not in report['options']['agreed'])})"
-    if all(_outcome(site) == "better" for site in sites.values()):
-        return f"The model was trained with differential privacy {budget}."
-    boosted = {
-        name for name, own in report["sites"].items() if (own.get("best_alone") or {}).get("model") == "boosting"
-    }
-    if losers := [name for name, site in sites.items() if _outcome(site) == "worse" and name not in boosted]:
-        evidence = f"{listed(losers)} {'do' if losers[1:] else 'does'} better alone, without noise"
-        return f"Privacy noise {budget} limits this result: {evidence}. --epsilon 0 trains without it."
-    return f"Privacy noise {budget} may limit this result: compare with --epsilon 0."
+    default = ", the default" * ("epsilon" not in report["options"]["agreed"])
+    return f"The global model was trained with differential privacy (epsilon {epsilon:g}{default})."
 
 
 def few_samples_text(report: Json) -> str:
@@ -108,34 +99,36 @@ def few_samples_text(report: Json) -> str:
     margin = f" (an accuracy by up to {50 * CONFIDENT / sqrt(max(test, 1)):.0f} points)" * (
         main_metric(report) != "rmse"
     )
-    has_pixels = report["chain"]["model"].startswith(("convnet/", "cnn/"))
     return (
         f"Few samples limit this trial: a site trains on about {train // len(sites)}, and {test} test samples leave "
-        f"the mean uncertain{margin}.{' For photographs, try --encoder dinov2-small.' * has_pixels}"
+        f"the mean uncertain{margin}."
     )
 
 
 def local_only_text(report: Json) -> str:
-    """The caution if `export_command` has no federated model in service to offer."""
+    """The caution if no site serves a federated model."""
     if any(site["served"] != LOCAL_ONLY for site in report["models"].values() if site["scores"]):
         return ""
     noise = ", without privacy noise" * bool(report["chain"]["epsilon"])
     return (
-        f"Every site serves its local-only model, which has seen only that site's samples{noise}. To export the "
-        f"federated model instead, give --which {GLOBAL}."
+        f"Every site serves its local-only model, which has seen only that site's samples{noise}. To export it "
+        f"instead of the federated model, give --which {LOCAL_ONLY}."
     )
 
 
 def export_command(report: Json, folder: Path) -> str:
-    """The command that writes a new file with a site's model in service; empty if no site has a model.
+    """The command that writes a new file with the global model; empty if no site has a model.
 
-    It prefers a site that serves a federated model, because a local-only one has seen only a part of the data.
+    Where the sites form groups, the global model may suit none of them, so it exports a site's model in service.
     """
-    served = {name: site["served"] for name, site in report["models"].items() if site["scores"]}
-    if not served:
+    scored = {name: site for name, site in report["models"].items() if site["scores"]}
+    if not scored:
         return ""
-    site = min(served, key=lambda name: (served[name] == LOCAL_ONLY, served[name] != GLOBAL))
+    site, which = next(iter(scored)), ["--which", GLOBAL]
+    if not all(map(is_result_suitable, scored.values())):
+        site = min(scored, key=lambda name: scored[name]["served"] == LOCAL_ONLY)
+        which = ["--which", LOCAL_ONLY] * (scored[site]["served"] == LOCAL_ONLY)
     stem = folder.resolve().name.replace("-trial", "").lstrip("-") or "model"
     files = (f"{stem}{f'-{number}' * (number > 1)}.safetensors" for number in itertools.count(1))
     words = ["--home", str(folder / site), "-o", next(file for file in files if not Path(file).exists())]
-    return shlex.join(["bflnode", "model", "export", *words, *["--which", LOCAL_ONLY] * (served[site] == LOCAL_ONLY)])
+    return shlex.join(["bflnode", "model", "export", *words, *which])

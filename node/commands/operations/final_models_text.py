@@ -20,7 +20,7 @@ from bflnode.node.api.site_scores import (
 from bflnode.node.commands.console.output import paragraph, printable, table
 
 
-def print_final_models(sites: Mapping[str, SiteModels], directory: str) -> None:
+def print_final_models(sites: Mapping[str, SiteModels], directory: str, *, with_step: bool = True) -> None:
     """Print the means over sites, each site's main metric, the warnings, and any next step."""
     scored = {name: site for name, site in sites.items() if site["scores"]}
     if scored_metrics(scored):
@@ -34,7 +34,7 @@ def print_final_models(sites: Mapping[str, SiteModels], directory: str) -> None:
             paragraph(f"{printable(name)} could not score its final models: see `bflnode testnet logs`.")
     for warning in site_warnings(sites):
         paragraph(printable(warning))
-    if step := common_next_step(sites):
+    if with_step and (step := common_next_step(sites)):
         paragraph(step)
 
 

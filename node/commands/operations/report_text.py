@@ -22,6 +22,8 @@ from .final_models_text import print_final_models
 
 _ROUND_HEADINGS = ("round", "aggregator", "packer", "clients", "cluster sizes")
 
+_VERDICTS = {"better": "clearly better", "worse": "clearly worse", "cannot tell": "not significantly different"}
+
 
 def print_summary(report: dict[str, Any]) -> None:
     """Print the report of the demo or of a user's dataset on one screen. Any other report is printed in full."""
@@ -68,16 +70,23 @@ def _print_trial(report: dict[str, Any]) -> None:
     table(*trial.site_table(report))
     limits = trial.noise_text(report), trial.few_samples_text(report), trial.local_only_text(report)
     screening = (_screening_text(line, options) for line in report["screening"])
-    advising = {
-        name: site for name, site in report["models"].items() if (site.get("next_step") or {}).get("kind") != "none"
-    }
-    advice = *site_warnings(report["models"]), common_next_step(advising)
-    for text in filter(None, (*limits, *screening, *chain["remarks"], *advice)):
+    for text in filter(None, (*limits, *screening, *chain["remarks"], *site_warnings(report["models"]))):
         paragraph(text)
+    _print_advice(report)
     for check in (check for check in report["checks"] if not check["ok"]):
         paragraph(f"{mark(False)} {check['title']}: {check['detail']}")
     took = f" Took {report['timings']['total_s']:.0f} s." if "timings" in report else ""
     paragraph(f"{_checks_text(report)}{took}")
+
+
+def _print_advice(report: dict[str, Any]) -> None:
+    from bflnode.node.testnets.auto.advice import trial_advice
+
+    advice = trial_advice(report)
+    if advice.text:
+        paragraph(advice.text)
+    if advice.command:
+        click.echo(f"  {printable(advice.command)}")
 
 
 def print_report(report: dict[str, Any]) -> None:
@@ -158,7 +167,10 @@ def _print_learning(report: dict[str, Any]) -> None:
     elif not any(site["scores"] for site in models.values()):
         _print_worth([line["measured"] for line in rounds if line["measured"].get("post")][-1:], report["options"])
     if models:
-        print_final_models(models, report["directory"])
+        has_own_data = report["options"].get("data") or report["options"].get("sites")
+        print_final_models(models, report["directory"], with_step=not has_own_data)
+        if has_own_data:
+            _print_advice(report)
     if not report.get("comparison") and (gain := _mean_gain_text(report)):
         paragraph(gain)
 
@@ -266,10 +278,12 @@ def _mean_gain_text(report: dict[str, Any]) -> str:
         return ""
     together, alone = (fmean(site[key] for site in sites.values()) for key in ("together", "alone"))
     outcomes = Counter(found["outcome"] for name in sites if (found := report["models"][name].get("verdict")))
-    counts = ", ".join(f"{outcome} at {count}" for outcome, count in outcomes.most_common())
+    counts = ", ".join(
+        f"{_VERDICTS[outcome]} at {count} node{'s' * (count > 1)}" for outcome, count in outcomes.most_common()
+    )
     peak = max((line["control_accuracy"] or 0 for line in report["rounds"] if not line.get("task")), default=0)
     overfit = f" Alone peaked at {percent(peak)}." * (round(peak, 3) > round(alone, 3))
-    return _gain_text(together, alone, report["options"]) + f" Verdicts: {counts}." * bool(counts) + overfit
+    return _gain_text(together, alone, report["options"]) + f" Training together is {counts}." * bool(counts) + overfit
 
 
 def _samples_per_node(options: dict[str, Any]) -> int:

@@ -39,7 +39,7 @@ DATASETS = ("digits", "fashion-mnist", "mnist", "cifar10", "cifar100", "svhn", "
 
 COMMON_OPTIONS = (
     *("validators", "rounds", "dataset_path", "target", "dataset", "sites"),
-    *("epsilon", "secure_aggregation", "encoder", "recipe", "task", "assignments"),
+    *("architecture", "epsilon", "encoder", "recipe", "task", "assignments"),
 )
 """The dozen options in `--help`, by parameter name. A new task setting needs no option: `--set` takes every one."""
 
@@ -202,7 +202,7 @@ def _live_option_groups() -> OptionGroups:
 @testnet.command(
     cls=GroupedCommand,
     groups=_live_option_groups,
-    common=("rule", "election", "dataset_path", "target"),
+    common=("rule", "election", "dataset_path", "target", "architecture"),
     epilog=examples(
         "bflnode testnet up",
         "bflnode testnet up --rule paa",
@@ -287,8 +287,12 @@ def _make_of_data(directory: Path, options: "TestnetOptions") -> None:
 
 def _require_data(loaded: "Testnet", wanted: "TestnetOptions") -> None:
     """Refuse data options that differ from those of an existing testnet."""
+    from bflnode.node.tasks.task_file import AUTO
+    from bflnode.node.testnets.auto.resolution import with_settings
     from bflnode.node.testnets.folder import TestnetOptions
 
+    if wanted.agreed.get("architecture") == AUTO:
+        wanted = with_settings(wanted, loaded.options.auto_settings)
     stored, default = asdict(loaded.options), asdict(TestnetOptions())
     given = {key: value for key, value in asdict(wanted).items() if value != default[key]}
     if any(
@@ -479,7 +483,7 @@ def add(directory: Path) -> None:
     epilog=examples(
         "bflnode testnet run",
         "bflnode testnet run --data patients.csv --outcome diagnosis",
-        "bflnode testnet run --data photos",
+        "bflnode testnet run --data photos --architecture auto",
         "bflnode testnet run --rule paa --faulty 1",
         "bflnode testnet run --rule paa --probe-mode aggregator",
         "bflnode testnet run --pay shapley --election race --faulty 1 --tasks 3",

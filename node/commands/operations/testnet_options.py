@@ -31,6 +31,7 @@ from bflnode.node.founding.sites import sites_in
 from bflnode.node.tasks.publish import with_absolute_paths
 from bflnode.node.tasks.schema_file import with_inline_schema
 from bflnode.node.tasks.task_file import (
+    AUTO,
     ENCODER_TRAINING,
     FOR_TABLES,
     LINEAR_LEARNING_RATE,
@@ -145,6 +146,7 @@ def data_option_groups(max_nodes: int) -> OptionGroups:
         "Options of a new testnet of your data": [
             _data_option(),
             _option("-v --validators", "validators", click.IntRange(1, max_nodes), "Number of nodes."),
+            _architecture_option(),
             _encoder_option(),
             *_column_options(),
         ]
@@ -237,6 +239,15 @@ def _column_options() -> list[click.Option]:
     ]
 
 
+def _architecture_option() -> click.Option:
+    return _setting(
+        "architecture",
+        f"Model: {', '.join(ALL_NAMES)}, or an id such as mlp/1x8x8/10. {AUTO}, for your own data: trees without "
+        "differential privacy for a large table, a downloaded encoder for photographs or texts. Default: linear for "
+        "tables, else a small network.",
+    )
+
+
 def _encoder_option() -> click.Option:
     encoder = (
         f"Frozen pretrained encoder: {', '.join(BUILT_IN)}, a Hugging Face repository or a folder; downloaded if "
@@ -280,10 +291,7 @@ def _task_options() -> list[click.Option]:
         ),
         _option("--set", "assignments", str, assignment, multiple=True, metavar="KEY=VALUE"),
         _setting("rounds", "Number of learning rounds.", maximum=10_000),
-        _setting(
-            "architecture",
-            f"Model architecture: {', '.join(ALL_NAMES)}, or an id such as mlp/1x8x8/10. Default: chosen by the data.",
-        ),
+        _architecture_option(),
         _option("--initial", "initial", OwnPath(), "Pretrained weights. Default: random weights.", metavar="FILE"),
         _setting("seed", "Random seed for the data partition and the initial weights.", maximum=2**31 - 1),
         _setting("min_participants", minimum, "--min-clients", minimum=0, maximum=MAX_CLIENTS),
@@ -430,7 +438,10 @@ def parse_options(values: Mapping[str, Any], *, is_demo: bool = False) -> Testne
         del flags["min_participants"]
     given["drafting"] = {name: given.pop(name) for name in _DRAFT_OPTIONS if name in given}
     assigned = with_absolute_paths(dict(map(parse_assignment, given.pop("assignments", ()))), Path())
-    for key, fault in value_faults(TaskSettings, {key: flags[key] for key in flags if key not in assigned}):
+    checked = {key: flags[key] for key in flags if key not in assigned}
+    if is_founded and checked.get("architecture") == AUTO:
+        del checked["architecture"]
+    for key, fault in value_faults(TaskSettings, checked):
         raise HomeError(f"{flag_spelling(key)}: {fault}")
     typed = flags | assigned
     from_file = _read_task(Path(given.pop("task")), typed, is_founded) if "task" in given else {}

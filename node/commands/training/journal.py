@@ -97,7 +97,7 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None, is_full: bool
     if latest is not None and (site := latest.get("site")) and shown_step(site):
         print_next_step(site)
     elif served is not None:
-        paragraph(with_home("Next step: see its scores and use it with `bflnode model`."))
+        paragraph(with_home("Next step: see its scores with `bflnode model`."))
 
 
 def _current_model(reader: "Reader", task: str) -> "learning_types.Model | None":

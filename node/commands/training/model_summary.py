@@ -24,8 +24,7 @@ def print_summary(found: "Model", curve: "Sequence[JournalEntry]") -> None:
         _print_scores(site)
         _print_outcome(site)
         if not site_model_text.shown_step(site):
-            command = next(score["command"] for score in site["scores"] if score["kind"] == site["served"])
-            paragraph(with_home(f"Next step: use it with `{command}`."))
+            paragraph(with_home(f"Next step: {_scored_step(site)}."))
     else:
         if site is not None and site["scores"]:
             _print_scores(site)
@@ -86,6 +85,13 @@ def _unscored_model(found: "Model") -> str:
     if site is not None and (site["status"] != "none" or serves_last_model(found)):
         return f"the {site_model_text.model_name(site['served'])}"
     return f"the shared model of round {found['round']}" if found.get("round") else "the shared model"
+
+
+def _scored_step(site: SiteModels) -> str:
+    if site["is_uninformative"] and not site.get("has_group_model"):
+        return "check that this site's labels belong to their samples, and that the inputs can predict them"
+    command = next(score["command"] for score in site["scores"] if score["kind"] == site["served"])
+    return f"use it with `{command}`"
 
 
 def _unscored_step(found: "Model") -> str:

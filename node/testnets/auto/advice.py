@@ -1,0 +1,124 @@
+"""The one cause that a trial's report names, and the command of the trial to run next."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from bflnode.fl.models.forest import TREES
+from bflnode.node.api.site_model_types import NextStep
+from bflnode.node.api.site_scores import common_next_step, commonest_step
+from bflnode.node.config.home import HomeError, expanded
+from bflnode.node.formatting import listed
+from bflnode.node.founding.sites import NETWORK_FILE, Wish, stated_settings
+from bflnode.node.tasks.task_file import AUTO, flatten, nest
+from bflnode.node.testnets.demo_summary import Json
+from bflnode.node.testnets.folder import TestnetOptions
+
+from .choice import settings_conflict
+from .command import trial_command
+from .resolution import TREES_PRICE, download_text
+
+_ANY_SCHEMA = {"target": "y", "classes": {"no": [0], "yes": [1]}, "columns": {"x": {"centre": 0, "scale": 1}}}
+"""Stands for the table in checks of settings: a temporary trial's folder is gone when its report is printed."""
+
+_TABLE_KEYS = ("schema", "columns", "outcome", "event", "target")
+
+_MODEL_SPECIFIC = ("architecture", "rounds", "training.learning_rate", "initial")
+"""Settings whose values do not carry over to another kind of model."""
+
+
+@dataclass(frozen=True, slots=True)
+class Advice:
+    """A cause with the price of its remedy, and the command that applies the remedy. Either may be empty."""
+
+    text: str = ""
+    command: str = ""
+
+
+def trial_advice(report: Json) -> Advice:
+    """The advice for a report of `--data` or `--sites`. Wrong labels come first, then the model, then the noise."""
+    sites, options = report["models"], TestnetOptions(**report["options"])
+    if doubted := {name: site for name, site in sites.items() if "label_warning" in site}:
+        return Advice(common_next_step(doubted))
+    obstacles = [site["verdict"]["obstacle"] for site in sites.values() if site.get("verdict")]
+    if not obstacles or "repeated rows" in obstacles:
+        return Advice()
+    names, step = commonest_step(sites)
+    untried = {} if options.is_auto else options.auto_settings
+    if encoder := untried.get("encoder"):
+        cause = "The network learnt from scratch, and a pretrained encoder usually does better on photographs."
+        return _advice(report, f"{cause} {download_text(encoder)}", untried, as_auto=True)
+    if step is None:
+        return Advice()
+    if step["kind"] == "trees":
+        cause = f"The kind of model limits this result: {_do_better(names)} with gradient boosting. {TREES_PRICE}"
+        depth = {key: value for key, value in step["settings"].items() if key == "depth"}
+        return _advice(report, cause, untried or {"architecture": TREES, **depth}, as_auto=bool(untried))
+    if step["kind"] != "none":
+        return _advice(report, _cause(names, step), step["settings"])
+    losers = [name for name in names if not sites[name].get("prefers_boosting")]
+    return _without_noise(report, losers) if losers and report["chain"]["epsilon"] else Advice(common_next_step(sites))
+
+
+def _do_better(names: list[str]) -> str:
+    return f"{listed(names)} {'do' if names[1:] else 'does'} better alone"
+
+
+def _cause(names: list[str], step: NextStep) -> str:
+    if step["kind"] == "rounds":
+        return f"Too few rounds limit the result at {listed(names)}. {step['reason']}"
+    return f"The network limits this result: {_do_better(names)}. Try convnet. {step['reason']}"
+
+
+def _is_table(report: Json) -> bool:
+    return bool(report["comparison"]) and not report["options"]["agreed"].get("encoder")
+
+
+def _without_noise(report: Json, losers: list[str]) -> Advice:
+    """`epsilon = 0` alone would replace Newton's method by gradient steps, which fit another model."""
+    cause = f"Privacy noise may limit this result: {_do_better(losers)}, without noise."
+    if _is_table(report) and not report["chain"]["trains_locally"]:
+        price = "The same fit without noise has no differential privacy, and its sums can show single rows."
+        return _advice(report, f"{cause} {price}", {"epsilon": 0, "solver": "newton"})
+    price = "--epsilon 0 gives up differential privacy, and also changes the training method."
+    return _advice(report, f"{cause} {price}", {"epsilon": 0})
+
+
+def _advice(report: Json, cause: str, changes: Mapping[str, Any], *, as_auto: bool = False) -> Advice:
+    """Repeat the trial with these settings, and without those of the user's that conflict with them."""
+    options = TestnetOptions(**report["options"])
+    try:
+        filed = flatten(stated_settings(expanded(options.sites), Wish())) if options.sites else {}
+    except HomeError as error:
+        return Advice(f"{cause} Before another trial, correct {error}")
+    own, added = flatten(options.agreed), {"architecture": AUTO} if as_auto else dict(changes)
+    if changes.keys() != {"rounds"}:
+        if changes.keys() & {"architecture", "encoder"}:
+            own = {key: value for key, value in own.items() if key not in _MODEL_SPECIFIC}
+        if changes.get("architecture") == TREES and filed.get("epsilon"):
+            changes, added = {**changes, "epsilon": 0}, {**added, "epsilon": 0}
+        own = _compatible(report, filed, own, changes)
+        if conflict := _conflict(report, {**filed, **own, **changes}):
+            return Advice(f"{cause} Before another trial, change the sites' {NETWORK_FILE}: {conflict}.")
+    if "schema" in own and (file := Path(report["directory"], NETWORK_FILE)).is_file():
+        own["schema"] = str(file)
+    clients = 0 if {**filed, **own}.get("validators") else options.clients
+    return Advice(f"{cause} Next step:", trial_command(replace(options, clients=clients, agreed=nest(own | added))))
+
+
+def _compatible(
+    report: Json, filed: Mapping[str, Any], own: Mapping[str, Any], changes: Mapping[str, Any]
+) -> dict[str, Any]:
+    """The second pass keeps the settings that need another one, as `patience` needs `select`."""
+    kept: dict[str, Any] = {}
+    for key in [*own, *own]:
+        if key not in kept and not _conflict(report, {**filed, **kept, key: own[key], **changes}):
+            kept[key] = own[key]
+    return kept
+
+
+def _conflict(report: Json, settings: Mapping[str, Any]) -> str:
+    if _is_table(report) and not settings.get("encoder"):
+        settings = {key: value for key, value in settings.items() if key not in _TABLE_KEYS} | {"schema": _ANY_SCHEMA}
+    return settings_conflict(settings, report["chain"]["nodes"])

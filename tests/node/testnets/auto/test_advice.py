@@ -1,0 +1,92 @@
+"""A report's one command creates the trial that it promises, with the user's other options."""
+
+import json
+from dataclasses import asdict, replace
+from pathlib import Path
+
+import pytest
+
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.node.testnets.auto.advice import Advice, trial_advice
+from bflnode.node.testnets.folder import TestnetOptions as Options
+from tests.node.testnets.auto.trials import created, created_by, task_of, write_table
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def report_of(options, kind, settings=(), **site):
+    step = {"kind": kind, "settings": dict(settings), "reason": "Why.", "caution": ""}
+    return {
+        "options": json.loads(json.dumps(asdict(options))),
+        "directory": "net",
+        "chain": {"epsilon": 2, "nodes": 3, "trains_locally": False},
+        "comparison": {"auc": 0.5},
+        "models": {"node0": {"verdict": {"outcome": "worse", "obstacle": ""}, "next_step": step, **site}},
+    }
+
+
+def test_the_command_for_trees_drops_only_the_options_that_conflict():
+    data = write_table("Ann's $data/-my parts.csv", 150, ("heat", "load", "a, b"))
+    kept = ("-v", 3, "--exclude", '"a, b"', "--seed", 4, "--set", "name=it's 1", "--no-control", "--alpha", 9)
+    first = created("net", *data, *kept, "--epsilon", 3, "--epochs", 2, "--rounds", 3).options
+    advice = trial_advice(report_of(first, "trees"))
+
+    agreed = {"seed": 4, "name": "it's 1", "architecture": "trees"}
+    assert created_by(advice.command).options == replace(first, agreed=agreed, rounds=50)
+    assert "Trees have no differential privacy" in advice.text
+    assert "noise" not in advice.text
+
+
+def test_the_command_overrides_the_epsilon_in_the_network_file_of_the_sites():
+    for rows in (60, 61, 62):
+        write_table(f"my sites/{rows}.csv", rows)
+    Path("my sites/network.toml").write_text("epsilon = 1")
+    report = report_of(Options(sites="my sites", target="has failed"), "trees")
+
+    assert task_of(created_by(trial_advice(report).command)).terms.sums.method is Method.TREES
+    Path("my sites/network.toml").write_text('solver = "newton"')
+    assert trial_advice(report).command == ""
+    assert "change the sites' network.toml" in trial_advice(report).text
+
+
+def test_the_comparison_without_noise_keeps_the_solver_and_the_schema():
+    write_table("parts.csv", 150)
+    schema = {"target": "has failed", "classes": {"no": ["no"], "yes": ["yes"]}}
+    schema["columns"] = {"heat": {"centre": 50, "scale": 10}}
+    options = Options(data="parts.csv", validators=2, alpha=0, agreed={"schema": schema, "shared_noise": True})
+    task = task_of(created_by(trial_advice(report_of(options, "none")).command))
+
+    assert (task.terms.epsilon_milli, task.terms.sums.method) == (0, Method.NEWTON)
+    assert task.specification.architecture == "linear/1x1x1/2"
+
+
+@pytest.mark.parametrize(
+    ("fields", "kind", "settings", "end"),
+    [
+        ({"auto_settings": {"architecture": "trees"}}, "trees", {}, "--architecture auto"),
+        ({"auto_settings": {"encoder": "resnet18"}}, "rounds", {"rounds": 20}, "--architecture auto"),
+        ({"agreed": {"architecture": "trees", "rounds": 9}}, "rounds", {"rounds": 19}, "--architecture trees --rounds 19"),
+    ],
+)
+def test_a_better_model_comes_before_more_rounds(fields, kind, settings, end):
+    report = report_of(Options(data="mine", alpha=0, **fields), kind, settings)
+
+    assert trial_advice(report).command == f"bflnode testnet run --data mine {end}"
+
+
+def test_noise_is_not_blamed_where_boosting_won():
+    advice = trial_advice(report_of(Options(data="mine"), "none", prefers_boosting=True))
+
+    assert advice == Advice("The measurements support no next step for node0. Why.")
+
+
+def test_repeated_rows_at_any_site_withhold_the_advice():
+    report = report_of(Options(data="mine"), "trees")
+    report["models"]["node1"] = {"verdict": {"outcome": "cannot tell", "obstacle": "repeated rows"}}
+
+    assert trial_advice(report) == Advice()

@@ -1,0 +1,114 @@
+"""`--architecture auto` on real files: the task that it creates, and what it says beforehand."""
+
+import re
+import tomllib
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import tomli_w
+
+from bflnode.fl.encoders import EncoderError
+from bflnode.node.founding.network_file import read_agreement
+from bflnode.node.testnets.auto import choice, resolution
+from bflnode.node.testnets.folder import TestnetOptions as Options
+from tests.fl.encoders.tiny import use_store
+from tests.node.command_line import complaint, run
+from tests.node.testnets.auto.trials import created, created_by, task_of, write_photos, write_table
+
+pytestmark = pytest.mark.slow
+
+AUTO = ("--architecture", "auto", "-v", 3)
+
+
+@pytest.fixture(autouse=True)
+def downloads(tmp_path, monkeypatch):
+    """An empty folder and encoder store; lists the downloads that were tried, which all fail."""
+    tried = []
+
+    def fail(repository, *_):
+        tried.append(repository)
+        raise EncoderError("cannot download")
+
+    monkeypatch.chdir(tmp_path)
+    use_store(tmp_path, monkeypatch)
+    monkeypatch.setattr("bflnode.fl.encoders.fetching._download_file", fail)
+    return tried
+
+
+def test_the_printed_settings_give_a_real_network_the_same_trees(caplog):
+    task = task_of(created("net", *write_table("parts.csv", 5000), *AUTO, "--rounds", 9))
+
+    trial = tomllib.loads(Path("net/network.toml").read_text())
+    printed = re.findall("`(.*?)`", re.search("On a real network.*", caplog.text)[0])
+    rest = tomli_w.dumps({key: trial[key] for key in ("name", "founders", "schema")})
+    Path("network.toml").write_text("\n".join([*printed, rest]))
+    assert read_agreement(Path("network.toml")).task == read_agreement(Path("net/network.toml")).task
+    assert re.fullmatch(rf"trees/.*/8x{choice.MAX_TREE_DEPTH}", task.specification.architecture)
+    assert "5,000 rows. Trees have no differential privacy" in caplog.text
+    assert f"Your settings replace its `rounds = {choice.TREE_ROUNDS}`" in caplog.text
+
+
+def test_without_auto_the_sites_keep_their_privacy_and_are_told_of_trees(caplog):
+    for rows in (1700, 1701, 1702):
+        write_table(f"sites/{rows}.csv", rows, ("id", "heat"))
+    task = task_of(created("net", "--sites", "sites", "--outcome", "has failed"))
+
+    assert (task.specification.architecture, task.terms.epsilon_milli) == ("linear/1x1x1/2", 2000)
+    assert "--architecture auto would choose boosted trees, because the data has 5,103 rows" in caplog.text
+    assert caplog.text.count("left out: id") == 1
+
+
+def test_up_takes_the_same_command_again(monkeypatch):
+    class Started(BaseException):
+        pass
+
+    def start(*_):
+        raise Started
+
+    monkeypatch.setattr("bflnode.node.testnets.processes.up", start)
+    data = write_table("parts.csv", 5000)
+    for _ in range(2):
+        with pytest.raises(Started):
+            run("testnet", "up", "net", *data, *AUTO)
+
+    assert "other data or options" in complaint(run("testnet", "up", "net", *data, "--architecture", "linear"), 1)
+
+
+def test_a_failed_download_names_a_command_that_trains_without_one(downloads, caplog):
+    said = complaint(run("testnet", "init", "-o", "net", *write_photos("Ann's photos"), *AUTO), 1)
+
+    install, without = re.findall("`(.*?)`", said)
+    assert (install, Path("net").exists()) == (f"bflnode encoder fetch {choice.IMAGE_ENCODER}", False)
+    assert task_of(created_by(without)).specification.architecture == "convnet/3x64x64/2"
+    assert len(downloads) == 1
+    assert "shrinks the images to 64x64. --architecture auto would choose the pretrained encoder" in caplog.text
+
+
+def test_a_missing_extra_stops_before_the_download(downloads, monkeypatch):
+    monkeypatch.setattr("bflnode.fl.encoders.checkpoint.find_spec", lambda _: None)
+    said = complaint(run("testnet", "init", "-o", "net", *write_table("notes.csv", 60, ["the report"]), *AUTO), 1)
+
+    assert "pip install 'bflnode[encoders]'" in said
+    assert downloads == []
+
+
+def test_text_is_chosen_where_no_other_column_is_usable(monkeypatch, caplog):
+    monkeypatch.setattr(resolution, "_require_encoder", lambda *_: None)
+    write_table("notes.csv", 60, ("id", "title", "the report", "heat"))
+    options = Options(data="notes.csv", target="has failed", agreed={"architecture": "auto"})
+
+    assert resolution.with_chosen_model(options, lambda *_: None).agreed == {}
+    assert "is not used: --text 'the report' learns from that column alone" in caplog.text
+    chosen = resolution.with_chosen_model(replace(options, drafting={"exclude": ["heat"]}), lambda *_: None)
+    assert (chosen.agreed, chosen.drafting) == ({"encoder": "minilm", "text": "the report"}, {})
+
+
+@pytest.mark.parametrize(
+    "options", [AUTO, ("--set", "architecture=auto"), ("--data", "photos", "--task-file", "task.toml")]
+)
+def test_auto_is_refused_without_own_data_and_in_a_file(options):
+    Path("photos").mkdir()
+    Path("task.toml").write_text('architecture = "auto"')
+
+    assert "choose from linear, mlp" in complaint(run("testnet", "init", "-o", "net", *options), 1)

@@ -30,8 +30,9 @@ NEGLIGIBLE = 0.01
 Outcome = Literal["better", "worse", "cannot tell"]
 """The federated model's result against the local-only one, by a two-sided test at the 5 % level."""
 
-Obstacle = Literal["", "few samples", "no losses"]
-"""Why no test was possible: fewer than `MIN_UNITS` samples or persons, or only the metrics of the whole split."""
+Obstacle = Literal["", "few samples", "no losses", "repeated rows"]
+"""Why no test was possible: fewer than `MIN_UNITS` samples or persons, only the metrics of the whole split, or test
+rows with copies in the training data."""
 
 
 @dataclass(frozen=True, slots=True)

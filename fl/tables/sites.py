@@ -20,6 +20,7 @@ from .draft.draft_options import AUTOMATIC, DraftOptions
 from .draft.drafting import MAX_CODES, drafted, drafted_column, drafted_outcome, suspect_remark
 from .draft.semantics import is_record_identifier, with_limits
 from .schemas.columns import NumberColumn, SchemaColumn, comparable
+from .schemas.findings import rows_text
 from .schemas.mapping import NOTHING_ANSWERED, Answers
 from .schemas.persons import likely_persons
 from .schemas.schema import Schema
@@ -69,6 +70,9 @@ def common_schema(
                     ],
                 )
             )
+    if not options.columns:
+        elsewhere = (one.name for table in tables for one in table.columns if not largest.has(one.name))
+        left_out |= dict.fromkeys(elsewhere, f"is not in the largest site's table, {largest.path.name}")
     # Equal identifiers at different sites are different persons.
     indices = [np.unique(likely_persons(table), return_inverse=True)[1] for table in tables]
     units = np.concatenate([own * len(tables) + site for site, own in enumerate(indices, 1)]).astype(np.uint64)
@@ -116,6 +120,8 @@ def parted(table: Table, column: str, *, keep_column: bool = False) -> Mapping[s
     names, places = distinct(own)
     if len(names) < 2:
         raise DatasetError(f"{table.path}: {own.name} names {len(names)} sites, and two are needed: choose another")
+    if lost := int(np.count_nonzero(places < 0)):
+        _log.warning("%s: left out: %s without %s", table.path, rows_text(lost), own.name)
     others = replace(table, columns=tuple(other for other in table.columns if keep_column or other is not own))
     return {name: others.rows_where(places == place) for place, name in enumerate(names)}
 

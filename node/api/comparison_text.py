@@ -23,6 +23,10 @@ BASELINES = {
 _OBSTACLES = {
     "few samples": "No test is possible with fewer than 20 samples or persons.",
     "no losses": "No test was possible, because only the totals of the whole test split were recorded.",
+    "repeated rows": (
+        "Test rows have copies in the training data, so both scores can be too good. Remove the repeated rows, and "
+        "train again."
+    ),
 }
 
 
@@ -110,6 +114,11 @@ def side_by_side(comparison: Comparison) -> dict[str, str]:
     }
 
 
+def is_withheld(found: Verdict | None) -> bool:
+    """Whether repeated rows spoil a site's test scores, so that they support neither a verdict nor advice."""
+    return found is not None and found["obstacle"] == "repeated rows"
+
+
 def verdict_text(found: Verdict, site: str = "This site") -> str:
     """A verdict with its evidence. One that is not final names its round."""
     headline = {
@@ -117,6 +126,7 @@ def verdict_text(found: Verdict, site: str = "This site") -> str:
         "worse": f"{site} does better alone",
         "cannot tell": "Cannot tell which is better" if found["obstacle"] else "No clear difference",
     }[found["outcome"]]
+    headline = "No verdict" if is_withheld(found) else headline
     federated, alone = _values(found)
     text = f"{headline}{_when(found)}: the {found['model']} model has {federated}, the local-only model {alone}"
     if samples := found["samples"]:
@@ -130,12 +140,14 @@ def verdict_text(found: Verdict, site: str = "This site") -> str:
 
 def brief_verdict(found: Verdict) -> str:
     """For a table's cell or a line of the log, such as `better, +13.8 ± 7.0 points`."""
+    if is_withheld(found):
+        return verdict_label(found)
     return f"{verdict_label(found)}, {'no test' if found['margin'] is None else lead_text(found)}"
 
 
 def verdict_label(found: Verdict) -> str:
     """Such as `better`, or `cannot tell after round 3`."""
-    return f"{found['outcome']}{_when(found)}"
+    return "no verdict (repeated rows)" if is_withheld(found) else f"{found['outcome']}{_when(found)}"
 
 
 def lead_text(found: Verdict) -> str:

@@ -39,6 +39,7 @@ from bflnode.node.privacy.outputs.final_scores import (
 from bflnode.node.privacy.outputs.label_warnings import record_check, remedy_text
 from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending
 from bflnode.node.privacy.outputs.personal_models import RESTORE_ADVICE, DamagedModelError, copy_model
+from bflnode.node.privacy.outputs.repeated_rows import has_repeated_rows, scores_without_verdict
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.results import best_model, description_files
 from bflnode.node.state.served_task import has_stopped_training
@@ -264,7 +265,10 @@ class FinalScorer:
     async def _outcome(self, files: SiteFiles, best: BlobId, fitted: Path) -> tuple[Outcome, SiteScores]:
         task = files.part.task
         try:
-            scores = await self._score(files, await trio.to_thread.run_sync(self._job, files, best, fitted))
+            job = await trio.to_thread.run_sync(self._job, files, best, fitted)
+            scores, view = await self._score(files, job), Path(job.data_path)
+            if job.is_table and await trio.to_thread.run_sync(has_repeated_rows, self._store, files.dataset, view):
+                scores = scores_without_verdict(scores, files.default)
         except (DatasetError, DatasetUnusableError) as error:
             _log.info("task %d is not scored: %s", task.number, error)
             return "none", SiteScores()

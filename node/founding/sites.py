@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from itertools import islice
 from pathlib import Path
 from shlex import join as join_words
 from typing import Any
@@ -34,7 +35,7 @@ from bflnode.fl.tables.draft.draft_options import DraftOptions
 from bflnode.fl.tables.draft.mapped_values import with_mapped_names, with_mapped_values
 from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.loading import SiteTable, TableOptions, read_site
-from bflnode.fl.tables.readers.formats import table_name
+from bflnode.fl.tables.readers.formats import is_table, table_name
 from bflnode.fl.tables.schemas.columns import text_of
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import PLACES, schema_beside, schema_file_beside
@@ -129,6 +130,20 @@ def sites_in(folder: Path) -> tuple[Site, ...]:
     Raises:
         DatasetError: there are fewer than two, or two of one name.
     """
+    return tuple(map(_with_lone_table, _listed_sites(folder)))
+
+
+def _with_lone_table(site: Site) -> Site:
+    """A folder with one table and no other data stands for that table."""
+    if site.kind == IMAGES:
+        with suppress(OSError):  # an archive, or a folder whose reader reports the error
+            files = list(islice((path for path in site.path.iterdir() if not _is_remark(path)), 2))
+            if len(files) == 1 and files[0].is_file() and is_table(files[0]):
+                return Site(site.name, TABLE, files[0])
+    return site
+
+
+def _listed_sites(folder: Path) -> tuple[Site, ...]:
     try:
         entries = sorted(path for path in folder.iterdir() if not _is_remark(path))
     except OSError as error:
@@ -147,7 +162,7 @@ def recipe_sites(folder: Path, scratch: Path) -> tuple[Site, ...]:
 
     Any other file is copied to `scratch/SITE/data.SUFFIX`. The .npz files of all sites are treated alike.
     """
-    sites = sites_in(folder)
+    sites = _listed_sites(folder)
     if all(site.kind == "npz" for site in sites):
         with suppress(DatasetError):
             return tuple(replace(site, read=load(site.kind, site.path)) for site in sites)

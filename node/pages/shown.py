@@ -9,7 +9,7 @@ from typing import Any
 from markupsafe import Markup, escape
 
 from bflnode.consensus.codec.types import TOKEN
-from bflnode.node.api.comparison_text import lead_text, score_and_baseline, verdict_label
+from bflnode.node.api.comparison_text import is_withheld, lead_text, score_and_baseline, verdict_label
 from bflnode.node.api.comparison_text import score as score
 from bflnode.node.api.comparison_text import worth as worth
 from bflnode.node.api.learning_types import OPEN, Clusters, JournalEntry, TaskLine
@@ -71,7 +71,9 @@ def gain(journal: Sequence[JournalEntry], found: Verdict | None = None) -> Gain:
     value, alone = score_and_baseline(journal, found)
     if found is not None:
         tone = {"better": "good", "worse": "warn", "cannot tell": ""}[found["outcome"]]
-        return Gain(lead_text(found), f"{verdict_label(found)}: {value}, alone {alone}", tone)
+        return Gain(
+            "-" if is_withheld(found) else lead_text(found), f"{verdict_label(found)}: {value}, alone {alone}", tone
+        )
     if not value:
         return Gain("-", "no metrics to show")
     return Gain(value, f"alone {alone}" if alone else "no local-only baseline")

@@ -19,6 +19,7 @@ from bflnode.node.founding.first_member import MEMBER_TOKENS, VALIDATOR_STAKE
 from bflnode.node.founding.home_setup import HomeSetup, set_up_home
 from bflnode.node.operations.waiting import WAIT_S, Notify
 from bflnode.node.privacy.datasets.store import DatasetStore
+from bflnode.node.privacy.outputs.repeated_rows import mark_repeats_across
 from bflnode.node.privacy.owner.enrolment import Consent
 from bflnode.node.privacy.owner.importing import store_dataset
 from bflnode.node.privacy.owner.risk_list import EXACT, task_risks
@@ -69,6 +70,8 @@ def make_consortium(
                 setup = HomeSetup(peers=tuple(peers[:validators]), approval=Approval.MANUAL)
                 set_up_home(home, testnet.genesis_file, setup)
                 peers.append(peer_address(home, own_ports[0]))
+            if repeats := mark_repeats_across(homes):
+                notify(f"Warning: {repeats}.")
             share_names(testnet)
             save_testnet(testnet)
     except OSError as error:

@@ -43,6 +43,7 @@ from bflnode.node.founding.sites import (
 )
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.operations.waiting import Notify
+from bflnode.node.privacy.outputs.repeated_rows import mark_repeats_across
 from bflnode.node.privacy.owner.setup import give_named_consents
 from bflnode.node.tasks.assembly import resolve_settings
 from bflnode.node.tasks.builder import OrderError, with_default_participants
@@ -180,6 +181,8 @@ def found_testnet(
         give_named_consents(home, joining.founded.genesis)
         change_settings(home, settings_to_look_at(options) | {"p2p": connection_limits(len(homes))})
         approve_recipe(home, options, index, len(homes), notify)
+    if (warning := mark_repeats_across(homes)) and not options.data:  # one file has had its warning as a whole
+        _log.warning("%s", warning)
     make_faulty(homes, options.faulty)
     log_notes(homes[0])
     made = homes[0].load_genesis()

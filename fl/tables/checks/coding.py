@@ -8,7 +8,15 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.tables.schemas.columns import CategoryColumn, comparable
-from bflnode.fl.tables.schemas.findings import FEWEST, SHOWN_VALUES, Finding, are_many, counts_text, mapping_line
+from bflnode.fl.tables.schemas.findings import (
+    FEWEST,
+    SHOWN_VALUES,
+    Finding,
+    are_many,
+    counts_text,
+    mapping_line,
+    share_text,
+)
 from bflnode.fl.tables.schemas.mapping import Answers
 from bflnode.fl.tables.schemas.persons import count_persons, likely_persons
 from bflnode.fl.tables.schemas.schema import Schema
@@ -67,6 +75,8 @@ class CodingCheck:
             meant, first = guessing.values(strange, values), next(iter(strange))
             if not meant:
                 text += f'. Write {mapping_line("value", name, "…", first)} with a class, or with "" to confirm this'
+                if len(values) > 2 and not any(math.isnan(number_in(value)) for value in (*strange, *values)):
+                    text += ". In a new schema, --regression or --cut keeps them"
             unknown = sum(strange.values())
             is_frequent = are_many(unknown, labelled) if schema.version == 1 else self._recurs(own, strange)
             is_serious = bool(absent) or is_frequent or unknown > labelled
@@ -114,6 +124,8 @@ class CodingCheck:
                 is_serious = are_many(sum(found.strange.values()), len(present))
             else:
                 is_serious = are_many(rows, len(present)) or self._recurs(own, strange)
+        if len(strange) > SHOWN_VALUES:
+            fate += f", in {share_text(rows / self._table.rows)} of the rows"
         text = (
             f"has {counts_text(strange)}, which the schema does not list ({named}): they count as {fate}. To map a "
             f'value, write {mapping_line("value", name, "…", next(iter(strange)))} with a level, or with "" for missing'

@@ -21,7 +21,7 @@ from bflnode.fl.tables.schemas.findings import (
 from bflnode.fl.tables.schemas.mapping import Answers
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.translation import Translated
-from bflnode.fl.tables.values.spread import STRAY_SPREADS, is_zero_isolated
+from bflnode.fl.tables.values.spread import STRAY_SPREADS, centre_and_spread, is_zero_isolated
 from bflnode.fl.tables.values.table import MIN_PERSONS, Table
 from bflnode.fl.tables.values.units import quantity_of, stated_unit, unit_key
 
@@ -36,6 +36,9 @@ MIN_UNIT_RATIO = 1.5
 
 CLEAR_UNIT_RATIO = 5.0
 """If median and spread both differ by this factor, the unit is suspect even though no value is clipped."""
+
+STANDARD_SPREADS, MAX_SHIFT = (0.5, 2.0), 10.0
+"""Standardised values have a spread of about 1, and a site's median is at most so far from the centre."""
 
 MAX_CLIPPED_SHARE = 0.02
 """More clipped values than this are reported: they are too many to be outliers."""
@@ -105,7 +108,7 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
         # Predictions have a note on each such row.
         yield Finding(name, text, is_serious=is_training and are_many(outside, len(numbers)))
     elif (
-        not about_unit
+        not any(isinstance(one, UnitFinding) for one in about_unit)
         and column not in schema.outcome_columns
         and clipped >= max(FEWEST, MAX_CLIPPED_SHARE * len(numbers))
     ):
@@ -139,7 +142,10 @@ def _check_unit(
     text = f"is about {_rounded(median)} here, but the schema expects about {_expected(column)}"
     declared = guessing.stated_conversion(numbers, column, stated)
     keep = f"{UNIT_QUESTION}, write {mapping_line('factor', name, 1)}"
-    if unit := declared or guessing.conversion(numbers, column):
+    if not stated and _is_shifted(column, numbers):
+        text += ", with a similar spread: the population differs, or was standardised differently."
+        yield Finding(name, f"{text} To confirm the values, write {mapping_line('offset', name, 0)}")
+    elif unit := declared or guessing.conversion(numbers, column):
         lines = [mapping_line("factor", name, float(f"{unit.factor:.6g}"))]
         lines += [mapping_line("offset", name, float(f"{unit.offset:.6g}"))] * bool(unit.offset)
         is_known = unit.what == quantity_of(name) or (declared is not None and not unit.is_molar)
@@ -164,6 +170,16 @@ def _check_unit(
     elif stated and column.unit and unit_key(stated) != unit_key(column.unit):
         text = f"is in {stated} here, but in {column.unit} in the schema: add a factor. {keep}"
         yield UnitFinding(name, text, is_serious=schema.version > 1)
+
+
+def _is_shifted(column: NumberColumn, numbers: NDArray[np.float64]) -> bool:
+    """Whether a standardised column has only moved. Near 0, the ratio of two medians says nothing about a unit."""
+    if column.unit or quantity_of(column.name) or len(numbers) < guessing.FEW:
+        return False
+    (median, spread), (low, high) = centre_and_spread(numbers), STANDARD_SPREADS
+    is_near_zero = numbers.min() < 0 or column.centre <= column.scale
+    has_same_spread = all(low <= one <= high for one in (column.scale, spread / column.scale))
+    return bool(is_near_zero and has_same_spread and abs(median - column.centre) <= MAX_SHIFT)
 
 
 def _check_conversion(column: NumberColumn, numbers: NDArray[np.float64], answers: Answers) -> Finding | None:

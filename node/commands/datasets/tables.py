@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -302,8 +302,11 @@ def data_check(
     If the network file has a text encoder instead of a schema, checks the labels and counts truncated and unreadable
     texts.
     """
+    from bflnode.fl.data.repeats import repeats_warning
     from bflnode.fl.data.samples import DatasetError
+    from bflnode.fl.tables.encoding import encoded
     from bflnode.fl.tables.loading import TableOptions, read_site
+    from bflnode.fl.tables.schemas.findings import Finding
     from bflnode.fl.tables.schemas.mapping import add_answers, answers_beside
 
     if check_texts(file, place, answers, unit, as_json=as_json):
@@ -330,6 +333,8 @@ def data_check(
                 break
             add_answers(kept, lines)
             accepted += lines
+        if found.fits and (warning := repeats_warning(encoded(site.table, schema, site.answers))):
+            found = replace(found, findings=(*found.findings, Finding("", warning)))
     except DatasetError as error:
         raise CommandError(str(error)) from error
     answer = {

@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.data.repeats import repeats_warning
 from bflnode.fl.data.samples import DatasetError, LabelledData
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text, read_text
@@ -23,6 +24,7 @@ from .checks.questions import log_questions, open_questions
 from .checks.rules import check_column_rules, check_row_rules
 from .draft.draft_options import AUTOMATIC, DraftOptions
 from .draft.drafting import DRAFT_WARNING, Draft, drafted
+from .draft.mapped_values import value_mapping, with_mapped_values
 from .encoding import encoded, encoded_inputs
 from .readers.limits import MAX_DRAFT_COLUMNS
 from .readers.reading import SharedRead, read_table
@@ -226,14 +228,17 @@ def draft_site(
 def _draft(
     site: SiteTable, options: TableOptions, cuts: Sequence[float] = (), names: Sequence[str] = ()
 ) -> tuple[SiteTable, Draft]:
+    values = value_mapping(site.table, site.answers)
     try:
-        draft = drafted(without_left_out(site.table, site.answers), options.target, cuts, names, options=options.draft)
+        table = with_mapped_values(without_left_out(site.table, site.answers), values)
+        draft = drafted(table, options.target, cuts, names, options=options.draft)
     except DatasetError as error:
         raise DatasetError(_with_doubts(str(error), site.table)) from error
-    own = replace(site.answers, column={}, factor={}, offset={}, value={})
+    own = replace(site.answers, column={}, factor={}, offset={}, value=values)
     if own != site.answers:
-        text = "%s: the mapping keys column, factor, offset and value do not change the drafted schema itself"
+        text = "%s: the mapping's renamed columns, factors and offsets do not change the drafted schema itself"
         _log.warning(text, site.table.path)
+    own = _without_columns(own, values.keys() - set(known_columns(draft.schema, own)))
     return _select_rows(replace(site, answers=own), draft.schema), draft
 
 
@@ -349,16 +354,19 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
         )
     log_questions(site.table, findings)
     data = encoded(site.table, schema, site.answers)
+    if warning := repeats_warning(data):
+        _log.warning("%s: %s", path, warning)
+    labels, unmatched = translated_labels(site.table, schema, site.answers)
     if site.mapped_cells is not None:
-        is_labelled = translated_labels(site.table, schema, site.answers)[0] != NOTHING
-        data = replace(data, mapped_cells=site.mapped_cells[is_labelled])
+        data = replace(data, mapped_cells=site.mapped_cells[labels != NOTHING])
     unlabelled = site.table.rows - len(data)
     if schema.is_dictionary:
         if site.left_out:
             _log.warning("%s: %d rows; left out: %d by the column mapping file", path, len(data), site.left_out)
         return SiteData(data, schema, without_cells(site.answers_text), site.table.unit)
     reason = f"without {schema.target}{' (empty, or in no class)' * bool(schema.classes)}"
-    counts = {reason: unlabelled, "by the column mapping file": site.left_out}
+    is_reported = bool(schema.classes) and unlabelled == sum(unmatched.values())  # by the check of the target
+    counts = {reason: 0 if is_reported else unlabelled, "by the column mapping file": site.left_out}
     if left_out := ", ".join(f"{count} {reason}" for reason, count in counts.items() if count):
         _log.warning("%s: %d rows; left out: %s", path, len(data), left_out)
     return SiteData(data, schema, site.answers_text, site.table.unit, unlabelled)

@@ -26,7 +26,7 @@ from bflnode.fl.tables.schemas.mapping import answers_beside
 from bflnode.fl.tables.schemas.persons import likely_persons
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import schema_beside, schema_file_beside
-from bflnode.fl.tables.schemas.translation import NOTHING, distinct, translated_labels
+from bflnode.fl.tables.schemas.translation import NOTHING, translated_labels
 from bflnode.fl.tables.values.table import name_key
 from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.node.config.home import Home, HomeError
@@ -209,13 +209,9 @@ def _with_schema(path: Path, wish: Wish, settings: TaskSettings, progress: Progr
         _log.warning("%s is read with the schema in %s", path, schema_file_beside(path))
     else:
         options = TableOptions(target=wish.target, unit=wish.unit, draft=draft_options(wish, settings))
-        read, draft = draft_site(path, options, wish.cuts, progress=progress)
+        _, draft = draft_site(path, options, wish.cuts, progress=progress)
         for line in draft.decisions():
             _log.warning("%s: %s", path, line)
-        outcome = read.table.column(draft.schema.target)
-        has_numbers = outcome.numbers is not None and not (wish.cuts or options.draft.event)
-        if has_numbers and 0 < len(draft.schema.classes) < len(distinct(outcome)[0]):
-            _log.warning("%s: left out: rare values of %s; --regression or --cut keeps them", path, outcome.name)
         schema = with_indicators(draft.schema) if settings.grows_trees else draft.schema
     others = {key: value for key, value in wish.settings.items() if key != "columns"}  # the schema has no others
     return replace(wish, cuts=(), drafting={}, settings={**others, "schema": schema.to_document()})

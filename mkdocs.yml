@@ -43,6 +43,7 @@ nav:
   - Data:
       - how-to/tables.md
       - how-to/images.md
+      - Try your own data: how-to/trials.md
       - Pretrained encoders: how-to/encoders.md
       - how-to/recipes.md
       - how-to/flower.md

@@ -16,8 +16,8 @@ from tests.screens import assert_fits, on_terminal
 
 JOIN = "bflnode start --join testnet"
 PAID = "until grep -q 'local-only.*guest1' first-terminal; do sleep 0.5; done; cat first-terminal"
-TRIAL = "bflnode testnet run --data patients.csv --outcome diagnosis"
-EXPORT = "bflnode model export --home patients-trial/node0 -o patients.safetensors"
+TRIAL = "bflnode testnet run --data patients.csv --outcome diagnosis --architecture auto"
+EXPORT = "bflnode model export --home patients-trial/node0 -o patients.safetensors --which global"
 SCORING = "import torch\nprint((model(torch.Tensor(digits.data / 16)).argmax(1).numpy() == digits.target).mean())"
 
 
@@ -33,7 +33,6 @@ def folder(tmp_path_factory):
         made,
         ("make demo", f"{demo} --keep demo > demo.txt"),
         (TRIAL, f"{TRIAL} -v 2 > trial.txt"),
-        (EXPORT, 'eval "$(tail -n 1 trial.txt)"'),  # it names another node if node0 serves its local-only model
         (JOIN, f"{JOIN} > first-terminal & {PAID}"),
         ("bflnode testnet down", "bflnode stop; wait; bflnode testnet down"),
         ("--probe-mode aggregator", "--probe-mode aggregator --rounds 2 --keep bfln"),
@@ -62,10 +61,10 @@ def test_an_own_table_gives_a_report_on_one_screen_and_a_model_that_predicts(fol
     model = load_model(folder / "patients.safetensors")
     (folder / "new.csv").write_text("age;dose\n22;1,5\n78;1,5\n")
 
-    assert summary.splitlines()[-1].replace("node1", "node0").removesuffix(" --which local-only") == f"  {EXPORT}"
+    assert summary.splitlines()[-1] == f"  {EXPORT}"
     for text in ("patients.csv: 600 samples", "random parts", "left out: 1 without diagnosis", "epsilon 2", "Few sam"):
         assert text in summary
-    assert [model.class_names[label] for label in model.predict(model.read(folder / "new.csv"))] == ["healthy", "ill"]
+    assert model.predict_labels(folder / "new.csv").tolist() == ["healthy", "ill"]
     shown = on_terminal("testnet", "report", "patients-trial")
     assert_fits(shown.rpartition("  bflnode model export")[0], lines=30)  # a command is never wrapped
 

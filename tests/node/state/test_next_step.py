@@ -175,6 +175,16 @@ def test_trees_get_more_rounds_only_at_a_pace_that_closes_the_gap(finish, losses
 
 
 @pytest.mark.parametrize(
+    ("architecture", "losses", "settings"),
+    [("trees", (0.6, 0.5, 0.4), {"rounds": 13}), ("trees", (0.6, 0.4, 0.4), {}), ("mlp", (0.6, 0.5, 0.4), {})],
+)
+def test_after_a_tie_only_trees_that_still_improve_get_more_rounds(finish, architecture, losses, settings):
+    finished = finish({"architecture": architecture, "epsilon": 0}, table_curve(losses))
+
+    assert step_of(site({"loss": 0.4}, {"loss": 0.399}), finished)["settings"] == settings
+
+
+@pytest.mark.parametrize(
     ("architecture", "accuracies", "settings"),
     [
         ("cnn/3x32x32/10", FLAT, {"architecture": "convnet/3x32x32/10"}),

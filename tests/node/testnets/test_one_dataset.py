@@ -235,39 +235,18 @@ def test_each_trial_gets_a_new_folder_which_stays_only_if_it_has_a_testnet(monke
         one_dataset.require_unused(short.absolute())
 
 
-def site(served="personalised", outcome="cannot tell"):
-    return {"served": served, "scores": [{}], "verdict": {"outcome": outcome}, "is_uninformative": False}
+def site(served="personalised"):
+    return {"served": served, "scores": [{}], "result": "ab"}
 
 
-def test_the_export_command_names_a_new_file_and_a_site_with_a_federated_model():
-    report = {"models": {"node0": site("local-only"), "node1": site()}, "chain": {"epsilon": 2}}
+def test_the_export_command_names_a_new_file_and_a_federated_model():
+    report = {"models": {"node0": site("local-only")}, "chain": {"epsilon": 2}}
     Path("my data.safetensors").touch()
 
     assert trial_summary.export_command(report, Path("my data-trial")) == (
-        "bflnode model export --home 'my data-trial/node1' -o 'my data-2.safetensors'"
+        "bflnode model export --home 'my data-trial/node0' -o 'my data-2.safetensors' --which global"
     )
-    assert trial_summary.local_only_text(report) == ""
-    del report["models"]["node1"]
     assert "only that site's samples, without privacy noise" in trial_summary.local_only_text(report)
-    assert trial_summary.export_command(report, Path("net")).endswith("net/node0 -o net.safetensors --which local-only")
-
-
-@pytest.mark.parametrize(
-    ("epsilon", "outcome", "baseline", "text"),
-    [
-        (2, "worse", "linear", "Privacy noise (epsilon 2, the default) limits this result: node0 does better alone"),
-        (2, "worse", "boosting", "Privacy noise (epsilon 2, the default) may limit this result"),
-        (2, "cannot tell", "linear", "Privacy noise (epsilon 2, the default) may limit this result"),
-        (2, "better", "linear", "The model was trained with differential privacy (epsilon 2, the default)."),
-        (0, "worse", "linear", ""),
-    ],
-)
-def test_noise_is_blamed_only_where_the_same_model_does_better_without_it(epsilon, outcome, baseline, text):
-    report = {
-        "chain": {"epsilon": epsilon},
-        "options": {"agreed": {}},
-        "models": {"node0": site(outcome=outcome)},
-        "sites": {"node0": {"best_alone": {"model": baseline}}},
-    }
-    said = trial_summary.noise_text(report)
-    assert (said[: len(text)], bool(said)) == (text, bool(text))
+    report["models"]["node1"] = site() | {"has_group_model": True}
+    assert trial_summary.local_only_text(report) == ""
+    assert trial_summary.export_command(report, Path("net")).endswith("net/node1 -o net.safetensors")

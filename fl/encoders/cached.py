@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.support.progress import Progress, silent
+from bflnode.fl.support.progress import Progress, RecordsToEncode, silent
 
 from .cache import EmbeddingCache
 from .encoder import Embeddings, Encoder, Record, rgb_pixels
@@ -40,7 +40,7 @@ def embed_texts(encoder: Encoder, texts: Sequence[str], progress: Progress = sil
 def _embed(encoder: Encoder, records: Iterable[tuple[bytes, Record]], count: int, progress: Progress) -> Embeddings:
     embeddings = np.empty((count, 1, 1, encoder.spec.dimension), dtype=np.float32)
     pending: dict[bytes, list[int]] = {}
-    done = 0
+    done, total = 0, RecordsToEncode(count)
 
     def fill(rows: list[int], embedding: NDArray[np.float32]) -> None:
         nonlocal done
@@ -53,7 +53,7 @@ def _embed(encoder: Encoder, records: Iterable[tuple[bytes, Record]], count: int
                 pending[digest].append(row)
             elif (known := cache.get(digest)) is not None:
                 fill([row], known)
-                progress(done, count)
+                progress(done, total)
             else:
                 pending[digest] = [row]
                 yield digest, record
@@ -62,9 +62,9 @@ def _embed(encoder: Encoder, records: Iterable[tuple[bytes, Record]], count: int
         cache.put(digests, new)
         for digest, embedding in zip(digests, new, strict=True):
             fill(pending.pop(digest), embedding)
-        progress(done, count)
+        progress(done, total)
 
-    progress(0, count)
+    progress(0, total)
     with closing(EmbeddingCache(encoder.spec)) as cache:
         encoder.encode_stream(unknown(), store)
     return embeddings

@@ -14,5 +14,9 @@ Progress = Callable[[int, int], None]
 """Called with how much is read, and how much there is."""
 
 
+class RecordsToEncode(int):
+    """The total that an encoder gives to a `Progress`. Readers give plain numbers of files or bytes."""
+
+
 def silent(_done: int, _whole: int) -> None:
     """Progress that nobody looks at."""

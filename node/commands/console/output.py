@@ -15,9 +15,11 @@ from typing import Any, TextIO, TypeVar
 
 import click
 
-from bflnode.node.formatting import fact_lines
+from bflnode.fl.support.progress import RecordsToEncode
+from bflnode.node.formatting import fact_lines, percent
 from bflnode.node.formatting import printable as printable
 from bflnode.node.formatting import size_text as size_text
+from bflnode.node.wait_notices import NOTICE_S, Notify, interval_s
 
 from .terminal import text_width, unfiltered, wrap_words
 
@@ -133,9 +135,36 @@ def progress_bar(what: str) -> Iterator[Callable[[int, int], None]]:
         yield show
 
 
+def reading_text(done: int, whole: int) -> str:
+    """How far the data is read or encoded."""
+    if isinstance(whole, RecordsToEncode):
+        return f"{done:,} of {whole:,} samples encoded"
+    return f"{percent(done / whole)} of the data read"
+
+
+class ReadingLines:
+    """Progress for a pipe or a log: a line once reading or encoding has lasted `NOTICE_S`, then at intervals."""
+
+    def __init__(self, say: Notify) -> None:
+        self._say = say
+        self._began_s: float | None = None
+        self._due_s = NOTICE_S
+
+    def __call__(self, done: int, whole: int) -> None:
+        """So much of the data is done."""
+        if self._began_s is None:
+            self._began_s = time.monotonic()
+        if done < whole and (elapsed_s := time.monotonic() - self._began_s) >= self._due_s:
+            self._due_s = elapsed_s + interval_s(elapsed_s)
+            self._say(reading_text(done, whole))
+
+
 @contextmanager
 def reading_bar() -> Iterator[Callable[[int, int], None]]:
-    """A bar for reading a person's data, which appears if that takes a while, and what is read tells how far it is."""
+    """Shows the progress of reading or encoding data, if that takes a while: a bar in a terminal, otherwise lines."""
+    if not sys.stderr.isatty():
+        yield ReadingLines(notify)
+        return
     with ExitStack() as stack:
         bars: list[Callable[[int, int], None]] = []
         begun = time.monotonic()
@@ -144,7 +173,8 @@ def reading_bar() -> Iterator[Callable[[int, int], None]]:
             if not bars:
                 if done >= whole or time.monotonic() - begun < PATIENCE_S:
                     return
-                bars.append(stack.enter_context(progress_bar("reading data")))
+                label = "encoding data" if isinstance(whole, RecordsToEncode) else "reading data"
+                bars.append(stack.enter_context(progress_bar(label)))
             bars[0](done, whole)
             if done == whole:  # what is said next gets a line of its own
                 bars.clear()

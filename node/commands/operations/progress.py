@@ -15,9 +15,9 @@ from rich.text import Text
 
 from bflnode.node.api.wait_types import duty_text, work_text
 from bflnode.node.commands.console.measures import metric_cell
-from bflnode.node.commands.console.output import grid_lines, printable
+from bflnode.node.commands.console.output import ReadingLines, grid_lines, printable, reading_text
 from bflnode.node.commands.console.terminal import unfiltered
-from bflnode.node.formatting import percent, plain_tokens
+from bflnode.node.formatting import plain_tokens
 from bflnode.node.operations.waiting import PhaseLines
 from bflnode.node.testnets.folder import Testnet
 from bflnode.node.testnets.processes import NodeStatus
@@ -47,13 +47,15 @@ class PlainView:
         self._started = time.monotonic()
         self._last = ""
         self._phases = PhaseLines(self._say)
+        self._reading = ReadingLines(self._say)
 
     def step(self, text: str) -> None:
         """A step begins."""
         self._say(text)
 
     def read(self, done: int, whole: int) -> None:
-        """Nothing: logs are no place for bars."""
+        """Say now and then how far the data is read or encoded."""
+        self._reading(done, whole)
 
     def update(self, testnet: Testnet, statuses: Sequence[NodeStatus]) -> None:
         """Say where the learning is, if that is news, and in a long phase how far one busy node is."""
@@ -86,7 +88,7 @@ class LiveView:
 
     def read(self, done: int, whole: int) -> None:
         """Show how far the data are read."""
-        self._draw(f", {percent(done / whole)} of the data read" if done < whole else "")
+        self._draw(f", {reading_text(done, whole)}" if done < whole else "")
 
     def update(self, testnet: Testnet, statuses: Sequence[NodeStatus]) -> None:
         """Show the nodes."""

@@ -113,6 +113,7 @@ def test_reading_shows_a_bar_only_for_what_takes_a_while_and_tells_its_progress(
         seen.append("closed")
 
     monkeypatch.setattr(output, "progress_bar", bar)
+    monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     with output.reading_bar():
         pass
     with output.reading_bar() as progress:

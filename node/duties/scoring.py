@@ -18,6 +18,7 @@ from bflnode.consensus.economy.scheduling import task_index
 from bflnode.consensus.rounds.duties import last_part
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.models.architectures import architecture
 from bflnode.fl.scoring.comparison import Score
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
@@ -67,6 +68,7 @@ class Scorer:
 
     Attributes:
         problem: why the last evaluation failed, for the owner only; otherwise empty.
+        scoring: the task that is being evaluated.
     """
 
     def __init__(self, chain: Chain, tools: Tools, background: Trainer | None, test_set: Path | None = None) -> None:
@@ -80,6 +82,7 @@ class Scorer:
         """The tasks that were evaluated while their last personalised model was postponed."""
         self._failures = 0
         self.problem = ""
+        self.scoring: Task | None = None
         self._last: tuple[CompareJob, CompareResult] | None = None
 
     async def run(self) -> None:
@@ -110,6 +113,7 @@ class Scorer:
                 if not await self._fetch(task, model):
                     is_complete = False
                     continue
+                self.scoring = task
                 await self._evaluate(task, last, model)
                 self.problem = ""
             except Exception as error:
@@ -122,6 +126,8 @@ class Scorer:
                 if is_transient and self._failures < MAX_FAILURES:
                     is_complete = False
                     continue
+            finally:
+                self.scoring = None
             self._done[task.id], self._failures = last, 0
         return is_complete
 
@@ -154,10 +160,10 @@ class Scorer:
             return
         if await trio.to_thread.run_sync(self._has_lost_dataset, task):
             return
-        job, has_backlog = await trio.to_thread.run_sync(self._job, task, self._remembered(task))
+        job, backlog = await trio.to_thread.run_sync(self._job, task, self._remembered(task))
         if not sum((await trio.to_thread.run_sync(summary, Path(job.shard_path))).histogram):
             return  # an empty view, which must not show as a problem in the node's status
-        first = max(self._done.get(task.id, 0) + 1, last - MAX_BACKLOG) if has_backlog else last
+        first = max(self._done.get(task.id, 0) + 1, last - backlog)
         for number in range(first, last + 1):
             settled = self._unscored(task, number)
             if settled is not None and number == last:
@@ -181,8 +187,8 @@ class Scorer:
             return None
         return last_part(self._chain.tree, task, self._tools.key.account)
 
-    def _job(self, task: Task, remembered: SettledClient | None) -> tuple[CompareJob, bool]:
-        """A task's job without its model, and whether earlier rounds are evaluated too. Reads files."""
+    def _job(self, task: Task, remembered: SettledClient | None) -> tuple[CompareJob, int]:
+        """A task's job without its model, and how many earlier rounds are evaluated too. Reads files."""
         specification, binding = task.specification, self._gate.ledger.binding(task.id.hex())
         store, path = self._gate.store, self._tools.shard
         if binding and binding.dataset:
@@ -214,7 +220,9 @@ class Scorer:
             smooths_rates=profile.smooths_rates,
             boosts_small_sites=profile.boosts_small_sites,
         )
-        return job, profile.scores_after_round and path.stat().st_size < LARGE_DATASET_BYTES
+        if profile.scores_after_round and architecture(specification.architecture).trees:
+            return job, specification.rounds  # a round costs only its new tree, which the last round needs anyway
+        return job, MAX_BACKLOG if profile.scores_after_round and path.stat().st_size < LARGE_DATASET_BYTES else 0
 
     async def _record(self, task: Task, job: CompareJob, settled: SettledRound, model: BlobId) -> None:
         base, has_stages = settled.clients[0].base, task_profile(task.specification, task.terms).scores_after_round

@@ -23,7 +23,8 @@ _PHASES = {
 def task_progress(node: Node, tasks: Sequence[Task]) -> list[TaskProgress]:
     """An entry for each of these open tasks that is at work, and for the ended ones that the node works on."""
     found = [progress for task in tasks if (progress := _open_progress(node, task))]
-    if (scored := node.final_scorer.scoring) is not None:
+    scored = node.final_scorer.scoring or node.scorer.scoring
+    if scored is not None and scored.status is not TaskStatus.RUNNING:
         found.append(_progress(node, scored, FINAL_SCORING))
     if (baseline := node.baseline_job()) is not None:
         task = TASKS.get(node.chain.tree, Hash(bytes.fromhex(baseline.task)))

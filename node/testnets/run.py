@@ -5,7 +5,7 @@ What belongs here: the order of these steps and their deadlines. Each step is so
 """
 
 import json
-import math
+import shlex
 import signal
 import threading
 import time
@@ -15,25 +15,26 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
-from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
-from bflnode.node.api.named_metrics import has_baseline_metrics, stage_metrics
-from bflnode.node.api.site_scores import is_scoring
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.testnet_notes import with_notes
-from bflnode.node.privacy.outputs.pending_baselines import pending_rounds
+from bflnode.node.queries.reader import open_reader
 from bflnode.node.task_profile import TaskProfile, profile_of
+from bflnode.node.wait_notices import long_step
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
-from bflnode.storage.home_lock import running_pid
+from bflnode.storage.blob_links import can_link, link_equal_blobs
 
 from . import processes
-from .folder import Testnet, TestnetOptions, require_unused
+from .folder import Testnet, TestnetOptions, nothing_half_made, require_unused
 from .homes import make_testnet
 from .processes import NodeStatus, TestnetError
 from .recipe_failures import RecipeFailures
 from .refusals import PATIENCE_S, require_enough_sites
+from .running.disk import require_space
+from .running.resuming import REPORT_FILE
+from .running.scores import wait_for_baselines, wait_for_scores
 from .task_series import publish_task
 
 WATCH_INTERVAL_S = 0.5
@@ -43,7 +44,7 @@ STALL_DEADLINE_S = 1_200.0
 """Without a new block for this long nothing will come: a phase lasts ten minutes at most, and is extended once."""
 
 MEASURING_DEADLINE_S = 120.0
-"""The last metrics are computed after the last block; the report goes without them if it takes longer."""
+"""The last metrics are computed after the last block. The report goes without them if all nodes idle for so long."""
 
 REPORT_ENTRY = "bflnode.node.testnets.report:main"
 
@@ -88,35 +89,60 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
     """Run a testnet to the end of its tasks; its report as JSON, with timings. No process is left, whatever happens.
 
     Raises:
-        HomeError, DatasetError, UnknownArchitecture: it can't be made like this.
+        HomeError, DatasetError, UnknownArchitecture: it can't be made like this, or would not fit the disk.
         LauncherError: no process can be started.
         TestnetError: a node ended or nothing goes on.
     """
+
+    def make_homes() -> Testnet:
+        with nothing_half_made(directory):
+            testnet = make_testnet(directory, options, view.read)
+            view.step(require_space(testnet, "give --keep a folder on another disk, or lower --rounds"))
+        return testnet
+
     timings = Timings()
     view.step(f"{'encoding the data, ' if options.encoder else ''}creating homes, starting the launcher")
-    with launched(directory, lambda: make_testnet(directory, options, view.read), timings) as (testnet, client):
-        view.step("starting nodes")
-        processes.up(testnet)
-        timings.lap("start")
-        view.step("learning")
-        _watch(testnet, view)
-        timings.lap("learning")
-        if _profile(testnet).has_baseline:
-            _wait_for_baselines(testnet, view)
-            _wait_for_measurements(testnet)
-        if _profile(testnet).has_model:
-            view.step("scoring the final models")
-            processes.poll(lambda: all(map(_has_scored, processes.statuses(testnet))) or None, MEASURING_DEADLINE_S)
-        timings.lap("measuring")
-        if options.tasks > 1:
-            _run_later_tasks(testnet, view)
-            timings.lap("later_tasks")
-        view.step("stopping nodes")
-        processes.stop_nodes(testnet)
-        timings.lap("stop")
-        view.step("verifying the chain from genesis")
+    with launched(directory, make_homes, timings) as (testnet, client):
+        return _run_to_report(testnet, client, view, timings)
+
+
+def resume_testnet(testnet: Testnet, view: View) -> dict[str, Any]:
+    """Continue a stopped testnet to its report, with the result and the errors of `run_testnet`."""
+    folder, timings = shlex.quote(str(testnet.directory)), Timings()
+    if testnet.options.is_live:
+        raise HomeError(f"this testnet is made to keep running: start it with `bflnode testnet up {folder}`")
+    if processes.launcher_client(testnet).is_alive() or processes.is_up(testnet):
+        raise HomeError(f"this testnet is running: let it finish, or first run `bflnode testnet down {folder}`")
+    _link_blobs(testnet)
+    settled = _settled_rounds(processes.statuses(testnet))
+    view.step(f"resuming after {settled} of {testnet.options.rounds * testnet.options.tasks} rounds")
+    view.step(require_space(testnet, "and run this command again", settled))
+    with _with_launcher(testnet.directory, lambda: testnet, timings) as (_, client):
+        return _run_to_report(testnet, client, view, timings)
+
+
+def _run_to_report(testnet: Testnet, client: LauncherClient, view: View, timings: Timings) -> dict[str, Any]:
+    view.step("starting nodes")
+    processes.up(testnet)
+    timings.lap("start")
+    view.step("learning")
+    _watch(testnet, view)
+    timings.lap("learning")
+    if _profile(testnet).has_model:
+        wait_for_baselines(testnet, view.step)
+        wait_for_scores(testnet, view.step, MEASURING_DEADLINE_S)
+    timings.lap("measuring")
+    if testnet.options.tasks > 1:
+        _run_later_tasks(testnet, view)
+        timings.lap("later_tasks")
+    view.step("stopping nodes")
+    processes.stop_nodes(testnet)
+    _link_blobs(testnet)
+    timings.lap("stop")
+    view.step(verifying := "verifying the chain from genesis")
+    with long_step(view.step, verifying):
         report = _report(testnet, client)
-        timings.lap("report")
+    timings.lap("report")
     return {**report, "timings": timings.to_json()}
 
 
@@ -125,8 +151,15 @@ def launched(
     directory: Path, make_homes: Callable[[], Testnet], timings: Timings | None = None
 ) -> Iterator[tuple[Testnet, LauncherClient]]:
     """Homes and a launcher; at the end no process of theirs is left."""
-    timings = timings or Timings()
     require_unused(directory)
+    with _with_launcher(directory, make_homes, timings or Timings()) as started:
+        yield started
+
+
+@contextmanager
+def _with_launcher(
+    directory: Path, make_homes: Callable[[], Testnet], timings: Timings
+) -> Iterator[tuple[Testnet, LauncherClient]]:
     try:
         starting = begin_launcher(directory / "run", is_tied=True)
     except OSError as error:
@@ -166,7 +199,9 @@ def _profile(testnet: Testnet) -> TaskProfile:
 
 
 def _run_later_tasks(testnet: Testnet, view: View) -> None:
-    for number in range(1, testnet.options.tasks):
+    with open_reader(testnet.homes[0]) as reader:
+        published = len(reader.tasks())
+    for number in range(published, testnet.options.tasks):
         view.step(f"publishing the next task ({number + 1} of {testnet.options.tasks})")
         publish_task(testnet, number)
         _watch(testnet, view, number + 1)
@@ -178,12 +213,15 @@ def _watch(testnet: Testnet, view: View, tasks: int = 1) -> None:
     Raises:
         TestnetError: nothing goes on.
     """
-    height, last_block = -1, time.monotonic()
+    height, last_block, linked_rounds = -1, time.monotonic(), 0
     needed = testnet.homes[0].load_genesis().tasks[0].specification.clients_min
     failures = RecipeFailures(testnet) if _profile(testnet).needs_code_approval else None
     while True:
         statuses = processes.statuses(testnet)
         view.update(testnet, statuses)
+        if (settled := _settled_rounds(statuses)) > linked_rounds:
+            linked_rounds = settled
+            _link_blobs(testnet)
         if failures is not None:
             failures.check(statuses)
         front = max((found.status["height"] for found in statuses if found.status is not None), default=-1)
@@ -217,53 +255,19 @@ def _has_ended(found: NodeStatus, tasks: int) -> bool:
         return False
 
 
-def _has_scored(found: NodeStatus) -> bool:
-    """Whether a node has its final scores of the testnet's task, or will have none."""
-    if found.rpc is None:
-        return True
-    try:
-        with RpcClient(found.rpc) as client:
-            return not is_scoring(client.model(task="0").get("site"))
-    except UnreachableError:
-        return False
-    except RpcError:
-        return True
+def _settled_rounds(statuses: Sequence[NodeStatus]) -> int:
+    return max((found.status["settled_rounds"] for found in statuses if found.status is not None), default=0)
 
 
-def _wait_for_baselines(testnet: Testnet, view: View) -> None:
-    """Wait without a deadline, because a large model's baseline begins only after the task."""
-    shown = 0
-
-    def have_ended() -> bool | None:
-        nonlocal shown
-        running = (home for home in testnet.homes if running_pid(home.root) is not None)
-        if (left := max((len(pending_rounds(home)) for home in running), default=0)) not in (0, shown):
-            shown = left
-            view.step(f"training the local-only baselines: {left} round{'s' * (left > 1)} left")
-        return not left or None
-
-    processes.poll(have_ended, math.inf)
-    view.step("evaluating the last local-only baselines")
-
-
-def _wait_for_measurements(testnet: Testnet) -> None:
-    """Wait until every node has measured its last round, if it measures at all."""
-    task = testnet.homes[0].load_genesis().tasks[0]
-    is_compared = (task.terms is not None and task.terms.schema != NO_BLOB) or profile_of(task).scores_after_round
-
-    def has_measured(found: NodeStatus) -> bool:
-        if found.status is None or (entry := found.status["accuracy"]) is None or not found.status["settled_rounds"]:
-            return True
-        if is_compared and (entry["comparison"] is None or entry["number"] < found.status["settled_rounds"]):
-            return entry["number"] > found.status["settled_rounds"] and entry["loss"] is not None  # a void last round
-        return not testnet.options.control or not stage_metrics(entry, "post") or has_baseline_metrics([entry])
-
-    processes.poll(lambda: all(map(has_measured, processes.statuses(testnet))) or None, MEASURING_DEADLINE_S)
+def _link_blobs(testnet: Testnet) -> None:
+    if can_link(testnet.directory):
+        link_equal_blobs([home.blobs for home in testnet.homes])
 
 
 def _report(testnet: Testnet, client: LauncherClient) -> dict[str, Any]:
     """The report, made by a child of the launcher: importing torch here would take seconds."""
-    target, log = testnet.directory / "report.json", testnet.run / "report.log"
+    target, log = testnet.directory / REPORT_FILE, testnet.run / "report.log"
+    target.unlink(missing_ok=True)  # that of an earlier run must not hide a failure
     request = StartProcess("report", REPORT_ENTRY, (str(testnet.directory), str(target)), str(log))
     processes.run_child(client, request)
     try:

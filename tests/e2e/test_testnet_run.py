@@ -2,11 +2,14 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+import pytest
 
 from bflnode.node.testnets.processes import launcher_client
 from tests.e2e.network import DEADLINE_S, Network, checks, command, eventually, run_program
@@ -70,3 +73,34 @@ def test_nothing_goes_on_when_a_run_is_killed(short_path: Path) -> None:
         assert len(network.pids()) == 2
     eventually("all nodes have ended", lambda: network.pids() == {})
     eventually("the launcher has ended", lambda: not launcher_client(network.testnet).is_alive())
+
+
+def test_an_interrupted_trial_resumes_by_the_printed_command_with_all_scores(
+    short_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(short_path)
+    rows = [f"{20 + row / 3:.1f},{row % 7}.5,{'ill' if row > 90 else 'healthy'}" for row in range(180)]
+    Path("visits.csv").write_text("\n".join(["age,dose,diagnosis", *rows]))
+    options = "--data visits.csv --outcome diagnosis --architecture trees -v 3 --rounds 8"
+    with subprocess.Popen(
+        command("testnet", "run", *options.split()),
+        stderr=subprocess.PIPE,
+        text=True,
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
+    ) as process:
+        assert process.stderr is not None
+        next(line for line in process.stderr if re.search("round [3-8] of 8", line))
+        blobs = Path("visits-trial/node0/data/blobs")
+        eventually("blobs are linked", lambda: any(path.stat().st_nlink == 3 for path in blobs.glob("??/*")))
+        process.send_signal(signal.SIGINT)
+        advice = process.stderr.read().split("`")[-2]
+    assert (process.returncode, advice) == (130, "bflnode testnet resume visits-trial")
+
+    report = json.loads(run_program(*advice.split()[1:], "--json"))
+
+    assert report["passed"]
+    assert [line["number"] for line in report["rounds"] if line["control_accuracy"]] == list(range(1, 9))
+    assert [site["status"] for site in report["models"].values()] == ["scored"] * 3
+    files = list(Path("visits-trial").glob("node*/data/blobs/??/*"))
+    assert len({path.stat().st_ino for path in files}) == len({path.name for path in files})
+    assert Network(short_path / "visits-trial").pids() == {}

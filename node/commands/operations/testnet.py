@@ -525,27 +525,60 @@ def run(keep: Path | None, as_json: bool, is_full: bool = False, **values: Any) 
     With --data, the nodes found a network on random parts of your dataset; images train for 10 rounds. The report
     repeats all warnings, and ends with the command that exports the model.
 
-    Exit code 0 if every check passes, 4 if one fails. Ctrl-C stops all nodes.
+    Exit code 0 if every check passes, 4 if one fails. Ctrl-C stops all nodes; `bflnode testnet resume` continues.
     """
     from bflnode.node.testnets.one_dataset import trial_folder
     from bflnode.node.testnets.run import run_testnet
+    from bflnode.node.testnets.running.resuming import advising_to_resume, earlier_trial_text
 
     from .progress import open_view
-    from .report_text import print_report, print_summary
     from .testnet_options import parse_options
 
     options = parse_options(values, is_demo=True)
+    earlier = ""
     with ExitStack() as stack:
         stack.enter_context(_complaining(values["task"]))
-        for number in (signal.SIGTERM, signal.SIGHUP):  # a supervisor, a closed terminal: as clean as Ctrl-C
-            signal.signal(number, _interrupt)
+        _interrupt_on_signals()
         options = _with_outcome(options)
         if keep is None and options.data:
             keep = stack.enter_context(trial_folder(options.data))
+            if earlier := earlier_trial_text(keep):
+                notify(earlier)
+        stack.enter_context(advising_to_resume(keep))
         folder = keep or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bflnet-")))
         view = stack.enter_context(open_view())
         report = run_testnet(folder.absolute(), options, view)
+    _show_run(report, keep, as_json=as_json, is_full=is_full, remark=earlier)
+
+
+@testnet.command(epilog=examples("bflnode testnet resume patients-trial"))
+@_directory
+@json_option
+@full_option
+def resume(directory: Path, as_json: bool, is_full: bool = False) -> None:
+    """Continue an interrupted run, verify it and report.
+
+    The nodes keep their data, settings and finished rounds. They must be stopped.
+
+    Exit code 0 if every check passes, 4 if one fails. Ctrl-C stops all nodes.
+    """
+    from bflnode.node.testnets.run import resume_testnet
+    from bflnode.node.testnets.running.resuming import advising_to_resume
+
+    from .progress import open_view
+
+    _interrupt_on_signals()
+    with _complaining(), advising_to_resume(directory), open_view() as view:
+        report = resume_testnet(_load(directory), view)
+    _show_run(report, directory, as_json=as_json, is_full=is_full)
+
+
+def _show_run(report: dict[str, Any], keep: Path | None, *, as_json: bool, is_full: bool, remark: str = "") -> None:
+    from .report_text import print_report, print_summary
+
     emit(report, as_json, print_report if is_full else print_summary)
+    if remark and not as_json:
+        paragraph(remark)
     if keep is not None and not as_json and not _show_export(report, keep):
         paragraph(
             f"kept in {keep}: inspect it with "
@@ -564,6 +597,11 @@ def _show_export(report: dict[str, Any], folder: Path) -> bool:
         paragraph(f"{folder} keeps the nodes' homes, with a copy of the data; {details}. Export the model:")
         click.echo(f"  {printable(command)}")
     return bool(command)
+
+
+def _interrupt_on_signals() -> None:
+    for number in (signal.SIGTERM, signal.SIGHUP):  # a supervisor, a closed terminal: as clean as Ctrl-C
+        signal.signal(number, _interrupt)
 
 
 def _interrupt(_number: int, _frame: object) -> NoReturn:

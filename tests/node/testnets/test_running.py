@@ -1,0 +1,89 @@
+"""A run's check of the disk, its wait for scores, and its advice after an interrupt."""
+
+import shutil
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from bflnode.fl.support.progress import RecordsToEncode
+from bflnode.node.commands.console import output
+from bflnode.node.commands.operations.progress import PlainView
+from bflnode.node.config.home import HomeError
+from bflnode.node.testnets import folder, processes, run
+from bflnode.node.testnets.homes import make_testnet
+from bflnode.node.testnets.running import disk, scores
+from bflnode.node.testnets.running.resuming import advising_to_resume, earlier_trial_text
+
+OPTIONS = folder.TestnetOptions(validators=2, rounds=20, samples=200)
+
+
+@pytest.fixture(scope="module")
+def net(tmp_path_factory):
+    return make_testnet(tmp_path_factory.mktemp("net"), OPTIONS)
+
+
+@pytest.mark.slow
+def test_a_run_that_would_fill_the_disk_is_refused_and_can_be_repeated(short_path, monkeypatch):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=disk.NEARLY_FULL_BYTES))
+    with pytest.raises(HomeError, match=r"need about (\S+ MiB) of disk space, and 128.0 MiB are free .* free \1, give"):
+        run.run_testnet(short_path / "net", OPTIONS, PlainView())
+    folder.require_unused(short_path / "net")
+
+
+def test_the_estimate_counts_only_remaining_rounds_and_all_copies_without_links(net, monkeypatch):
+    free = disk.needed_bytes(net, 0, is_linked=True) + disk.NEARLY_FULL_BYTES
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=free))
+    disk.require_space(net, "")
+    monkeypatch.setattr(disk, "can_link", lambda _: False)
+    disk.require_space(net, "", settled_rounds=15)
+    with pytest.raises(HomeError, match="cannot be hard-linked"):
+        disk.require_space(net, "")
+
+
+@pytest.mark.parametrize("responds", [True, False])
+def test_the_wait_for_scores_ends_early_only_if_no_node_works(net, responds, monkeypatch, caplog):
+    sleep, lines = Mock(), []
+
+    def statuses(_):
+        status = {"progress": [{}] * (sleep.call_count < 100), "trainer": None, "accuracy": None}
+        return [processes.NodeStatus("node1", Path(), 1, None, status if responds else None)]
+
+    monkeypatch.setattr(scores, "time", SimpleNamespace(sleep=sleep, monotonic=lambda: 10 * sleep.call_count))
+    monkeypatch.setattr(processes, "statuses", statuses)
+    scores.wait_for_scores(net, lines.append, idle_s=120)
+
+    assert (sleep.call_count, "may lack scores of node1" in caplog.text) == ((100, False) if responds else (13, True))
+    assert lines[0] == "scoring the final models and local-only baselines: 1 of 2 sites finished"
+    assert lines[1].endswith("s so far")
+
+
+def test_a_long_encoding_writes_lines_into_a_pipe(monkeypatch, capsys):
+    clock = Mock()
+    monkeypatch.setattr(output, "time", SimpleNamespace(monotonic=clock))
+    with output.reading_bar() as bar:
+        for progress in (bar, PlainView().read):
+            for second in range(41):
+                clock.return_value = second
+                progress(100 * second, RecordsToEncode(4000))
+            lines = [line.split("  ")[-1] for line in capsys.readouterr().err.splitlines()]
+            assert lines == ["1,000 of 4,000 samples encoded", "2,500 of 4,000 samples encoded"]
+
+
+def test_a_repeated_trial_names_the_earlier_one(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    first, second = Path("my data-trial"), Path("my data-trial-2")
+    first.mkdir()
+    assert earlier_trial_text(second) == ""
+    (first / "testnet.json").touch()
+    assert earlier_trial_text(first) == ""
+    assert earlier_trial_text(second).endswith("`bflnode testnet resume 'my data-trial'` continues it.")
+    (first / "report.json").touch()
+    assert earlier_trial_text(second).endswith("my data-trial has an earlier trial.")
+
+
+def test_an_interrupt_that_leaves_no_testnet_does_not_advise_resuming(tmp_path):
+    for place, note in ((None, "was deleted"), (tmp_path, "same command again")):
+        with pytest.raises(KeyboardInterrupt, match=note), advising_to_resume(place):
+            raise KeyboardInterrupt

@@ -20,6 +20,9 @@ UNLINKED_ROUNDS = 2
 PRIVATE_MODELS = 4
 """Models in a home outside its blob store: the personalised one, the baseline, and a working copy of each."""
 
+HELD_UPDATES = 2
+"""During a round, a site has its update outside the blob store too: plain, and masked or compressed."""
+
 RECORD_BYTES = 10_000
 """Blocks, journal and log of one node, per round and site."""
 
@@ -38,7 +41,7 @@ def needed_bytes(testnet: Testnet, settled_rounds: int, *, is_linked: bool) -> i
     copy_bytes += followers * specification.model_bytes
     home_bytes = FOLDER_BYTES + PRIVATE_MODELS * specification.model_bytes + rounds * nodes * RECORD_BYTES
     unlinked = min(rounds, UNLINKED_ROUNDS) if is_linked else rounds
-    return rounds * round_bytes + unlinked * copy_bytes + nodes * home_bytes
+    return (rounds + HELD_UPDATES) * round_bytes + unlinked * copy_bytes + nodes * home_bytes
 
 
 def require_space(testnet: Testnet, advice: str, settled_rounds: int = 0) -> str:

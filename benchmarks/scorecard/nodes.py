@@ -123,13 +123,13 @@ def train(case: Case, split: Split, epsilon: str, seed: int, folder: Path) -> No
 
 
 def write_sites(split: Split, folder: Path) -> None:
-    """Write each site's table. A column mapping confirms its units, which a node questions if sites differ much."""
+    """Write each site's table. A column mapping confirms its units, which a node questions at natural sites."""
     folder.mkdir()
     factors = dict.fromkeys(split.data.inputs.select_dtypes("number"), 1)
     for name, rows in split.sites.items():
         own = split.data.take(rows)
         own.inputs.assign(outcome=own.outcomes).to_csv(folder / f"{name}.csv", index=False)
-        if factors:
+        if factors and split.data.origins is not None:
             (folder / f"{name}.toml").write_text(tomli_w.dumps({"factor": factors}))
 
 

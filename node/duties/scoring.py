@@ -29,6 +29,7 @@ from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
 from bflnode.node.privacy.outputs.final_scores import is_update_withdrawn
 from bflnode.node.privacy.outputs.pending_personalisation import awaited_pending, is_postponed
 from bflnode.node.privacy.outputs.personal_models import latest_model, personal_memory
+from bflnode.node.privacy.outputs.repeated_rows import comparison_without_verdict, has_repeated_rows
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.sync.scheduling import BACKGROUND, DOWNLOAD_TASK
@@ -229,7 +230,14 @@ class Scorer:
         before = await self._compare(job, base) if has_stages and self._tools.blobs.has(base) else None
         after = await self._compare(job, model)
         stages = _stages(before, after) if has_stages else {}
-        self._tools.journal.update(settled.slot, comparison=after.comparison, **stages)
+        comparison = after.comparison
+        if is_of_table(task.terms) and await trio.to_thread.run_sync(self._has_repeated_rows, task, job):
+            comparison = comparison_without_verdict(comparison)
+        self._tools.journal.update(settled.slot, comparison=comparison, **stages)
+
+    def _has_repeated_rows(self, task: Task, job: CompareJob) -> bool:
+        binding = self._gate.ledger.binding(task.id.hex())
+        return has_repeated_rows(self._gate.store, binding.dataset if binding else "", Path(job.shard_path))
 
     async def _compare(self, job: CompareJob, model: BlobId) -> CompareResult:
         job = replace(job, model_path=str(await trio.to_thread.run_sync(self._tools.blobs.path, model)))

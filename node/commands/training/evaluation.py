@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.api.comparison_text import verdict
+from bflnode.node.api.comparison_text import is_withheld, verdict
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.site_model_text import NEW_SPLIT_WARNING, against_alone_text, applied_text
-from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY
+from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, SiteModels
 from bflnode.node.commands.console.comparison import print_comparison
 from bflnode.node.commands.console.measures import area, recalls
 from bflnode.node.commands.console.options import CommandError, examples, home_option, json_option, reading
@@ -154,7 +154,7 @@ def model_eval(
             warn_of_absent_classes(predictor)
             if is_file:
                 _warn_of_differences(predictor, source)
-            measured = _measure(home, found, predictor, samples)
+            measured = _measure(home, found, predictor, samples, is_test_split=is_test_split)
     except MisfitError as error:
         show_findings([asdict(finding) for finding in error.findings], is_error=True)
         raise CommandError(str(error)) from error
@@ -174,12 +174,20 @@ def model_eval(
 
 
 def _has_new_split(home: "Home", found: "learning_types.Model") -> bool:
-    """Whether the task may have trained on today's test split. Only the node's current model comes with the answer."""
-    site = found.get("site")
-    if site is None:
-        with reading(home) as reader:
-            site = reader.model(task=found["task"]).get("site")
-    return site is not None and site.get("has_new_split", False)
+    """Whether the task may have trained on today's test split."""
+    return (site := _site_models(home, found)) is not None and site.get("has_new_split", False)
+
+
+def _has_repeated_rows(home: "Home", found: "learning_types.Model") -> bool:
+    return (site := _site_models(home, found)) is not None and is_withheld(site.get("verdict"))
+
+
+def _site_models(home: "Home", found: "learning_types.Model") -> SiteModels | None:
+    """Only the node's current model comes with the site's scores."""
+    if "site" in found:
+        return found["site"]
+    with reading(home) as reader:
+        return reader.model(task=found["task"]).get("site")
 
 
 def _test_set(home: "Home", found: "learning_types.Model", data: str) -> "LabelledData":
@@ -255,11 +263,17 @@ def _warn_of_differences(predictor: "Predictor", source: str) -> None:
 
 
 def _measure(
-    home: "Home", found: "learning_types.Model", predictor: "Predictor", samples: "LabelledData"
+    home: "Home",
+    found: "learning_types.Model",
+    predictor: "Predictor",
+    samples: "LabelledData",
+    *,
+    is_test_split: bool = False,
 ) -> dict[str, Any]:
     from bflnode.fl.data.text_flags import text_warnings
     from bflnode.fl.scoring.evaluation import evaluate_outputs, margin
     from bflnode.fl.scoring.metrics import metrics_of
+    from bflnode.node.privacy.outputs.repeated_rows import comparison_without_verdict
     from bflnode.node.task_profile import Personalisation
 
     predictor.require_inputs(samples.inputs)
@@ -268,6 +282,9 @@ def _measure(
     outputs = predictor.function()(samples.inputs)
     result = evaluate_outputs(outputs, samples)
     is_compared = found.get("schema") or found["personalisation"] == Personalisation.BLEND
+    comparison = _compare(home, found, predictor, samples, outputs) if is_compared else None
+    if comparison and is_test_split and _has_repeated_rows(home, found):
+        comparison = comparison_without_verdict(comparison)
     return {
         "applied": predictor.applied,
         **predictor.to_json(),
@@ -276,7 +293,7 @@ def _measure(
         "class_names": list(samples.class_names),
         "metrics": metrics_of(result),
         "text_warnings": text_warnings(samples.text_flags),
-        "comparison": asdict(_compare(home, found, predictor, samples, outputs)) if is_compared else None,
+        "comparison": None if comparison is None else asdict(comparison),
     }
 
 

@@ -66,8 +66,9 @@ class Verdict(TypedDict):
     margin: float | None
     """Half the width of the difference's 95 % confidence interval; None if no test was possible."""
     outcome: Literal["better", "worse", "cannot tell"]
-    obstacle: Literal["", "few samples", "no losses"]
-    """Why no test was possible: fewer than 20 samples or persons, or no losses per sample."""
+    obstacle: Literal["", "few samples", "no losses", "repeated rows"]
+    """Why no test was possible: fewer than 20 samples or persons, no losses per sample, or test rows with copies in
+    the training data."""
 
 
 class AgainstAlone(TypedDict):

@@ -21,7 +21,7 @@ from bflnode.fl.sums.ring import size_bytes
 from bflnode.fl.sums.trees.engine import MAX_VECTOR_BYTES
 from bflnode.fl.sums.trees.layout import Layout
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.node.api.comparison_text import baseline
+from bflnode.node.api.comparison_text import baseline, is_withheld
 from bflnode.node.api.learning_types import BestAlone, JournalEntry
 from bflnode.node.api.named_metrics import format_metric, stage_metrics
 from bflnode.node.api.site_model_types import NextStep, SiteModels, Verdict
@@ -104,7 +104,9 @@ def with_next_step(site: SiteModels, finished: FinishedTask) -> SiteModels:
     result, step = site.get("verdict"), None
     if "label_warning" in site:
         step = NextStep(kind="labels", settings={}, reason="These scores rely on them.", caution="")
-    elif result is not None and result["outcome"] != "better" and not site["cautions"]:  # a caution names its remedy
+    elif is_withheld(result) or site["cautions"]:  # each names its own remedy
+        step = None
+    elif result is not None and result["outcome"] != "better":
         is_worse = result["outcome"] == "worse"
         step = _next_step(result, finished, site) if is_worse else _after_tie(result, finished)
     return {**site, "against_alone": None if result is None else against_alone(result), "next_step": step}

@@ -7,7 +7,7 @@ from math import sqrt
 from pathlib import Path
 
 from bflnode.fl.scoring.intervals import CONFIDENT
-from bflnode.node.api.comparison_text import METRICS
+from bflnode.node.api.comparison_text import METRICS, is_withheld
 from bflnode.node.api.named_metrics import format_metric
 from bflnode.node.api.site_model_text import is_result_suitable
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, ModelScore
@@ -79,6 +79,8 @@ def site_table(report: Json) -> Table:
 
 
 def _outcome(site: Json) -> str:
+    if is_withheld(site.get("verdict")):
+        return "no verdict"
     return str(site["verdict"]["outcome"]) if site.get("verdict") else ""
 
 
@@ -100,7 +102,7 @@ def few_samples_text(report: Json) -> str:
         main_metric(report) != "rmse"
     )
     return (
-        f"Few samples limit this trial: a site trains on about {train // len(sites)}, and {test} test samples leave "
+        f"Few samples: a site trains on about {train // len(sites)}, and {test} test samples leave "
         f"the mean uncertain{margin}."
     )
 
@@ -108,6 +110,8 @@ def few_samples_text(report: Json) -> str:
 def local_only_text(report: Json) -> str:
     """The caution if no site serves a federated model."""
     if any(site["served"] != LOCAL_ONLY for site in report["models"].values() if site["scores"]):
+        return ""
+    if any(is_withheld(site.get("verdict")) for site in report["models"].values()):
         return ""
     noise = ", without privacy noise" * bool(report["chain"]["epsilon"])
     return (

@@ -1,5 +1,6 @@
 """A testnet's report in a terminal: rounds, balances, and every check with its mark. The report is `report`'s."""
 
+import os
 import sys
 from collections import Counter
 from statistics import fmean
@@ -64,7 +65,10 @@ def _print_trial(report: dict[str, Any]) -> None:
 
     options, chain = report["options"], report["chain"]
     paragraph(trial.counts_text(report["samples"], options))
-    for line in trial.warning_lines(report["samples"], options["data"]):
+    warnings = trial.warning_lines(report["samples"], options["data"])
+    if warnings and "timings" in report and _has_one_stream():
+        warnings = ["Read the notes on the data above, from before training: they may affect these scores."]
+    for line in warnings:
         facts([("", line)])
     paragraph(trial.table_title(report))
     table(*trial.site_table(report))
@@ -77,6 +81,14 @@ def _print_trial(report: dict[str, Any]) -> None:
         paragraph(f"{mark(False)} {check['title']}: {check['detail']}")
     took = f" Took {report['timings']['total_s']:.0f} s." if "timings" in report else ""
     paragraph(f"{_checks_text(report)}{took}")
+
+
+def _has_one_stream() -> bool:
+    """Whether the reader of the report also gets standard error, which has had the warnings."""
+    try:
+        return os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno())
+    except (OSError, ValueError):
+        return False
 
 
 def _print_advice(report: dict[str, Any]) -> None:

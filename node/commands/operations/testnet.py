@@ -523,7 +523,7 @@ def run(keep: Path | None, as_json: bool, is_full: bool = False, **values: Any) 
     screen.
 
     With --data, the nodes found a network on random parts of your dataset; images train for 10 rounds. The report
-    repeats all warnings, and ends with the command that exports the model.
+    names any trial to run next, and ends with the command that exports the model.
 
     Exit code 0 if every check passes, 4 if one fails. Ctrl-C stops all nodes; `bflnode testnet resume` continues.
     """

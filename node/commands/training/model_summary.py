@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 import click
 
 from bflnode.node.api import site_model_text
-from bflnode.node.api.comparison_text import worth
+from bflnode.node.api.comparison_text import is_withheld, worth
 from bflnode.node.api.site_model_types import PERSONALISED, SiteModels
 from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.output import paragraph, printable, table
@@ -23,7 +23,7 @@ def print_summary(found: "Model", curve: "Sequence[JournalEntry]") -> None:
     if site is not None and site["status"] == "scored":
         _print_scores(site)
         _print_outcome(site)
-        if not site_model_text.shown_step(site):
+        if not (site_model_text.shown_step(site) or is_withheld(site.get("verdict"))):
             paragraph(with_home(f"Next step: {_scored_step(site)}."))
     else:
         if site is not None and site["scores"]:

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from bflnode.fl.models.forest import TREES
+from bflnode.node.api.comparison_text import is_withheld
 from bflnode.node.api.site_model_types import NextStep
 from bflnode.node.api.site_scores import common_next_step, commonest_step
 from bflnode.node.config.home import HomeError, expanded
@@ -17,12 +18,10 @@ from bflnode.node.testnets.folder import TestnetOptions
 
 from .choice import settings_conflict
 from .command import trial_command
-from .resolution import TREES_PRICE, download_text
+from .resolution import TABLE_KEYS, TREES_PRICE, download_text
 
 _ANY_SCHEMA = {"target": "y", "classes": {"no": [0], "yes": [1]}, "columns": {"x": {"centre": 0, "scale": 1}}}
 """Stands for the table in checks of settings: a temporary trial's folder is gone when its report is printed."""
-
-_TABLE_KEYS = ("schema", "columns", "outcome", "event", "target")
 
 _MODEL_SPECIFIC = ("architecture", "rounds", "training.learning_rate", "initial")
 """Settings whose values do not carry over to another kind of model."""
@@ -41,8 +40,8 @@ def trial_advice(report: Json) -> Advice:
     sites, options = report["models"], TestnetOptions(**report["options"])
     if doubted := {name: site for name, site in sites.items() if "label_warning" in site}:
         return Advice(common_next_step(doubted))
-    obstacles = [site["verdict"]["obstacle"] for site in sites.values() if site.get("verdict")]
-    if not obstacles or "repeated rows" in obstacles:
+    verdicts = [site["verdict"] for site in sites.values() if site.get("verdict")]
+    if not verdicts or any(map(is_withheld, verdicts)):
         return Advice()
     names, step = commonest_step(sites)
     untried = {} if options.is_auto else options.auto_settings
@@ -120,5 +119,5 @@ def _compatible(
 
 def _conflict(report: Json, settings: Mapping[str, Any]) -> str:
     if _is_table(report) and not settings.get("encoder"):
-        settings = {key: value for key, value in settings.items() if key not in _TABLE_KEYS} | {"schema": _ANY_SCHEMA}
+        settings = {key: value for key, value in settings.items() if key not in TABLE_KEYS} | {"schema": _ANY_SCHEMA}
     return settings_conflict(settings, report["chain"]["nodes"])

@@ -15,6 +15,7 @@ from bflnode.fl.models.forest import TREES
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.draft.draft_options import DraftOptions
 from bflnode.fl.tables.draft.drafting import MAX_CLASSES, MAX_LEVELS, drafted
+from bflnode.fl.tables.draft.mapped_values import with_mapped_names, with_mapped_values
 from bflnode.fl.tables.draft.semantics import is_free_text
 from bflnode.fl.tables.loading import TableOptions, draft_site, read_site
 from bflnode.fl.tables.schemas.persons import is_personal
@@ -81,7 +82,8 @@ def _table_facts(datasets: Sequence[Site], sites: int, wish: Wish, progress: Pro
     reading, tables = replace(reading, target=wish.target, draft=draft), list[Table]()
     try:
         if datasets[1:]:
-            tables = [read_site(dataset.path, reading, progress).table for dataset in datasets]
+            reads = (read_site(dataset.path, reading, progress) for dataset in datasets)
+            tables = [with_mapped_values(with_mapped_names(one.table, one.answers), one.answers.value) for one in reads]
             schema = common_schema(tables, wish.target, wish.cuts, options=draft)
         else:
             read, found = draft_site(datasets[0].path, reading, wish.cuts, progress=progress)

@@ -31,6 +31,9 @@ _log = logging.getLogger(__name__)
 
 TREES_PRICE = "Trees have no differential privacy: members can read single rows in their histograms."
 
+TABLE_KEYS = ("schema", "columns", "outcome", "event", "target")
+"""The settings that define a table's inputs and target."""
+
 DOWNLOAD_MB = {"dinov2-small": 88, "resnet18": 47, "minilm": 91}
 
 
@@ -54,7 +57,7 @@ def with_chosen_model(options: TestnetOptions, progress: Progress) -> TestnetOpt
     if facts is None:
         return plain
     if facts.schema is not None:  # it has replaced any data dictionary and the roles of its columns
-        stated = {key: stated[key] for key in stated if key not in ("schema", "columns", "outcome", "event", "target")}
+        stated = {key: stated[key] for key in stated if key not in TABLE_KEYS}
     choice = choose_model(facts, stated)
     if not is_auto:
         if choice.settings:
@@ -72,9 +75,9 @@ def with_settings(options: TestnetOptions, chosen: Mapping[str, Any]) -> Testnet
     """The options with `ModelChoice.settings` in place of `auto`."""
     agreed = {key: value for key, value in flatten(options.agreed).items() if (key, value) != ("architecture", AUTO)}
     drafting = dict(options.drafting)
-    if "text" in chosen:  # these options have selected the text, and no schema is drafted
+    if "text" in chosen:  # --columns, --exclude and --classification have served, and no schema is drafted
         agreed.pop("columns", None)
-        drafting = {key: value for key, value in drafting.items() if key not in ("exclude", "regression")}
+        drafting = {key: value for key, value in drafting.items() if key != "exclude" and value is not False}
     return replace(
         options,
         architecture="",
@@ -98,8 +101,8 @@ def _facts(options: TestnetOptions, stated: Mapping[str, Any], progress: Progres
     if any(stated.get(key) for key in (*MODEL_KEYS, "text")):
         return DataFacts(sites=sites)
     if datasets[0].kind == TABLE and "schema" not in stated:
-        path = datasets[0].path
-        schema = schema_beside(path.with_name(NETWORK_FILE)) if options.sites else usable_schema_beside(path, wish)
+        file = expanded(options.sites) / NETWORK_FILE
+        schema = schema_beside(file) if options.sites else usable_schema_beside(datasets[0].path, wish)
         if schema is not None and not stated.get("encoder"):
             stated = {**stated, "schema": schema}
         elif not wish.target:

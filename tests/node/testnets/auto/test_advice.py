@@ -70,7 +70,12 @@ def test_the_comparison_without_noise_keeps_the_solver_and_the_schema():
     [
         ({"auto_settings": {"architecture": "trees"}}, "trees", {}, "--architecture auto"),
         ({"auto_settings": {"encoder": "resnet18"}}, "rounds", {"rounds": 20}, "--architecture auto"),
-        ({"agreed": {"architecture": "trees", "rounds": 9}}, "rounds", {"rounds": 19}, "--architecture trees --rounds 19"),
+        (
+            {"agreed": {"architecture": "trees", "rounds": 9}},
+            "rounds",
+            {"rounds": 19},
+            "--architecture trees --rounds 19",
+        ),
     ],
 )
 def test_a_better_model_comes_before_more_rounds(fields, kind, settings, end):

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from bflnode.consensus.codec.blob import CHUNK_BYTES
+from bflnode.node.sync.exchange import MAX_PARALLEL_BLOBS
 from bflnode.node.sync.scheduling import (
     BULK_WINDOW,
     DOWNLOAD_TASK,
@@ -68,18 +69,24 @@ async def test_a_vote_waits_behind_few_chunks_on_a_slow_link(was_fast, autojump_
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.parametrize("is_peer_busy", [False, True])
 @pytest.mark.parametrize("files", [1, 4])
 @pytest.mark.parametrize("task", ["small", "large"])
-async def test_a_small_task_does_not_wait_behind_a_large_one(task, files, autojump_clock):
+async def test_a_small_task_does_not_wait_behind_a_large_one(task, files, is_peer_busy, autojump_clock):
+    """A file gets its connection's share of the link, or half of it if the large task uses that connection too."""
     links = SimulatedLinks(100, 0.02)
-    here = links.host("validator")
+    here, large = links.host("validator"), [links.blob(client, 17 * MB) for client in range(24)]
     async with trio.open_nursery() as nursery:
-        for client in range(24):
-            nursery.start_soon(here.fetch, links.blob(client, 17 * MB), client, "large")
+        for client, blob in enumerate(large):
+            nursery.start_soon(here.fetch, blob, client, "large")
         await trio.sleep(2)
-        with trio.move_on_after(2) as limit:
+        # A random draw has given the slots to a third of the peers.
+        peers = [client for client, blob in enumerate(large) if bool(here.exchange.progress(blob)) == is_peer_busy]
+        share = 1 / (2 * MAX_PARALLEL_BLOBS if is_peer_busy else MAX_PARALLEL_BLOBS + files)
+        margin_bytes = INITIAL_WINDOW * CHUNK_BYTES if is_peer_busy else CHUNK_BYTES
+        with trio.move_on_after((2 * MB / files + margin_bytes) / (share * links.rate)) as limit:
             async with trio.open_nursery() as small:
-                for client in range(files):
+                for client in peers[:files]:
                     small.start_soon(here.fetch, links.blob(client, 2 * MB // files), client, task)
         nursery.cancel_scope.cancel()
     assert limit.cancelled_caught == (task == "large")

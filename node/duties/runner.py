@@ -405,6 +405,8 @@ class DutyRunner:
                 if self._running.get(duty) is not progress:  # the next attempt's duty tries again
                     _log.error("%s failed after its deadline: %s", type(duty).__name__, error)
                 elif isinstance(error, CannotFulfilError):
+                    if hasattr(duty, "slot"):
+                        await self._await_replay(progress)
                     await self._wait_out(duty, error)
                 else:
                     self._note_error(duty, error, pause_s)
@@ -435,6 +437,13 @@ class DutyRunner:
         # Others can read obstacles, and an unexpected message may quote data.
         self._obstacles[duty] = str(error) if is_expected else "an unexpected error: see `bflnode health`"
         self.failures.record(duty, error)
+
+    async def _await_replay(self, progress: _Progress) -> None:
+        """Wait while a duty may be that of an old block: a restored home lacks the files of rounds that are over."""
+        is_current = False
+        while not is_current and trio.current_time() < progress.live_from_s:
+            is_current = self._is_current()
+            await trio.sleep(LOOK_AGAIN_S)  # in which a duty that the last block has ended is cancelled
 
     async def _wait_out(self, duty: Duty, reason: CannotFulfilError) -> None:
         """Record why a duty cannot be done, and return when that may have changed."""

@@ -128,7 +128,7 @@ async def test_a_duty_that_the_state_no_longer_asks_for_is_dropped(
 
 @pytest.mark.slow
 async def test_a_node_that_catches_up_trains_for_no_learning_round_that_is_long_over(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(synchroniser, "FAR_BLOCKS", 0)
     net = small_network(tmp_path, rounds=3)
@@ -141,7 +141,16 @@ async def test_a_node_that_catches_up_trains_for_no_learning_round_that_is_long_
             tried = fail_first(node, monkeypatch, CannotFulfilError("it is over"), times=99)
             async with going([node]):
                 await until_done([node, *nodes])
-    assert tried() == 0
+        assert tried() == 0
+
+        # A backup that is only a few rounds old: the node begins the duties of each block, but lacks their models.
+        monkeypatch.setattr(synchroniser, "FAR_BLOCKS", 1000)
+        shutil.rmtree(loser.chain)
+        shutil.rmtree(loser.rounds)
+        caplog.clear()
+        async with running([loser]) as [node]:
+            await until_done([node, *nodes])
+    assert "RevealModel" not in caplog.text
 
 
 async def test_a_refused_transaction_is_made_anew(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

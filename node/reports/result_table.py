@@ -22,6 +22,7 @@ class ResultTable:
         name: the kind of table, such as "estimates"; it ends the name of the CSV file.
         records: the unrounded figures, which `pandas.DataFrame` accepts; empty if the cells lose nothing.
         notes: lines to show under the table.
+        hidden: the headings of columns that the text and the HTML leave out, because a note summarises them.
     """
 
     title: str
@@ -30,6 +31,7 @@ class ResultTable:
     name: str = ""
     records: Sequence[Record] = ()
     notes: Sequence[str] = ()
+    hidden: Sequence[str] = ()
 
     def with_cautions(self, cautions: Sequence[str]) -> "ResultTable":
         """With cautions under the cells and in each record. A matrix has no records, and must stay square."""
@@ -40,7 +42,7 @@ class ResultTable:
 
     def to_text(self) -> str:
         """The title, the cells in aligned columns, and the notes."""
-        rows = [[visible_text(cell) for cell in row] for row in (self.headings, *self.rows)]
+        rows = [[visible_text(cell) for cell in row] for row in self._shown_rows()]
         widths = [max(map(_columns, column)) for column in zip(*rows, strict=True)]
         rows.insert(1, ["-" * width for width in widths])
         padded = (
@@ -55,10 +57,11 @@ class ResultTable:
         def line(tag: str, cells: Sequence[str]) -> str:
             return f"<tr>{''.join(f'<{tag}>{escape(cell)}</{tag}>' for cell in cells)}</tr>\n"
 
-        body = "".join(line("td", row) for row in self.rows)
-        notes = "".join(f'<tr><td colspan="{len(self.headings)}">{escape(note)}</td></tr>\n' for note in self.notes)
+        headings, *rows = self._shown_rows()
+        body = "".join(line("td", row) for row in rows)
+        notes = "".join(f'<tr><td colspan="{len(headings)}">{escape(note)}</td></tr>\n' for note in self.notes)
         return (
-            f"<table>\n<caption>{escape(self.title)}</caption>\n<thead>{line('th', self.headings)}</thead>\n"
+            f"<table>\n<caption>{escape(self.title)}</caption>\n<thead>{line('th', headings)}</thead>\n"
             f"<tbody>\n{body}</tbody>{notes and f'<tfoot>{notes}</tfoot>'}</table>"
         )
 
@@ -73,6 +76,11 @@ class ResultTable:
         text = io.StringIO()
         csv.writer(text).writerows(map(inert_row, rows))
         return text.getvalue()
+
+    def _shown_rows(self) -> list[list[str]]:
+        """The headings and the rows, without the hidden columns."""
+        hidden = {index for index, heading in enumerate(self.headings) if heading in self.hidden}
+        return [[cell for index, cell in enumerate(row) if index not in hidden] for row in (self.headings, *self.rows)]
 
     def __str__(self) -> str:
         return self.to_text()

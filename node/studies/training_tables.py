@@ -3,6 +3,7 @@
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from statistics import fmean
 from typing import Any
 
 from bflnode.consensus.codec.types import TOKEN
@@ -29,6 +30,9 @@ from .errors import StudyError
 
 _STAGES = {"received": "received", "post": "personalised", "control": "local_only"}
 """The column for each stage of a journal entry."""
+
+_GLOBAL_VARIANTS = ("global_site", "global_equal")
+"""The columns of the global model with other class rates. A printed table has their means in its notes."""
 
 _RATE_TEXTS: Mapping[str | None, str] = {
     POOLED: ", with the class rates of all sites",
@@ -89,11 +93,15 @@ def final_table(
         records.append({"site": name, "round": number, **dict.fromkeys(calls), **earlier, **own, "served": served})
         rows.append([name, str(number), *(format_metric(metric, own.get(column)) for column in calls), served or "-"])
     headings = ["site", "round", *calls, "served"]
+    hidden = [column for column in _GLOBAL_VARIANTS if column in calls and GLOBAL in calls]
+    for column in hidden:
+        values = [value for own in figures.values() if (value := own.get(column)) is not None]
+        calls[column] += f": mean {format_metric(metric, fmean(values) if values else None)}, by site in `records`"
     unfinished = [f"{name}: {text}" for name, site in sites.items() if (text := baseline_text(site))]
     advice = filter(None, [common_next_step(sites, in_python=True)])
     verdicts = [f"{name}: {verdict_text(found)}" for name, site in sites.items() if (found := site.get("verdict"))]
     notes = [*calls.values(), *verdicts, *unfinished, *site_warnings(sites), *advice]
-    return ResultTable(f"Test {metric} on each site's own data", headings, rows, "metrics", records, notes)
+    return ResultTable(f"Test {metric} on each site's own data", headings, rows, "metrics", records, notes, hidden)
 
 
 def final_text(sites: Mapping[str, SiteModels], site_count: int = 0) -> str:

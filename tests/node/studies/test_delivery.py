@@ -44,6 +44,10 @@ def test_each_column_is_the_score_of_the_call_in_its_note(trained):
     calls = dict(re.findall(r"^(\w+): (model\(.*?\))", "\n".join(table.notes), re.MULTILINE))
 
     assert table.headings[2:-1] == [*calls] == ["global", "global_site", "global_equal", "personalised", "local_only"]
+    shown = ["site", "round", "global", "personalised", "local_only", "served"]
+    assert str(table).splitlines()[1].split() == re.findall("<th>(.*?)</th>", table.to_html()) == shown
+    means = [np.mean([row[column] for row in table.records]) for column in ("global_site", "global_equal")]
+    assert [*map(float, re.findall(r"rates: mean ([\d.]+)", str(table)))] == pytest.approx(means, abs=1e-3)
     for row in table.records:
         test = load_shard(net.nodes[row["site"]].home.shard).test
         for column, call in calls.items():

@@ -659,6 +659,8 @@ class Validator(TypedDict):
     missed: int
     """Of the last `window` commits, those without it."""
     window: int
+    recorded: NotRequired[int]
+    """The commits in the window so far: fewer than `window` on a young chain."""
     unbonding: list[Unbonding]
     queue_position: int | None
     advice: str

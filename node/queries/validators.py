@@ -41,7 +41,8 @@ def validator_json(genesis: Genesis, reader: StateReader, account: AccountId) ->
     `index` is its place in commits, None outside the set; `missed` counts the commits of the last `window` without it.
     """
     validators, queue, stake = current_validators(reader), current_queue(reader), stake_of(reader, account)
-    attended = next((member for member in current_attendance(reader).members if member.account == account), None)
+    attendance = current_attendance(reader)
+    attended = next((member for member in attendance.members if member.account == account), None)
     return {
         "index": validators.index_of(account),
         "account": account_text(account),
@@ -54,6 +55,7 @@ def validator_json(genesis: Genesis, reader: StateReader, account: AccountId) ->
         "tombstoned": stake.is_tombstoned,
         "missed": 0 if attended is None else attended.count,
         "window": genesis.parameters.attendance_window,
+        "recorded": len(attendance.recorders),
         "unbonding": [{"amount": entry.amount, "release_ms": entry.release_ms} for entry in stake.unbonding],
         "queue_position": queue.index(account) if account in queue else None,
         "advice": advice(genesis, reader, account),

@@ -55,7 +55,7 @@ def _render_list(answer: "list[chain_types.ValidatorLine]", label: Labels) -> No
                 plain_tokens(entry["stake"]),
                 percent(entry["share"]) if entry["votes"] else "-",
                 entry["standing"],
-                f"{entry['missed']} of {entry['window']}",
+                f"{entry['missed']} of {entry.get('recorded', entry['window'])}",
                 plain_tokens(sum(part["amount"] for part in entry["unbonding"])),
                 entry["is_own"],
             )
@@ -90,7 +90,7 @@ def _render_validator(answer: "chain_types.Validator", label: Labels) -> None:
             ("voting power", percent(answer["share"]) if answer["votes"] else "none"),
             ("index in commits", answer["index"]),
             ("proposer queue", "not queued" if position is None else f"position {position + 1}"),
-            ("missed", f"{answer['missed']} of the last {answer['window']} commits"),
+            ("missed", f"{answer['missed']} of the last {answer.get('recorded', answer['window'])} commits"),
             ("jailed until", moment(answer["jailed_until_ms"])),
             *(
                 ("unbonding", f"{tokens_text(entry['amount'])}, released at {moment(entry['release_ms'])}")

@@ -81,6 +81,16 @@ def test_validators_are_listed_by_index_and_then_the_others_with_a_stake(case: C
     assert (listed[0]["queue_position"], listed[0]["missed"], listed[0]["window"]) == (0, 0, 4)
 
 
+def test_missed_commits_are_counted_among_those_that_exist(case: Case, tmp_path: Path) -> None:
+    harness = Harness(actors=4)
+    for _ in range(3):
+        harness.wait(1000)
+    home = ["--home", str(home_of(tmp_path, harness).root)]
+    assert " 0 of 2 " in CliRunner().invoke(bflnode, ["validator", "list", *home]).stdout
+    assert " 0 of the last 2 commits" in CliRunner().invoke(bflnode, ["validator", "show", *home]).stdout
+    assert " 0 of 4 " in case.run("validator", "list").stdout
+
+
 def test_a_jailed_validator_is_told_what_to_do_in_status_and_show(case: Case) -> None:
     shown = case.read("validator", "show")
     jailed_ms = next(block.header.time_ms for block in case.harness.blocks if block.height == 7)

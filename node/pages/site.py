@@ -339,6 +339,7 @@ class Pages:
             "validator": await self._ask(Questions.validator),
             "reward": await self._maybe(lambda node: node.reward(task=learned["id"] if learned else "")),
             "model": await self._maybe(Questions.model),
+            "tasks": {task["id"]: task for task in await self._ask(Questions.tasks)},  # one may have begun meanwhile
         }
 
     async def _rounds(self, request: Request) -> Context:

@@ -8,6 +8,7 @@ import click
 
 from .commands.console.command_list import CommandSource, SectionedRoot
 from .commands.console.options import examples
+from .config.default_home import DEFAULT_HOME
 
 
 @click.group(
@@ -161,6 +162,7 @@ bflnode.aliases = {
     "version": "--version",
     "testnet start": "testnet up",
     "testnet stop": "testnet down",
+    "testnet list": "testnet status",
     "members add": "invite",
     "info": "status",
     "log": "logs",
@@ -169,10 +171,11 @@ bflnode.aliases = {
     "tasks": "task",
     **dict.fromkeys(("task status", "task *"), "task show"),
     "models": "model",
-    "model show": "model list",
+    **dict.fromkeys(("model show", "model info"), "model list"),
     **dict.fromkeys(("export", "export model", "model save"), "model export"),
     "predict": "model predict",
     **dict.fromkeys(("eval", "evaluate", "model evaluate"), "model eval"),
+    "chain info": "chain head",
     "blocks": "chain list",
     **dict.fromkeys(("watch", "chain follow"), "chain list --follow"),
     **dict.fromkeys(("txs", "transactions"), "tx list"),
@@ -181,19 +184,24 @@ bflnode.aliases = {
     "export chain": "chain export",
     "validators": "validator",
     "validator *": "validator show",
-    "balance": "account",
+    **dict.fromkeys(("balance", "wallet"), "account"),
     "accounts": "account list",
     "send": "transfer",
-    "rewards": "reward",
+    **dict.fromkeys(("rewards", "earnings"), "reward"),
     "reward *": "reward show",
     "reputation *": "reputation show",
     "id": "keys",
+    "keys list": "keys show",
 }
 bflnode.hints = {
     **dict.fromkeys(
         ("train", "task create", "task start"),
         "Try your data with `bflnode testnet run --data PATH`, or pay a network to train with `bflnode task publish`.",
     ),
+    "testnet restart": "Run `bflnode testnet down` and then `bflnode testnet up`, both with the same arguments.",
+    "restart": "Run `bflnode stop` and then `bflnode start`.",
+    "config": f"A node's settings are in config/config.toml in its home, by default {DEFAULT_HOME}. "
+    "`bflnode task show --full` shows a task's settings.",
     "task stop": "`bflnode task cancel` ends a task that you published, and `bflnode task leave` ends your part in it.",
     "members remove": "Removal takes a decision of the members: `bflnode decision draft --remove NAME --send`.",
     "model *": "`bflnode model export` writes the model in service, and `bflnode model get --id ID -o FILE` any other.",

@@ -18,12 +18,12 @@ if TYPE_CHECKING:
 
 
 class RenamedOption(click.Option):
-    """Shows only its last flag in the help. The other flags are released spellings, which keep working."""
+    """Shows only its last flag in the help. The other flags are released or often guessed spellings."""
 
     def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
         """The option's line in the help."""
         shown = copy(self)
-        shown.opts = self.opts[-1:]
+        shown.opts, shown.secondary_opts = self.opts[-1:], self.secondary_opts[-1:]
         return click.Option.get_help_record(shown, ctx)
 
 

@@ -7,6 +7,7 @@ import click
 
 from bflnode.node.commands.console.options import UNREACHABLE, CommandError, examples, home_option, json_option, rpc_url
 from bflnode.node.commands.console.output import emit
+from bflnode.node.commands.console.spellings import RenamedOption
 from bflnode.node.formatting import without_password
 
 if TYPE_CHECKING:
@@ -18,8 +19,10 @@ ANY_ADDRESS = {"http://0.0.0.0:": "http://127.0.0.1:", "http://[::]:": "http://[
 
 @click.command("page", epilog=examples("bflnode page", "bflnode page --no-open"))
 @click.option(
+    "--browser/--no-browser",
     "--open/--no-open",
     "is_opened",
+    cls=RenamedOption,
     default=True,
     show_default=True,
     help="Open the dashboard in the browser, as well as printing its URL and a login link.",

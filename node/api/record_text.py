@@ -1,4 +1,4 @@
-"""Task settings and transaction bodies as names and values, in the terms and units of a task file."""
+"""Task settings, disclosures and transaction bodies as names and values, in the terms and units of a task file."""
 
 import json
 from collections.abc import Iterator, Mapping
@@ -6,10 +6,9 @@ from decimal import Decimal
 from typing import Any
 
 from bflnode.consensus.chain.screen_records import COSINE_SCALE, NORM_SCALE
-from bflnode.consensus.chain.transaction import TaskPublish
-from bflnode.consensus.codec.record_json import parse_record
 from bflnode.node.formatting import class_list, duration, moment, printable, short, size_text
-from bflnode.node.task_profile import profile_of
+
+from .learning_types import Disclosure
 
 Facts = list[tuple[str, object]]
 
@@ -89,6 +88,19 @@ def _deadline_facts(deadlines: Mapping[str, int]) -> Facts:
     ]
 
 
+def items_text(found: Disclosure) -> str:
+    """The items as one enumeration."""
+    return "; ".join(item["text"] for item in found["items"])
+
+
+def chain_facts(found: Disclosure | None, indent: str = "") -> list[tuple[str, str]]:
+    """The rows of a consent; none for None, as from a node before version 0.7."""
+    if found is None:
+        return []
+    warning = [(f"{indent}warning", found["warning"])] if found["warning"] else []
+    return [(f"{indent}kept", f"on the chain for good: {items_text(found)}"), *warning]
+
+
 def body_facts(body: Mapping[str, Any], labels: Mapping[str, str]) -> Facts:
     """A transaction body's JSON. `labels` has texts for the ids of accounts and tasks; other ids are shortened."""
     found: Facts = []
@@ -97,8 +109,7 @@ def body_facts(body: Mapping[str, Any], labels: Mapping[str, str]) -> Facts:
             found += _field_facts("task", value["task"], labels)
             found.append(("learning round", f"{value['number']}, attempt {value['attempt'] + 1}"))
         elif field == "specification":
-            profile = profile_of(parse_record(TaskPublish, json.dumps(body), "task"))
-            found += [("name", value["name"]), *setting_facts(value, trains_locally=profile.trains_locally)]
+            found += [("name", value["name"]), *setting_facts(value, trains_locally=_trains_locally(body))]
         elif field == "terms":
             found += [(f"split.{part}", f"{_number(value[part], 100)} %") for part in _SPLIT if value[part]]
             found += body_facts(_effective_terms(value), labels)
@@ -111,6 +122,14 @@ def body_facts(body: Mapping[str, Any], labels: Mapping[str, str]) -> Facts:
         else:
             found += _field_facts(field, value, labels)
     return found
+
+
+def _trains_locally(publication: Mapping[str, Any]) -> bool:
+    from bflnode.consensus.chain.transaction import TaskPublish
+    from bflnode.consensus.codec.record_json import parse_record
+    from bflnode.node.task_profile import profile_of
+
+    return profile_of(parse_record(TaskPublish, json.dumps(publication), "task")).trains_locally
 
 
 def _effective_terms(terms: Mapping[str, Any]) -> dict[str, Any]:

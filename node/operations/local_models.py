@@ -35,10 +35,7 @@ from bflnode.node.formatting import printable
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.privacy.outputs.pending_baselines import is_baseline_postponed, pending_rounds
 from bflnode.node.privacy.outputs.personal_models import (
-    RESTORE_ADVICE,
-    DamagedModelError,
     StoredModel,
-    read_latest_model,
 )
 from bflnode.node.queries.reader import Reader, open_reader
 from bflnode.node.runtime.health import Cause
@@ -48,6 +45,7 @@ from bflnode.storage.home_lock import running_pid
 
 from .errors import OperationError
 from .results import fetch_result
+from .results import site_weights as site_weights
 from .waiting import Notify, PhaseLines, ignore
 
 FETCH_WAIT_S = 10.0
@@ -171,16 +169,6 @@ def global_model(home: Home, found: Model, notify: Notify) -> Model:
         return {**found, "origin": f"global model of round {found['round']}"}
     with open_reader(home) as reader:
         return fetch_result(reader, found["task"], "", notify)
-
-
-def site_weights(home: Home, found: Model, kind: str) -> tuple[StoredModel, bytes] | None:
-    """The stored personalised or local-only model of a task, checked against its id; None if there is none."""
-    try:
-        return read_latest_model(home, kind, found["task"])
-    except DamagedModelError as error:
-        raise OperationError(f"{error}: {RESTORE_ADVICE}; --no-memory uses the shared model") from error
-    except OSError as error:
-        raise OperationError(f"cannot read {error.filename}: {error.strerror}: check disk and permissions") from error
 
 
 def baseline_progress(name: str, home: Home, task: str) -> str:

@@ -3,8 +3,8 @@
 from typing import NotRequired
 
 from bflnode.node.api import chain_types, learning_types
+from bflnode.node.api.record_text import chain_facts
 from bflnode.node.formatting import class_list, fact_lines, plain_tokens, printable, short, size_text, tokens_text
-from bflnode.node.privacy.disclosure.on_chain import chain_facts
 
 PARTS = {
     "value": "participants, by contribution (approximate Shapley value); paid at the end",

@@ -1,12 +1,14 @@
-"""Waits until the node has fetched a finished task's result from its peers."""
+"""Waits until the node has fetched a finished task's result from its peers, and reads the site's own models."""
 
 import time
 from functools import partial
 
 from bflnode.node.api.analysis_types import AnalysisInfo
-from bflnode.node.api.learning_types import Result
+from bflnode.node.api.learning_types import Model, Result
 from bflnode.node.api.wait_types import progress_text
+from bflnode.node.config.home import Home
 from bflnode.node.formatting import printable
+from bflnode.node.privacy.outputs.stored_models import RESTORE_ADVICE, DamagedModelError, StoredModel, read_latest_model
 from bflnode.node.queries.reader import Reader
 
 from .errors import NotReadyError, OperationError
@@ -59,3 +61,13 @@ def fetch_analysis(reader: Reader, task: str = "", notify: Notify = ignore) -> A
             "`task show` says what it waits for"
         )
     return found
+
+
+def site_weights(home: Home, found: Model, kind: str) -> tuple[StoredModel, bytes] | None:
+    """The stored personalised or local-only model of a task, checked against its id; None if there is none."""
+    try:
+        return read_latest_model(home, kind, found["task"])
+    except DamagedModelError as error:
+        raise OperationError(f"{error}: {RESTORE_ADVICE}; --no-memory uses the shared model") from error
+    except OSError as error:
+        raise OperationError(f"cannot read {error.filename}: {error.strerror}: check disk and permissions") from error

@@ -170,7 +170,7 @@ def prepare_approval(gate: Gate, context: Context, task: TaskView, choices: Choi
 
 
 def task_warnings(gate: Gate, context: Context, task: TaskView, name: str) -> list[str]:
-    """The warnings about using a dataset for a task that has no query."""
+    """The warnings about using a dataset for a task that has no query. A new kind must pass `may_have_warnings`."""
     sources = context.split_sources.get(task.key, ())
     about_data = (split_warning(gate.store, task, sources, name), shape_warning(gate.store, task, name))
     return list(filter(None, (*about_data, *_recipe_warnings(gate.store.home, task))))

@@ -7,7 +7,6 @@ import json
 import logging
 import os
 import secrets
-import shlex
 import shutil
 import socket
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,11 +17,13 @@ from typing import Any, TypedDict
 
 from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
 from bflnode.fl.support.cores import usable_cores
-from bflnode.fl.support.text_file import read_text
-from bflnode.node.config.default_home import DEFAULT_TESTNET, LAST_TESTNET
+from bflnode.node.config.default_home import LAST_TESTNET
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.memory import memory_limits
 from bflnode.node.config.settings import PeerToPeer
+from bflnode.node.config.testnet_file import LAUNCHER_SOCKET as LAUNCHER_SOCKET
+from bflnode.node.config.testnet_file import MAX_TESTNET_FILE_BYTES as MAX_TESTNET_FILE_BYTES
+from bflnode.node.config.testnet_file import node_home, open_testnet_file
 from bflnode.node.config.testnet_notes import save_notes, with_notes, without_notes
 from bflnode.node.tasks.builder import default_minimum
 from bflnode.node.tasks.task_file import DEFAULTS, STANDARD_TASK
@@ -35,8 +36,6 @@ _log = logging.getLogger(__name__)
 RUN_FOLDER = "run"
 """The launcher may be starting while the homes are made: its folder doesn't make a testnet's folder one in use."""
 
-LAUNCHER_SOCKET = "launcher.sock"
-
 PRIVATE_FOLDERS = ("spare", "blobs", RUN_FOLDER)
 """What is in them is for the owner of the testnet only: data for newcomers, samples of the task, the launcher's log."""
 
@@ -44,9 +43,6 @@ FIRST_PORT, LAST_PORT = 20_000, 32_000
 """Where ports are looked for: below the range that systems take outgoing connections' ports from."""
 
 MAX_PORT = 65_535
-
-MAX_TESTNET_FILE_BYTES = 1024 * 1024
-"""Far more than options and the names of nodes take."""
 
 NODE_MEMORY_BYTES = 100 * 2**20
 """What a node with a small model takes besides the memory that it shares with the others."""
@@ -219,9 +215,7 @@ class Testnet:
         Raises:
             HomeError: there is no node of that name.
         """
-        if name not in self.nodes:
-            raise HomeError(f"{self.directory} has no node {name!r}: it has {', '.join(self.nodes)}")
-        return Home(self.directory / name)
+        return node_home(self.directory, self.nodes, name)
 
     @property
     def run(self) -> Path:
@@ -269,38 +263,16 @@ def remember_testnet(testnet: Testnet) -> None:
         link.symlink_to(testnet.directory)
 
 
-def _last_testnet() -> Path | None:
-    with suppress(OSError, HomeError):
-        folder = expanded(LAST_TESTNET).readlink()
-        return folder if (folder / "testnet.json").is_file() else None
-    return None
-
-
 def load_testnet(directory: Path, command: str = "") -> Testnet:
     """Read a testnet's folder. An error advises `command` if the default testnet is in another folder.
 
     Raises:
         HomeError: it is none.
     """
-    path = directory / "testnet.json"
-    try:
-        content = with_notes(json.loads(read_text(path, MAX_TESTNET_FILE_BYTES)), directory)
+    with open_testnet_file(directory, command) as stored:
+        content = with_notes(stored, directory)
         options = TestnetOptions(**{"edition": FIRST_EDITION, **content["options"]})
         return Testnet(directory.absolute(), options, tuple(content["nodes"]), content.get("samples"))
-    except OSError as error:
-        is_default_absent = directory == Path(DEFAULT_TESTNET) and isinstance(error, FileNotFoundError)
-        if command and is_default_absent and (last := _last_testnet()):
-            raise HomeError(
-                "this folder has no testnet: for the one that you started last, run "
-                f"`bflnode {command} {shlex.quote(str(last))}`"
-            ) from error
-        raise HomeError(
-            f"{directory} is not a testnet ({path}: {error.strerror}): "
-            f"make one with `bflnode testnet init -o {shlex.quote(str(directory))}`, or start the default testnet "
-            "with `bflnode testnet up`"
-        ) from error
-    except (ValueError, KeyError, TypeError) as error:
-        raise HomeError(f"{path} is damaged ({error}): make a new testnet in another folder") from error
 
 
 def share_of_cores(home: Home) -> int:

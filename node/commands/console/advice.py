@@ -13,6 +13,8 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
+from .option_groups import GroupedCommand
+
 _ADVISED = re.compile(r"`bflnode ([^`]+)`")
 
 _FOR_ANOTHER_HOME = frozenset({"init", "join", "found", "health", "keys", "keys admit", "signer init"})
@@ -50,7 +52,8 @@ class HomeAdvice:
         default = getattr(self.root, "defaults", {}).get(command)
         if isinstance(command, click.Group) and is_bare and default:
             command = command.commands[default]
-        variable = next((option.envvar for option in command.params if "--home" in option.opts), None)
+        options = command.ungrouped if isinstance(command, GroupedCommand) else command.params
+        variable = next((option.envvar for option in options if "--home" in option.opts), None)
         if variable not in self.homes or " ".join(path) in skipped or {"--home", "--help"} & set(words):
             return advised[0]
         return f"`bflnode {advised[1]} --home {shlex.quote(str(self.homes[variable]))}`"

@@ -32,7 +32,8 @@ def shows_all(context: click.Context) -> bool:
 class GroupedCommand(click.Command):
     """Takes further options from `groups`, which is called on first use so that it may import slow modules.
 
-    If `common` names some of them, `--help` lists only those, and `--help-all` lists all groups.
+    If `common` names some of them, `--help` lists only those, and `--help-all` lists all groups. `ungrouped` has
+    the command's own parameters, which need no import. Advice looks for `--home` only there.
     """
 
     def __init__(
@@ -41,9 +42,9 @@ class GroupedCommand(click.Command):
         self._common = common
         self._load_groups = groups
         super().__init__(*arguments, **options)
-        self._ungrouped: list[click.Parameter] = vars(self).pop("params")
+        self.ungrouped: list[click.Parameter] = vars(self).pop("params")
         if common:
-            self._ungrouped.append(help_all_option("Show all options, by topic, and exit."))
+            self.ungrouped.append(help_all_option("Show all options, by topic, and exit."))
 
     @cached_property
     def groups(self) -> OptionGroups:
@@ -53,11 +54,11 @@ class GroupedCommand(click.Command):
     @cached_property
     def params(self) -> list[click.Parameter]:  # type: ignore[override]  # click's attribute, made lazy
         """All parameters, grouped or not."""
-        return [*self._ungrouped, *(option for group in self.groups.values() for option in group)]
+        return [*self.ungrouped, *(option for group in self.groups.values() for option in group)]
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the command's own options, then the common ones or each group."""
-        own = [*self._ungrouped, *filter(None, [self.get_help_option(ctx)])]
+        own = [*self.ungrouped, *filter(None, [self.get_help_option(ctx)])]
         groups = self.groups
         if self._common and not shows_all(ctx):
             by_name = {option.name: option for option in self.params}

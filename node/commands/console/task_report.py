@@ -8,13 +8,11 @@ import click
 
 from bflnode.node.api import learning_types
 from bflnode.node.api.attendance_types import absence_groups
-from bflnode.node.api.record_text import setting_facts
+from bflnode.node.api.record_text import chain_facts, setting_facts
 from bflnode.node.api.selection_types import selection_facts
-from bflnode.node.config.account_names import named_account
+from bflnode.node.config.account_labels import named_account
 from bflnode.node.formatting import duration, moment, natural_order, plain_tokens, task_label
 from bflnode.node.operations.quote import BY_CLUSTERS, PARTS, Plan, plan_text
-from bflnode.node.operations.training_review import training_facts
-from bflnode.node.privacy.disclosure.on_chain import chain_facts
 
 from .measures import class_list
 from .members import Labels
@@ -216,6 +214,8 @@ def _method_text(answer: learning_types.Task) -> str:
 
 
 def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
+    from bflnode.node.operations.training_review import training_facts
+
     found: list[tuple[str, object]] = [("method", "gradient steps" if answer["trains_locally"] else answer["rule"])]
     found += training_facts(answer)
     if (compression := (answer["terms"] or {}).get("compression", "none")) != "none" and answer["terms"]:

@@ -31,6 +31,7 @@ from .data_inheritance import has_terminal
 if TYPE_CHECKING:
     from bflnode.consensus.chain.transaction import Body
     from bflnode.node.api import chain_types
+    from bflnode.node.api.learning_types import Task
     from bflnode.node.api.query_types import Query
     from bflnode.node.config.home import Home
     from bflnode.node.privacy.context import Context, TaskView
@@ -225,6 +226,22 @@ def local_queries(home: "Home", reader: "Reader", datasets: dict[str, str]) -> "
     if not datasets or rpc_url() is not None or "approval" not in reader.status():
         return {}
     return queries_of(*open_gate(home, reader, is_writing=False), datasets)
+
+
+def may_have_warnings(reader: "Reader", task: "Task") -> bool:
+    """Whether `local_warnings` is worth its seconds of imports. It warns about recipes and already trained models.
+
+    The initial model of the chain's first task precedes all training on that chain.
+    """
+    from bflnode.node.api.errors import QuestionError
+
+    if task["needs_code_approval"]:
+        return True
+    try:
+        first = reader.task(reference="0") if task["number"] else task
+    except QuestionError:
+        return True
+    return bool(first["number"] or first["specification"]["initial_model"] != task["specification"]["initial_model"])
 
 
 def local_warnings(home: "Home", reader: "Reader", datasets: dict[str, str]) -> dict[str, list[str]]:

@@ -119,8 +119,7 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
     adds all settings, and the pooled metric of each round.
     """
     from bflnode.node.commands.console.task_report import NO_FILE, render_task
-    from bflnode.node.commands.datasets.approval import local_queries, local_warnings
-    from bflnode.node.operations.local_models import recipe_cautions
+    from bflnode.node.commands.datasets.approval import local_queries, local_warnings, may_have_warnings
     from bflnode.node.stewardship.query_report import query_facts
 
     with reading(home) as reader:
@@ -128,12 +127,16 @@ def task_show(reference: str, home: "Home", as_json: bool, is_full: bool = False
         has_query = not answer["has_model"] or (answer["terms"] or {}).get("schema", NO_FILE) != NO_FILE
         query = local_queries(home, reader, {answer["id"]: ""} if has_query else {}).get(answer["id"])
         warnings: list[str] = []
-        if not has_query and answer["status"] in ("proposed", "registration", "running"):
+        is_open = answer["status"] in ("proposed", "registration", "running")
+        if is_open and not has_query and may_have_warnings(reader, answer):
             with suppress(CommandError):  # `task pending` and `task approve` report a damaged privacy ledger
                 warnings = local_warnings(home, reader, {answer["id"]: ""}).get(answer["id"], [])
         names = labels_of(reader, home).names
-    if cautions := recipe_cautions(home, answer, answer["id"]):
-        answer["remarks"] = [*answer.get("remarks", ()), *cautions]
+    if answer["needs_code_approval"]:
+        from bflnode.node.operations.local_models import recipe_cautions
+
+        if cautions := recipe_cautions(home, answer, answer["id"]):
+            answer["remarks"] = [*answer.get("remarks", ()), *cautions]
     lines = query_facts(query) if query else [("warning", one) for one in warnings]
     local: dict[str, object] = {"query": query} if query else {"warnings": warnings} if warnings else {}
     emit({**answer, **local}, as_json, lambda _: render_task(answer, names, lines, is_full=is_full))

@@ -26,6 +26,8 @@ from bflnode.consensus.rounds.screening import MIN_SITES
 from bflnode.fl.aggregate.batch_statistics import VARIANCE
 from bflnode.fl.models.architectures import UnknownArchitecture, architecture
 from bflnode.node.api.learning_types import Disclosure
+from bflnode.node.api.record_text import chain_facts as chain_facts
+from bflnode.node.api.record_text import items_text as items_text
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.task_profile import TaskLike, profile_of
 
@@ -396,19 +398,6 @@ def _sketch_remarks(task: TaskLike | None, genesis: Genesis | None) -> tuple[str
         return f", if the model has at least {MIN_SKETCHED_WEIGHTS} weights", ""
     is_small = task.specification.model_bytes <= SMALL_MODEL_BYTES
     return "", f"this model is so small that {SKETCH_RISK}" if is_small else ""
-
-
-def items_text(found: Disclosure) -> str:
-    """The items as one enumeration."""
-    return "; ".join(item["text"] for item in found["items"])
-
-
-def chain_facts(found: Disclosure | None, indent: str = "") -> list[tuple[str, str]]:
-    """The rows of a consent; none for None, as from a node before version 0.7."""
-    if found is None:
-        return []
-    warning = [(f"{indent}warning", found["warning"])] if found["warning"] else []
-    return [(f"{indent}kept", f"on the chain for good: {items_text(found)}"), *warning]
 
 
 def chain_notice(found: Disclosure) -> list[str]:

@@ -10,15 +10,11 @@ all these files, and pruning none.
 """
 
 import os
-import re
 import shutil
 from collections import Counter
-from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 from bflnode.consensus.chain.transaction import Slot
-from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import Hash
 from bflnode.node.api.site_model_types import LOCAL_ONLY, PERSONALISED
 from bflnode.node.config.home import KEY_MODE, Home
@@ -32,69 +28,13 @@ from bflnode.node.workers.worker_protocol import Memory, PersonalFiles
 from bflnode.storage.durable import atomic_file, sync_folder
 from bflnode.storage.errors import disk_errors
 
-_SUFFIXES: dict[str, str] = {PERSONALISED: "personal", LOCAL_ONLY: "local"}
-
-_NAME = re.compile(r"(?P<task>[0-9a-f]{64})(\.(?P<round>[0-9]+)\.(?P<id>[0-9a-f]{64}))?\.(personal|local)")
-
-_PIECE_BYTES = 2**20
-"""Hashed at once, so that the node never holds a large model in memory."""
-
-_READ_ATTEMPTS = 3
-"""A running task may replace a file between the listing and the read."""
-
-RESTORE_ADVICE = "restore the file from a backup, or delete it"
-
-
-class DamagedModelError(ValueError):
-    """A stored model does not have the content id in its name."""
-
-
-@dataclass(frozen=True, slots=True)
-class StoredModel:
-    """A personalised or local-only model on this disk. A file of format 6 has no `id`."""
-
-    kind: str
-    task: str
-    round: int | None
-    id: str
-    path: Path
-
-    def check(self, content: bytes | None = None) -> None:
-        """Raise `DamagedModelError` unless the file, or its given content, has the id. Also raises `OSError`."""
-        found = _file_id(self.path) if content is None else manifest_of([content]).id.hex()
-        if self.id not in ("", found):
-            raise DamagedModelError(f"the {self.kind} model {self.path} is damaged")
-
-
-def stored_models(home: Home, kind: str, task: str = "") -> list[StoredModel]:
-    """The unchecked models of one kind, of a task or of all, by round."""
-    with disk_errors(home.own_models, f"looking for {kind} models"):
-        paths = sorted(home.own_models.absolute().glob(f"{task}*.{_SUFFIXES[kind]}"))
-    found = []
-    for path in paths:
-        if name := _NAME.fullmatch(path.name):
-            number = int(name["round"]) if name["id"] else _unnamed_round(home, name["task"])
-            found.append(StoredModel(kind, name["task"], number or None, name["id"] or "", path))
-    return sorted(found, key=lambda one: one.round or 0)
-
-
-def latest_model(home: Home, kind: str, task: str) -> StoredModel | None:
-    """The unchecked model of a task's latest round."""
-    return next(reversed(stored_models(home, kind, task)), None)
-
-
-def read_latest_model(home: Home, kind: str, task: str) -> tuple[StoredModel, bytes] | None:
-    """`latest_model` with its checked weights; raises as `StoredModel.check`."""
-    for _ in range(_READ_ATTEMPTS):
-        if (stored := latest_model(home, kind, task)) is None:
-            break
-        try:
-            weights = stored.path.read_bytes()
-        except FileNotFoundError:
-            continue
-        stored.check(weights)
-        return stored, weights
-    return None
+from .stored_models import RESTORE_ADVICE as RESTORE_ADVICE
+from .stored_models import DamagedModelError as DamagedModelError
+from .stored_models import StoredModel as StoredModel
+from .stored_models import latest_model as latest_model
+from .stored_models import model_path
+from .stored_models import read_latest_model as read_latest_model
+from .stored_models import stored_models as stored_models
 
 
 def personal_memory(home: Home, task: Hash) -> Memory | None:
@@ -128,7 +68,7 @@ def keep_personal_model(store: DatasetStore, slot: Slot, entry: Entry, files: Pe
     folder, task = store.home.own_models, slot.task.hex()
     average = folder / f"{task}.{slot.number}.{entry.version}.average"
     with disk_errors(Path(files.model_path), "reading the personalised model"):
-        target = _model_path(store.home, PERSONALISED, task, slot.number, Path(files.model_path))
+        target = model_path(store.home, PERSONALISED, task, slot.number, Path(files.model_path))
     with store.ledger.locked(), disk_errors(folder, "storing the personalised model"):
         check_withdrawals(store, entry)
         ensure_folder(folder)
@@ -156,7 +96,7 @@ def copy_model(home: Home, kind: str, task: str, number: int, source: Path, *, m
     """Replace a task's model of one kind by a copy of a file, or a hard link. The caller holds the ledger's lock."""
     ensure_folder(home.own_models)
     with disk_errors(home.own_models, f"storing the {kind} model"):
-        target = _model_path(home, kind, task, number, source)
+        target = model_path(home, kind, task, number, source)
         if not (may_link and _link(source, target)):
             with source.open("rb") as original, atomic_file(target, mode=KEY_MODE) as copy:
                 shutil.copyfileobj(original, copy)
@@ -200,27 +140,8 @@ def migrate_site_models(store: DatasetStore, journal: Journal) -> None:
     baselines = {entry.task: entry.number for entry in journal.entries() if "control" in entry.metrics}
     for stored in unnamed:
         with store.ledger.locked(), disk_errors(stored.path, "renaming a personalised model"):
-            stored.path.replace(_model_path(home, PERSONALISED, stored.task, stored.round or 0, stored.path))
+            stored.path.replace(model_path(home, PERSONALISED, stored.task, stored.round or 0, stored.path))
             sync_folder(home.own_models)
     for task in sorted(baselines.keys() - kept):
         slot = Slot(Hash(bytes.fromhex(task)), baselines[task], 0)
         keep_baseline(store, slot, home.rounds / f"control-{task[:16]}.personal")
-
-
-def _unnamed_round(home: Home, task: str) -> int:
-    """The round of a format 6 file. Averages are backed up with it, so they overrule the journal."""
-    rounds = [path.name.split(".")[1] for path in home.own_models.glob(f"{task}.*.average")]
-    if averaged := [int(number) for number in rounds if number.isdecimal()]:
-        return max(averaged)
-    folders = filter(Path.is_dir, (home.rounds, *home.chain.parent.glob("previous/*/data/rounds")))
-    entries = (entry for folder in folders for entry in Journal(folder).entries(task=bytes.fromhex(task)))
-    return max((entry.number for entry in entries if "post" in entry.metrics), default=0)
-
-
-def _file_id(path: Path) -> str:
-    with path.open("rb") as file:
-        return manifest_of(iter(partial(file.read, _PIECE_BYTES), b"")).id.hex()
-
-
-def _model_path(home: Home, kind: str, task: str, number: int, source: Path) -> Path:
-    return home.own_models.absolute() / f"{task}.{number}.{_file_id(source)}.{_SUFFIXES[kind]}"

@@ -68,7 +68,7 @@ def test_help_fits_one_screen_and_names_the_rest() -> None:
     expected = "testnet start stop status logs page chain block round account task model found invite"
     assert sections(text) == {"Main commands": expected.split()}
     assert unspaced("`bflnode --help-all`") in unspaced(text)
-    assert unspaced("balance account") in unspaced(rendered())
+    assert unspaced("balance, wallet account") in unspaced(rendered())
 
 
 @pytest.mark.parametrize(
@@ -82,6 +82,7 @@ def test_help_fits_one_screen_and_names_the_rest() -> None:
         ("verify a.proof", "proof check a.proof"),
         ("help predict", "model predict --help"),
         ("help", "--help"),
+        ("model info --task 2", "model list --task 2"),
         *((line, line) for line in ("task list", "task --json", "task pubilsh", "task create", "status version", "")),
     ],
 )
@@ -103,11 +104,30 @@ def test_every_alias_reaches_its_command_and_hides_none(alias, words):
         ("task create --name a", "`bflnode task publish`"),
         ("model 5f0c", "`bflnode model get --id ID -o FILE`"),
         ("members remove south", "`bflnode decision draft --remove NAME --send`"),
+        ("testnet restart net", "`bflnode testnet down` and then `bflnode testnet up`"),
+        ("config show", "config/config.toml"),
         ("task pubilsh", "See `bflnode task --help`"),
     ],
 )
 def test_a_guess_without_one_meaning_gets_a_hint(guess, hint):
     assert hint in complaint(run(*guess.split()), 2)
+
+
+@pytest.mark.parametrize(("flags", "is_opened"), [([], True), (["--no-open"], False), (["--no-browser"], False)])
+def test_the_browser_is_turned_off_by_either_spelling(flags, is_opened):
+    with COMMANDS["page"].make_context("page", [*flags]) as context:
+        assert context.params["is_opened"] is is_opened
+
+
+@pytest.mark.parametrize("typed", ["node1", "testnet/node1"])
+def test_a_node_in_place_of_its_testnet_gets_the_right_command(typed, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "testnet/node1/run").mkdir(parents=True)
+    (tmp_path / "testnet/node1/run/node.log").write_text("a line of node1\n")
+    (tmp_path / "testnet/testnet.json").write_text('{"options": {}, "nodes": ["node0", "node1"]}')
+    [advised] = re.findall("`bflnode (.*?)`", complaint(run("testnet", "logs", typed), 1))
+    assert "a line of node1" in run(*advised.split()).stdout
+    assert "testnet init" in complaint(run("testnet", "logs", "node2"), 1)
 
 
 def test_hints_name_only_commands_and_options_that_exist():

@@ -1,5 +1,6 @@
 """The refusals of operations. Each front end translates them: into exit codes, public exceptions or a page."""
 
+from bflnode.node.api.chain_types import Sent
 from bflnode.node.config.home import HomeError
 
 
@@ -25,3 +26,11 @@ class NodeStoppedError(OperationError):
 
 class NotReadyError(OperationError):
     """A block or a file did not arrive in time. Repeating the operation is safe."""
+
+
+class StillPendingError(NotReadyError):
+    """No block has included a transaction in time. `sent` is the result that a call without waiting returns."""
+
+    def __init__(self, message: str, sent: Sent) -> None:
+        super().__init__(message)
+        self.sent = sent

@@ -16,7 +16,7 @@ from bflnode.node.queries.reader import Reader
 from bflnode.node.state.unconfirmed import PAYMENTS, IsAttempt, attempts_at, unconfirmed_payments
 from bflnode.node.wait_notices import long_step, print_to_stderr
 
-from .errors import NodeStoppedError, NotIncludedError, NotReadyError, OperationError
+from .errors import NodeStoppedError, NotIncludedError, OperationError, StillPendingError
 from .waiting import WAIT_S, HaltWatch, Notify, halt_text, ignore, on_interrupt
 
 VALID_FOR_MS = 3_600_000
@@ -71,7 +71,7 @@ def send(
         is_new: pay even if an equal payment is unconfirmed.
 
     Raises:
-        NotReadyError: no block has the transaction in time.
+        StillPendingError: no block has the transaction in time.
         OperationError: it was dropped.
         RpcError: the node refused it. A node in this process raises `Rejection` instead.
     """
@@ -98,13 +98,21 @@ def send(
                 if not attempts.earlier:
                     attempts.clear()
                 raise
+            except StillPendingError as error:
+                if isinstance(body, PAYMENTS):
+                    error.sent["is_resumed"] = False
+                raise
             if isinstance(body, PAYMENTS):
                 answer["is_resumed"] = False
         else:
             earlier = f"transaction {answer['id']} at {moment(answer['sent_ms'])}"
             notify(f"an earlier command sent this as {earlier} and got no confirmation: resuming it")
             if wait_s is not None:
-                answer.update(wait_for_block(reader, answer["id"], wait_s, notify))
+                try:
+                    answer.update(wait_for_block(reader, answer["id"], wait_s, notify))
+                except StillPendingError as error:
+                    error.sent = answer
+                    raise
         if follow is not None:
             follow(answer)
         if answer["status"] == "included" or not attempts.earlier:
@@ -175,7 +183,8 @@ def wait_for_block(
             why = f", {pending_reason(found)}" if found["obstacle"] else ""
             halt.update()
             time.sleep(POLL_S)
-    raise NotReadyError(
+    raise StillPendingError(
         f"transaction {identifier} is still pending after {wait_s:g} s{why}. It may still be included: check later "
-        f"with `bflnode tx`, or {retry}" + (halt.text or ". `bflnode health` shows whether the chain has halted")
+        f"with `bflnode tx`, or {retry}" + (halt.text or ". `bflnode health` shows whether the chain has halted"),
+        {"id": identifier, "status": "waiting"},
     )

@@ -4,6 +4,7 @@ Light to import, like all `cli` modules: a verb loads what it needs when it runs
 """
 
 import errno
+import json
 import logging
 import math
 import os
@@ -11,7 +12,7 @@ import re
 import shlex
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -51,23 +52,30 @@ TOKEN_FILE = "bflnode.rpc-token-file"
 """Where click's context keeps `--rpc` and `--rpc-token-file`."""
 
 TESTNET = "bflnode.testnet"
-"""Where click's context keeps the testnet whose folder was given as `--home`."""
+"""Where click's context keeps a testnet's folder that was given as `--home`."""
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 class CommandError(click.ClickException):
-    """Ends a verb with a message of one line and an exit code."""
+    """Ends a verb with a message of one line and an exit code. Any `answer` goes to standard output as JSON."""
 
-    def __init__(self, message: str, exit_code: int = FAILURE) -> None:
+    def __init__(self, message: str, exit_code: int = FAILURE, answer: dict[str, object] | None = None) -> None:
         super().__init__(message)
         self.code = exit_code
+        self.answer = answer
 
 
 @contextmanager
 def command_errors() -> Iterator[None]:
     """Give an operation's refusal its exit code. Also works as a decorator."""
-    from bflnode.node.operations.errors import ArgumentError, NodeStoppedError, NotReadyError, OperationError
+    from bflnode.node.operations.errors import (
+        ArgumentError,
+        NodeStoppedError,
+        NotReadyError,
+        OperationError,
+        StillPendingError,
+    )
 
     try:
         yield
@@ -75,6 +83,10 @@ def command_errors() -> Iterator[None]:
         raise click.UsageError(str(error)) from error
     except NodeStoppedError as error:
         raise CommandError(str(error), UNREACHABLE) from error
+    except StillPendingError as error:
+        context = click.get_current_context(silent=True)
+        as_json = context is not None and context.params.get("as_json")
+        raise CommandError(str(error), NOT_READY, dict(error.sent) if as_json else None) from error
     except NotReadyError as error:
         raise CommandError(str(error), NOT_READY) from error
     except OperationError as error:
@@ -179,10 +191,10 @@ def _as_home(context: click.Context, parameter: click.Parameter, value: Path) ->
 
 def _first_node(context: click.Context, folder: Path) -> Path:
     """The home that a testnet's folder stands for. It is announced, except to a command that reaches all homes."""
-    from bflnode.node.testnets.folder import load_testnet
+    from bflnode.node.config.testnet_file import node_homes
 
-    testnet = load_testnet(folder)
-    first = folder / testnet.nodes[0]
+    homes = node_homes(folder)
+    first = folder / homes[0].root.name
     if context.command.name in ("start", "stop"):
         quoted = shlex.quote(str(folder))
         raise CommandError(
@@ -192,13 +204,13 @@ def _first_node(context: click.Context, folder: Path) -> Path:
 
     def announce() -> None:
         if context.invoked_subcommand is None and not context.resilient_parsing:
-            click.echo(f"--home means only {first}, node 1 of {len(testnet.nodes)} in this testnet.", err=True)
+            click.echo(f"--home means only {first}, node 1 of {len(homes)} in this testnet.", err=True)
 
     if isinstance(context.command, click.Group):  # it is not yet known whether a subcommand follows
         context.call_on_close(announce)
     elif context.command.name != "withdraw":
         announce()
-    context.meta[TESTNET] = testnet
+    context.meta[TESTNET] = folder
     return first
 
 
@@ -371,6 +383,9 @@ def _outcome(run: Callable[[], Any], advice: HomeAdvice) -> int:
         _complain(f"{message}{'' if message.endswith(('.', '?', '!')) else '.'} See `{path} --help`.")
         return error.exit_code
     except CommandError as error:
+        if error.answer is not None:
+            with suppress(OSError):  # the message and the exit code matter more
+                click.echo(json.dumps(error.answer, indent=2))
         _complain(advice.completed(error.message))
         return error.code
     except click.ClickException as error:
@@ -423,13 +438,15 @@ def _exit_code_of(error: Exception) -> int | None:
     """The exit code for an error that is nobody's bug."""
     from bflnode.node.api.errors import InspectionError, ParameterError, RpcError, UnreachableError
     from bflnode.node.config.home import HomeError
-    from bflnode.node.keys.signer_messages import SignerError
     from bflnode.storage.errors import StorageError
 
     if isinstance(error, UnreachableError):
         return UNREACHABLE
-    is_known = isinstance(error, (HomeError, StorageError, InspectionError, ParameterError, RpcError, SignerError))
-    return FAILURE if is_known else None
+    if isinstance(error, (HomeError, StorageError, InspectionError, ParameterError, RpcError)):
+        return FAILURE
+    from bflnode.node.keys.signer_messages import SignerError  # last, because it imports all transaction types
+
+    return FAILURE if isinstance(error, SignerError) else None
 
 
 def _complain(message: str) -> None:

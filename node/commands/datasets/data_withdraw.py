@@ -82,7 +82,7 @@ def data_withdraw(
     given = [*identifiers, *(() if source is None else _read_identifiers(source))]
     if not given and not is_about_list:
         given = _ask_identifiers()
-    testnet = click.get_current_context().meta.get(TESTNET)
+    testnet = _named_testnet()
     try:
         if flags["undo"]:
             _undo(home, given, unit, as_json, flags)
@@ -197,7 +197,7 @@ def _undo(home: "Home", given: Sequence[str], unit: str, as_json: bool, flags: d
     from bflnode.node.privacy.datasets.store import DatasetStore
     from bflnode.node.privacy.datasets.testnet_withdrawal import reinstate_in_homes
 
-    testnet = click.get_current_context().meta.get(TESTNET)
+    testnet = _named_testnet()
     homes, is_one_dataset = (testnet.homes, testnet.samples is not None) if testnet else ([home], True)
     stores = [DatasetStore.of(one) for one in homes]
     count = reinstate_in_homes(stores, given, unit, is_one_dataset=is_one_dataset, is_dry_run=True)
@@ -288,3 +288,11 @@ def _cause_of_hold(home: "Home") -> str:
     if home.has_confirmed_withdrawals():
         return "The list is already confirmed"
     return "This home was restored or copied, and lacks any later withdrawals"
+
+
+def _named_testnet() -> "Testnet | None":
+    """The testnet whose folder was given as `--home`."""
+    from bflnode.node.testnets.folder import load_testnet
+
+    folder = click.get_current_context().meta.get(TESTNET)
+    return None if folder is None else load_testnet(folder)

@@ -343,7 +343,12 @@ def transfer(
         subject = f"transfer of {plain_tokens(micro_tokens)} tokens to {labels_of(reader, home).with_id(to['account'])}"
         if note := _treasury_note(reader, home, to["account"]):
             notify(note)
-        answer = _send(reader, home, to, micro_tokens, wait=wait, is_new=is_new)
+        try:
+            answer = _send(reader, home, to, micro_tokens, wait=wait, is_new=is_new)
+        except CommandError as error:
+            if error.answer is not None:
+                error.answer.update(to=to["account"], amount=micro_tokens)
+            raise
     emit_sent({**answer, "to": to["account"], "amount": micro_tokens}, as_json, subject)
 
 

@@ -107,3 +107,17 @@ async def test_a_stewards_abstention_is_signed_again(payer, tmp_path, monkeypatc
     actions = StewardActions(node.home, _ThreadReader(RpcMethods(node, "").call))
     await trio.to_thread.run_sync(actions.reject, task, Fields(abstain="on"))
     assert [one.account for _, one in ABSTENTIONS.scan(node.chain.tree, bytes.fromhex(task))] == [node.key.account]
+
+
+async def test_a_transfer_that_times_out_prints_its_transaction_as_json(payer, monkeypatch):
+    command = ("transfer", payer.payee.hex(), AMOUNT / 10**6)
+    with monkeypatch.context() as patch:
+        patch.setattr("bflnode.node.commands.console.sending.WAIT_S", 0)
+        results = [await by_command(payer.node, *command, *flags) for flags in (["--json"], ["--json"], [])]
+    paid = json.loads((await by_command(payer.node, *command, "--json")).stdout)
+
+    assert [(one.exit_code, "still pending" in one.stderr) for one in results] == [(5, True)] * 3
+    first, second = (json.loads(one.stdout) for one in results[:2])
+    assert first == {"id": paid["id"], "status": "waiting", "is_resumed": False, "to": paid["to"], "amount": AMOUNT}
+    assert (second["id"], second["is_resumed"], second["sent_ms"]) == (paid["id"], True, paid["sent_ms"])
+    assert (results[2].stdout, payer.paid()) == ("", AMOUNT)

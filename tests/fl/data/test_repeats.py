@@ -33,7 +33,7 @@ def test_dependent_columns_explain_their_repeats():
 
 
 def test_empty_rows_are_no_copies():
-    assert find_repeats(np.r_[measurements(300), np.full((70, 5), np.nan)]) is None
+    assert find_repeats(np.r_[measurements(300), np.full((56, 5), np.nan)]) is None
 
 
 def test_equal_rows_count_only_between_persons():

@@ -56,13 +56,15 @@ def with_chosen_model(options: TestnetOptions, progress: Progress) -> TestnetOpt
         return options  # the trial's own reading reports it
     if facts is None:
         return plain
-    if facts.schema is not None:  # it has replaced any data dictionary and the roles of its columns
+    if facts.rows:  # the facts already reflect these settings
         stated = {key: stated[key] for key in stated if key not in TABLE_KEYS}
     choice = choose_model(facts, stated)
     if not is_auto:
         if choice.settings:
             _log.warning("%s", printable(_hint(choice, facts, stated)))
         return replace(options, auto_settings=choice.settings)
+    if facts.text_columns and facts.schema is None and not (choice.settings or stated.get("encoder")):
+        raise HomeError(f"--architecture auto has no model for these texts, because {choice.reason}")
     for line in _announcement(choice, facts, stated):
         _log.warning("%s", printable(line))
     chosen = with_settings(options, choice.settings)

@@ -9,6 +9,7 @@ import pytest
 import tomli_w
 
 from bflnode.fl.encoders import EncoderError
+from bflnode.node.config.home import HomeError
 from bflnode.node.founding.network_file import read_agreement
 from bflnode.node.testnets.auto import choice, resolution
 from bflnode.node.testnets.folder import TestnetOptions as Options
@@ -102,6 +103,10 @@ def test_text_is_chosen_where_no_other_column_is_usable(monkeypatch, caplog):
     assert "is not used: --text 'the report' learns from that column alone" in caplog.text
     chosen = resolution.with_chosen_model(replace(options, drafting={"exclude": ["heat"]}), lambda *_: None)
     assert (chosen.agreed, chosen.drafting) == ({"encoder": "minilm", "text": "the report"}, {})
+    titles = replace(options, agreed={"architecture": "auto", "columns": ["title"]})
+    assert resolution.with_chosen_model(titles, lambda *_: None).agreed == {"encoder": "minilm", "text": "title"}
+    with pytest.raises(HomeError, match=r"no model for these texts.*--solver newton"):
+        resolution.with_chosen_model(replace(titles, agreed=titles.agreed | {"solver": "newton"}), lambda *_: None)
 
 
 @pytest.mark.parametrize(

@@ -56,6 +56,7 @@ def load_model(
 
     Returns:
         A module from images (samples, channels, height, width) to logits, with `input_shape` and `class_names`.
+        Its `predict_labels` and `predict_proba` take a DataFrame, records or a path.
         The module of an encoder task takes texts or images of any size, and needs the encoder on this machine.
 
     Raises:

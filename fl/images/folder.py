@@ -107,8 +107,19 @@ def load_images_with_notes(
     with _within_memory(path):
         listing = list_unlabelled(path)
         reader = ImageReader(listing, input_shape, intensity, version=version)
-        names, pixels = reader.unlabelled(_read(listing, reader, progress, MAX_IMAGE_PIXELS))
-        return names, pixels, reader.notes(names)
+        # Each image goes straight into its row: stacking them afterwards would take twice the memory.
+        places = {entry.path: place for place, entry in enumerate(listing.entries)}
+        pixels, rows = np.empty(0, np.uint8), dict[PurePosixPath, NDArray[np.uint8]]()
+        for name, image in _decoded(listing, reader, progress, MAX_IMAGE_PIXELS):
+            if not rows:
+                pixels = np.empty((len(listing.entries), *image.shape), np.uint8)
+            rows[name] = pixels[places[name]]
+            rows[name][:] = image
+        paths = reader.unlabelled_paths(rows)
+        for place, name in enumerate(paths):  # closes the gaps of unreadable files
+            pixels[place] = rows[name]
+        names = list(map(str, paths))
+        return names, pixels[: len(names)], reader.notes(names)
 
 
 @contextmanager
@@ -120,12 +131,18 @@ def _within_memory(path: Path) -> Iterator[None]:
 
 
 def _read(listing: ImageListing, reader: ImageReader, progress: Progress, largest_side: int) -> Rows:
+    return dict(_decoded(listing, reader, progress, largest_side))
+
+
+def _decoded(
+    listing: ImageListing, reader: ImageReader, progress: Progress, largest_side: int
+) -> Iterator[tuple[PurePosixPath, NDArray[np.uint8]]]:
     """Decode all images. They must have one size, so the first one shows whether the dataset is too large."""
-    rows: dict[PurePosixPath, NDArray[np.uint8]] = {}
+    size: tuple[int, ...] = ()
     for image in reader.images(progress):
         assert image.pixels is not None, "no image is skipped"
         height, width = image.pixels.shape[1:]
-        size = next(iter(rows.values()), image.pixels).shape[1:]
+        size = size or (height, width)
         if (height, width) != size or max(size) > largest_side:
             raise _UnfitSizes(
                 f"{listing.path}: {printable(str(image.path))} is {width}x{height} pixels, others are "
@@ -136,5 +153,4 @@ def _read(listing: ImageListing, reader: ImageReader, progress: Progress, larges
                 f"{listing.path} has over {MAX_IMAGES} images or {MAX_DATA_SIZE} bytes of pixels: use fewer, or a "
                 "task with a smaller input size"
             )
-        rows[image.path] = image.pixels
-    return rows
+        yield image.path, image.pixels

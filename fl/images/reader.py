@@ -131,10 +131,15 @@ class ImageReader:
 
     def unlabelled(self, rows: Rows) -> tuple[list[str], NDArray[Any]]:
         """Return the paths in ascending order and their stacked rows, and log the warnings."""
+        names = self.unlabelled_paths(rows)
+        return [str(name) for name in names], np.stack([rows[name] for name in names])
+
+    def unlabelled_paths(self, rows: Rows) -> list[PurePosixPath]:
+        """As `unlabelled`, for a caller that has the rows in one array already."""
         names = [entry.path for entry in self._entries(rows)]
         self._remarks.pop(Remark.BURNED_IN, None)
         self._warn(len(names), describe_unknown_depth(self._remarks))
-        return [str(name) for name in names], np.stack([rows[name] for name in names])
+        return names
 
     def notes(self, names: Sequence[str]) -> dict[int, tuple[str, ...]]:
         """The `prediction_notes` for the paths that `unlabelled` has returned."""

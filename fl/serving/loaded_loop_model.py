@@ -11,7 +11,6 @@ from torch import nn
 
 from bflnode.fl.data.manifest import NO_PREPROCESSING, ModuleSpec, RecipeSpec
 from bflnode.fl.models.frozen import FrozenMismatchError
-from bflnode.fl.models.inference import finite
 from bflnode.fl.models.model_file import without_description
 from bflnode.fl.models.own_network import seeded
 from bflnode.fl.models.own_scores import as_logits, ends_in_probabilities, scores_in
@@ -21,9 +20,10 @@ from bflnode.fl.recipes.runner.channel import Failure, Fault, OwnedArrays
 from bflnode.fl.recipes.runner.local_tensors import LocalTensors
 from bflnode.fl.recipes.runner.native import NativeRecipe
 from bflnode.fl.recipes.settings import resolve_settings
-from bflnode.fl.scoring.decision_rule import Threshold, predicted_labels
 from bflnode.fl.tensors.weights import parse
 
+from .blocks import in_blocks
+from .given_inputs import OWN_MODEL_ADVICE, is_path
 from .loaded_model import LoadedModel
 from .loop_model import read_loop_inputs
 
@@ -69,30 +69,54 @@ class LoadedLoopModel(LoadedModel):
         if self.class_names or threshold is not None or positive:
             return self.predict_classes(inputs, threshold=threshold, positive=positive)
         with torch.no_grad():
-            return self._output(inputs)
+            return self._output(self._from_file(inputs))
 
     def predict_classes(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> torch.Tensor:
         """Each sample's index into `class_names`. Several inputs are a tuple or a dict."""
+        self._require_classes()
+        return self._indices(inputs, threshold, positive)
+
+    def read(self, file: Any, *, text: str = "", mapping: str = "") -> torch.Tensor:
+        """The array `inputs` of an .npz, which must be ready for the model."""
+        if text or mapping:
+            raise ValueError("this model takes prepared arrays: leave out `text` and `mapping`")
+        if not is_path(file):
+            raise ValueError(OWN_MODEL_ADVICE)
+        return torch.from_numpy(read_loop_inputs(Path(file)).inputs)
+
+    def _require_classes(self) -> None:
         if not self.class_names:
             raise ValueError("the recipe names no CLASSES (`classes=` in a notebook): `predict` returns the outputs")
-        rule = Threshold.of(threshold, positive, self.class_names)
+
+    def _from_file(self, inputs: Any) -> Any:
+        """Only an .npz is read: the user's `forward` may itself take texts or paths."""
+        return self._placed(self.read(inputs)) if is_path(inputs) and str(inputs).endswith(".npz") else inputs
+
+    def _logits(self, inputs: Any) -> torch.Tensor:
+        """Only images are split into blocks: the first axis of other tensors may be time, or the nodes of a graph."""
+        inputs = self._from_file(inputs)
+        are_images = isinstance(inputs, torch.Tensor) and inputs.ndim == 4
+        logits: torch.Tensor = in_blocks(self._score_logits, inputs) if are_images else self._score_logits(inputs)
+        return logits
+
+    def _score_logits(self, inputs: Any) -> torch.Tensor:
         with torch.set_grad_enabled(True):  # the graph shows whether the scores are probabilities
             scores = scores_in(self._output(inputs))
         if scores is None or max(2, scores[0].numel()) != len(self.class_names):
             raise ValueError("the model's forward does not return a score for each class: call the model yourself")
-        logits = as_logits(scores, are_probabilities=ends_in_probabilities(scores))
-        return torch.from_numpy(predicted_labels(finite(logits.numpy(force=True)), rule)).to(scores.device)
-
-    def read(self, file: str | Path, *, text: str = "") -> torch.Tensor:
-        """The array `inputs` of an .npz, which must be ready for the model."""
-        if text:
-            raise ValueError("this model takes prepared arrays: leave out `text`")
-        return torch.from_numpy(read_loop_inputs(Path(file)).inputs)
+        return as_logits(scores, are_probabilities=ends_in_probabilities(scores))
 
     def _output(self, inputs: Any) -> Any:
-        if isinstance(inputs, Mapping):
-            return self(**inputs)
-        return self(*inputs) if isinstance(inputs, tuple) else self(inputs)
+        try:
+            if isinstance(inputs, Mapping):
+                return self(**inputs)
+            return self(*inputs) if isinstance(inputs, tuple) else self(inputs)
+        except (TypeError, AttributeError) as error:
+            if not isinstance(inputs, torch.Tensor):
+                error.add_note(
+                    f"Your `forward` got this {type(inputs).__name__} unchanged: prepare it as for training."
+                )
+            raise
 
 
 def _loaded(recipe: NativeRecipe, spec: ModuleSpec, tensors: OwnedArrays, config: Config) -> Any:

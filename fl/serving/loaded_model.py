@@ -4,16 +4,20 @@ Importing this imports torch. How its file is read is in `model_file`.
 """
 
 import logging
-from collections.abc import Sequence
-from itertools import islice
+import os
+from collections.abc import Iterable, Iterator
+from itertools import chain
 from pathlib import Path
+from typing import Any
 
+import numpy as np
 import torch
+from numpy.typing import NDArray
 from torch import nn
 
 from bflnode.fl.data.class_rates import ClassRates
 from bflnode.fl.data.manifest import NO_PREPROCESSING, Preprocessing
-from bflnode.fl.data.samples import as_float
+from bflnode.fl.data.samples import DatasetError, as_float
 from bflnode.fl.data.text_flags import text_warnings
 from bflnode.fl.encoders import load_encoder
 from bflnode.fl.images.intensity import to_uint8
@@ -21,16 +25,24 @@ from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.forest import importances
 from bflnode.fl.models.inference import finite
 from bflnode.fl.models.model_file import without_description
+from bflnode.fl.scoring.comparison import Outputs
 from bflnode.fl.scoring.decision_rule import Threshold, predicted_labels
+from bflnode.fl.scoring.evaluation import log_probabilities
+from bflnode.fl.support.progress import silent
+from bflnode.fl.tables.encoding import PRESENT
+from bflnode.fl.tables.loading import read_rows
+from bflnode.fl.tables.readers.in_memory import IN_MEMORY, memory_table
+from bflnode.fl.tables.schemas.mapping import parse_answers
+from bflnode.fl.tables.schemas.python_values import label_array, outcome_values, site_outcome_values
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse
 
-from .unlabelled import read_unlabelled, takes_text
+from .blocks import in_blocks
+from .given_inputs import array_tensor, input_advice, is_path, is_text_table, sample_warnings
+from .unlabelled import Unlabelled, read_unlabelled, takes_text
+from .unlabelled_text import read_text_rows
 
 _log = logging.getLogger(__name__)
-
-_LOGGED_ROWS = 10
-"""Rows whose notes `read` logs one by one."""
 
 
 class LoadedModel(nn.Module):
@@ -50,9 +62,13 @@ class LoadedModel(nn.Module):
             `classifier` and `state_dict()`. None if the model has learned the rates of its training data.
         origin: which of a site's models this is, with its round and task; empty for a model of the chain.
         column_mapping: the mapping of the site's dataset, which `read` applies; from a home or from `model export`.
+        differential_privacy: the file's statement, which starts with "yes" or "no"; empty if it has none.
+        unfinished: such as "round 2 of 8" if the task had not finished when the file was written; otherwise empty.
     """
 
     origin = ""
+    differential_privacy = ""
+    unfinished = ""
     column_mapping = b""
     class_rates: ClassRates | None = None
     _logit_offsets: torch.Tensor | None = None
@@ -78,8 +94,8 @@ class LoadedModel(nn.Module):
         self._trees = parse(without_description(weights), chosen.table) if chosen.trees else None
         self.eval()
 
-    def forward(self, inputs: torch.Tensor | str | Sequence[str]) -> torch.Tensor:
-        """Logits for the result of `read`, for texts, or for images.
+    def forward(self, inputs: Any) -> torch.Tensor:
+        """Logits for the inputs that `predict` takes, in one batch.
 
         Images are uint8, or floats from 0 to 1. Wider integers are scaled by the task's intensity range. With an
         encoder, images may have any size.
@@ -87,10 +103,8 @@ class LoadedModel(nn.Module):
         Raises:
             ValueError: the model takes another kind or shape of input.
         """
-        inputs = self._pixels(inputs) if isinstance(inputs, torch.Tensor) else self._texts(inputs)
-        if inputs.ndim != 4 or tuple(inputs.shape[1:]) != self.input_shape:
-            wanted = "channels, height, width" if self._encoder else ", ".join(map(str, self.input_shape))
-            raise ValueError(f"inputs have the shape {tuple(inputs.shape)}, this model takes (samples, {wanted})")
+        inputs = self._pixels(self._tensor(inputs))
+        self._check_shape(inputs)
         logits: torch.Tensor = self.classifier(inputs / 255 if inputs.dtype == torch.uint8 else inputs)
         return self._adjusted(logits)
 
@@ -99,25 +113,50 @@ class LoadedModel(nn.Module):
         self.class_rates = rates
         self._logit_offsets = torch.from_numpy(rates.logit_offsets(assumed))
 
-    def predict(
-        self, inputs: torch.Tensor | str | Sequence[str], *, threshold: float | None = None, positive: str = ""
-    ) -> torch.Tensor:
+    @property
+    def classes_(self) -> NDArray[Any]:
+        """The labels in the order of `class_names`, as the outcome column has them: numbers, booleans or strings."""
+        if len(self.class_names) < 2:
+            raise AttributeError("only a classifier has classes")
+        if self.schema is None:
+            return label_array(self.class_names)
+        return label_array(site_outcome_values(self.schema, self._outcome_codes()) or outcome_values(self.schema))
+
+    def predict(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> torch.Tensor:
         """Each sample's index into `class_names`, or its value of a numeric target: (samples,).
 
         Args:
-            inputs: as for `forward`.
+            inputs: anything that `read` takes, an array of images, or a prepared tensor such as the result of `read`.
+                For a text model a string is a text, so a file needs a `Path`.
             threshold: predict the positive class from this probability on, instead of the most probable class.
             positive: the name of that class; by default the second of two.
 
         Raises:
             ValueError: the inputs, the threshold or the class do not fit the model.
         """
-        rule = Threshold.of(threshold, positive, self.class_names)
-        with torch.no_grad():
-            outputs: torch.Tensor = self(inputs)
-        if len(self.class_names) == 1:
-            return outputs[:, 0]
-        return torch.from_numpy(predicted_labels(finite(outputs.numpy(force=True)), rule)).to(outputs.device)
+        if len(self.class_names) > 1:
+            return self._indices(inputs, threshold, positive)
+        Threshold.of(threshold, positive, self.class_names)  # refuses both
+        return self._logits(inputs)[:, 0]
+
+    def predict_labels(self, inputs: Any, *, threshold: float | None = None, positive: object = "") -> NDArray[Any]:
+        """Each sample's label from `classes_`, like scikit-learn's `predict`. The arguments are those of `predict`."""
+        self._require_classes()
+        labels = self.classes_
+        if self.schema and (codes := self._outcome_codes()) and not site_outcome_values(self.schema, codes):
+            text = "the labels are the schema's (%s), because the column mapping does not have one code for each class"
+            _log.warning(text, ", ".join(map(str, labels)))
+        found: NDArray[Any] = labels[self._indices(inputs, threshold, positive).numpy(force=True)]
+        return found
+
+    def predict_proba(self, inputs: Any) -> NDArray[np.float64]:
+        """The probabilities (samples, classes) in the order of `classes_`, for the inputs that `predict` takes."""
+        self._require_classes()
+        return np.exp(log_probabilities(self.outputs(inputs)))
+
+    def outputs(self, inputs: Any) -> Outputs:
+        """The logits, or the values (samples, 1) of a numeric target, computed in blocks and without gradients."""
+        return finite(self._logits(inputs).numpy(force=True))
 
     def feature_importance(self) -> dict[str, float]:
         """For boosted trees, each column's part of the gain of all splits, the largest first.
@@ -129,33 +168,110 @@ class LoadedModel(nn.Module):
             raise ValueError("feature importance needs a trees model from a file that was written with `--described`")
         return {one.column: one.gain for one in importances(self._trees, [one.name for one in self.schema.columns])}
 
-    def read(self, file: str | Path, *, text: str = "") -> torch.Tensor:
-        """The inputs in an image of any size, a folder of images, a table, or an .npz whose array `inputs` has samples.
+    def read(self, file: Any, *, text: str = "", mapping: str = "") -> torch.Tensor:
+        """Convert samples as training data is converted. Each row of a table gives one sample, in the same order.
 
-        They are converted as training data is. A text model reads the column `text` of a table, or the lines of a .txt
-        file. Open questions about a table, and values that the model does not see as written, are logged as warnings.
+        Open questions about a table, and values that the model does not see as written, are logged as warnings.
+
+        Args:
+            file: a DataFrame, records or a dict of columns; or the path of a table, an image, a folder of images, a
+                .txt file of texts, or an .npz whose array `inputs` has samples; or a list of paths of images.
+            text: the column that a text model reads.
+            mapping: TOML lines of a column mapping, which replace the mapping file beside a table.
 
         Raises:
             DatasetError: the model can't take that; the message says why.
         """
-        samples = read_unlabelled(
-            Path(file),
-            self.input_shape,
-            self.schema,
-            self.column_mapping,
-            preprocessing=self.preprocessing,
-            text=text,
-            encoder=self._encoder,
-        )
-        for warning in samples.warnings:
-            _log.warning("%s: %s", file, warning)
-        if samples.rows is not None:
-            notes = (f"row {row + 1}: {'; '.join(found)}" for row, found in sorted(samples.rows.notes.items()))
-            for line in (*samples.rows.remarks, *islice(notes, _LOGGED_ROWS)):
-                _log.warning("%s: %s", file, line)
-            if (more := len(samples.rows.notes) - _LOGGED_ROWS) > 0:
-                _log.warning("%s: %d more rows have notes, which `bflnode model predict` lists", file, more)
-        return torch.from_numpy(as_float(samples.inputs))
+        return torch.from_numpy(as_float(self._read(file, text, mapping)))
+
+    def _read(self, source: Any, text: str = "", mapping: str = "") -> NDArray[Any]:
+        """As `read`, but images stay uint8, in a quarter of the memory."""
+        source = list(source) if isinstance(source, Iterator) else source
+        is_list = isinstance(source, list | tuple) or getattr(source, "ndim", 0) == 1
+        takes_images = self.schema is None and not takes_text(self.preprocessing)
+        if takes_images and is_list and len(source) and all(map(is_path, source)):
+            return np.concatenate([self._read(path, text, mapping) for path in source])
+        samples = self._samples(source, text, mapping)
+        for warning in sample_warnings(samples):
+            _log.warning("%s: %s", source if is_path(source) else IN_MEMORY, warning)
+        return samples.inputs
+
+    def _samples(self, source: Any, text: str, mapping: str) -> Unlabelled:
+        is_text_model = takes_text(self.preprocessing)
+        if text and not is_text_model:
+            raise DatasetError("this model has no text encoder: leave out `text`")
+        if mapping and (self.schema is None or is_text_model):
+            raise DatasetError("this model has no schema: leave out `mapping`")
+        if is_path(source) and not mapping:
+            return read_unlabelled(
+                Path(source),
+                self.input_shape,
+                self.schema,
+                self.column_mapping,
+                preprocessing=self.preprocessing,
+                text=text,
+                encoder=self._encoder,
+            )
+        table = Path(source) if is_path(source) else memory_table(source)
+        if table is not None and self._encoder is not None and is_text_model:
+            return Unlabelled.of_rows(*read_text_rows(table, text, self._encoder, silent))
+        if table is not None and self.schema is not None:
+            return Unlabelled.of_rows(read_rows(table, self.schema, self.column_mapping, mapping=mapping))
+        raise DatasetError(f"cannot read this {type(source).__name__}: {self._advice()}")
+
+    def _tensor(self, inputs: Any) -> torch.Tensor:
+        """A tensor as it is; other inputs converted, on the model's device."""
+        if isinstance(inputs, torch.Tensor):
+            return inputs
+        inputs = list(inputs) if isinstance(inputs, Iterator) else inputs
+        if takes_text(self.preprocessing) and not is_text_table(inputs):
+            return self._texts(inputs)
+        if self.schema is None and isinstance(inputs, np.ndarray) and inputs.dtype.kind in "biuf":
+            found = array_tensor(inputs, self.input_shape, self.preprocessing)
+        else:
+            found = torch.from_numpy(self._read(inputs))
+        return self._placed(found)
+
+    def _placed(self, inputs: torch.Tensor) -> torch.Tensor:
+        """Inputs on the model's device, and floats in its precision."""
+        weights = (one for one in chain(self.parameters(), self.buffers()) if one.is_floating_point())
+        first = next(weights, inputs)
+        return inputs.to(first) if inputs.is_floating_point() else inputs.to(first.device)
+
+    def _logits(self, inputs: Any) -> torch.Tensor:
+        """The logits from which all predictions are made."""
+        tensor = self._tensor(inputs)
+        if self._encoder is None or tensor.ndim != 4:
+            self._check_shape(tensor)
+        if self.schema and tensor is inputs and (tensor.abs() > max(self.schema.clip, PRESENT)).any():
+            _log.warning("the tensor is not scaled by the schema, so its predictions are wrong: %s", self._advice())
+        with torch.no_grad():
+            logits: torch.Tensor = in_blocks(self, tensor)
+        return logits
+
+    def _indices(self, inputs: Any, threshold: float | None, positive: object) -> torch.Tensor:
+        if positive != "" and positive is not None and positive not in self.class_names:
+            positive = dict(zip(self.classes_.tolist(), self.class_names, strict=True)).get(positive, str(positive))
+        rule = Threshold.of(threshold, str(positive or ""), self.class_names)
+        logits = self._logits(inputs)
+        return torch.from_numpy(predicted_labels(finite(logits.numpy(force=True)), rule)).to(logits.device)
+
+    def _require_classes(self) -> None:
+        if len(self.class_names) < 2:
+            raise ValueError("this model has no classes, and so no labels or probabilities: `predict` gives its values")
+
+    def _outcome_codes(self) -> dict[str, str]:
+        """The site's own codes for classes, by its column mapping."""
+        assert self.schema is not None, "only tables have a column mapping"
+        codes = parse_answers(self.column_mapping, Path("the model's column mapping")).value.get(self.schema.target, {})
+        return {own: meant for own, meant in codes.items() if meant}
+
+    def _check_shape(self, inputs: torch.Tensor) -> None:
+        if inputs.ndim != 4 or tuple(inputs.shape[1:]) != self.input_shape:
+            raise ValueError(f"inputs have the shape {tuple(inputs.shape)}, but {self._advice()}")
+
+    def _advice(self) -> str:
+        return input_advice(self.input_shape, self.schema, self.preprocessing)
 
     def _adjusted(self, logits: torch.Tensor) -> torch.Tensor:
         return logits if self._logit_offsets is None else logits + self._logit_offsets.to(logits)
@@ -164,7 +280,7 @@ class LoadedModel(nn.Module):
         if self._encoder is not None and tuple(inputs.shape[1:]) == self.input_shape:
             return inputs  # embeddings
         if takes_text(self.preprocessing):
-            raise ValueError("this model classifies text: give a string or a list of strings")
+            raise ValueError(self._advice())
         if (intensity := self.preprocessing.intensity) is not None and inputs.dtype != torch.uint8:
             if not inputs.is_floating_point():
                 inputs = torch.from_numpy(to_uint8(inputs.numpy(force=True), intensity)).to(inputs.device)
@@ -178,9 +294,12 @@ class LoadedModel(nn.Module):
         embeddings = self._encoder.encode_images(inputs.numpy(force=True))
         return torch.from_numpy(embeddings).to(self.classifier.decision.weight)
 
-    def _texts(self, inputs: str | Sequence[str]) -> torch.Tensor:
-        if self._encoder is None or not takes_text(self.preprocessing):
-            raise ValueError("this model has no text encoder: give a tensor, such as the result of `read(file)`")
+    def _texts(self, inputs: Any) -> torch.Tensor:
+        assert self._encoder is not None, "callers check that the model takes text"
+        if not isinstance(inputs, Iterable):
+            raise ValueError(self._advice())
+        if isinstance(inputs, str) and os.path.isfile(inputs):  # noqa: PTH113 - Path's raises for a long text
+            _log.warning("%r is classified as a text: to read that file, give pathlib.Path(%r)", inputs, inputs)
         texts = [inputs] if isinstance(inputs, str) else list(inputs)
         if not all(isinstance(text, str) for text in texts):
             raise ValueError('every text must be a string: replace missing values by ""')

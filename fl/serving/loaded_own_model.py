@@ -1,14 +1,16 @@
 """A user's own model with the interface of `LoadedModel`. Importing this imports torch."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, cast
 
+import numpy as np
 import torch
+from numpy.typing import NDArray
 
 from bflnode.fl.data.manifest import ModuleSpec, RecipeSpec
+from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.frozen import require_same_frozen
-from bflnode.fl.models.inference import finite
 from bflnode.fl.models.own_batches import Arguments, call_model
 from bflnode.fl.models.own_head import logits_of
 from bflnode.fl.models.own_hooks import with_needed_gradients
@@ -16,8 +18,10 @@ from bflnode.fl.models.own_network import OwnNetwork, own_network, seeded, witho
 from bflnode.fl.models.own_scores import as_logits, scores_in
 from bflnode.fl.recipes.in_process import imported_recipe, running
 from bflnode.fl.recipes.settings import resolve_settings
-from bflnode.fl.scoring.decision_rule import Threshold, predicted_labels
+from bflnode.fl.tables.readers.formats import is_table
 
+from .blocks import in_blocks
+from .given_inputs import OWN_MODEL_ADVICE, is_path, shared_tensor
 from .loaded_model import LoadedModel
 from .own_model import read_model_inputs
 
@@ -51,7 +55,7 @@ class LoadedOwnModel(LoadedModel):
         One uint8 tensor is divided by 255 where training did so.
         """
         if isinstance(inputs, str) or (isinstance(inputs, list) and all(isinstance(one, str) for one in inputs)):
-            raise ValueError("this model takes a tensor: prepare the inputs as for training")
+            raise ValueError(OWN_MODEL_ADVICE)
         if more or named:
             given = Arguments(() if inputs is None else (inputs, *more), named)
         elif isinstance(inputs, torch.Tensor):
@@ -63,7 +67,7 @@ class LoadedOwnModel(LoadedModel):
         elif isinstance(inputs, Mapping | tuple | list):
             given = self._form.split(inputs if isinstance(inputs, Mapping) else [inputs])[0]
         else:
-            raise ValueError("this model takes a tensor: prepare the inputs as for training")
+            raise ValueError(OWN_MODEL_ADVICE)
         outputs: torch.Tensor = with_needed_gradients(self, lambda tree: call_model(self.classifier, tree), given)
         return self._adjusted(logits_of(outputs)) if self._spec.classes else outputs
 
@@ -71,27 +75,57 @@ class LoadedOwnModel(LoadedModel):
         """`predict_classes`; but the outputs if the recipe defines `loss` or has no classes, and no rule is given."""
         if threshold is not None or positive or (self.class_names and not self._has_loss):
             return self.predict_classes(inputs, threshold=threshold, positive=positive)
-        with torch.no_grad():
-            return self.forward(inputs)
+        return self._apply_to(self.forward, inputs)
 
     def predict_classes(self, inputs: Any, *, threshold: float | None = None, positive: str = "") -> torch.Tensor:
         """Each sample's index into `class_names`, whatever the loss. Several inputs are a tuple or a dict."""
-        if self._spec.classes:
-            return super().predict(inputs, threshold=threshold, positive=positive)
         if not self.class_names:
             raise ValueError(
                 "this model with its own loss has no classes: call `predict`, and leave out `threshold` and `positive`"
             )
-        with torch.no_grad():
-            scores = scores_in(self.forward(inputs))
+        return self._indices(inputs, threshold, positive)
+
+    def read(self, file: Any, *, text: str = "", mapping: str = "") -> torch.Tensor:
+        """Images for a model of imported images; otherwise only an .npz whose `inputs` are ready for the model."""
+        if self._takes_images or text or mapping:
+            return super().read(file, text=text, mapping=mapping)
+        return torch.from_numpy(self._read(file))
+
+    @property
+    def _takes_images(self) -> bool:
+        return not self._spec.loads_data and len(self._spec.input_shape) == 3
+
+    def _read(self, source: Any, text: str = "", mapping: str = "") -> NDArray[Any]:
+        if is_path(source) and not (self._takes_images or text or mapping):
+            return read_model_inputs(Path(source)).inputs
+        if is_path(source) and is_table(Path(source)):
+            raise DatasetError(f"{source} is a table, but {OWN_MODEL_ADVICE}")
+        return super()._read(source, text, mapping)
+
+    def _advice(self) -> str:
+        return OWN_MODEL_ADVICE
+
+    def _logits(self, inputs: Any) -> torch.Tensor:
+        return self._apply_to(self if self._spec.classes else self._score_logits, inputs)
+
+    def _score_logits(self, inputs: Any) -> torch.Tensor:
+        scores = scores_in(self.forward(inputs))
         if scores is None or max(2, scores[0].numel()) != len(self.class_names):
             raise ValueError("the model's forward does not return its class scores: call `classifier` yourself")
-        logits = as_logits(scores, are_probabilities=self._spec.has_probabilities)
-        rule = Threshold.of(threshold, positive, self.class_names)
-        return torch.from_numpy(predicted_labels(finite(logits.numpy(force=True)), rule)).to(scores.device)
+        return as_logits(scores, are_probabilities=self._spec.has_probabilities)
 
-    def read(self, file: str | Path, *, text: str = "") -> torch.Tensor:
-        """Images for a model of imported images; otherwise only an .npz whose `inputs` are ready for the model."""
-        if not text and (self._spec.loads_data or len(self._spec.input_shape) != 3):
-            return torch.from_numpy(read_model_inputs(Path(file)).inputs)
-        return super().read(file, text=text)
+    def _apply_to(self, function: Callable[[Any], torch.Tensor], inputs: Any) -> torch.Tensor:
+        """Read files and convert arrays. Only a tensor of samples in their known shape is split into blocks."""
+        is_list = isinstance(inputs, list) and bool(inputs)
+        if is_path(inputs) or (is_list and self._takes_images and all(map(is_path, inputs))):
+            inputs = self._read(inputs)
+        elif is_list and self._spec.input_shape and not self._form.collate and isinstance(inputs[0], Mapping):
+            raise ValueError(OWN_MODEL_ADVICE)
+        if isinstance(inputs, np.ndarray) and inputs.dtype.kind in "biuf":
+            is_float = self._takes_images and bool(self._spec.sample_shape) and inputs.dtype != np.uint8
+            inputs = self._placed(shared_tensor(inputs.astype(np.float32, copy=False) if is_float else inputs))
+        shapes = filter(None, (self._spec.input_shape, self._spec.sample_shape))
+        has_samples = isinstance(inputs, torch.Tensor) and (inputs.ndim == 4 or inputs.shape[1:] in shapes)
+        with torch.no_grad():
+            outputs: torch.Tensor = in_blocks(function, inputs) if has_samples else function(inputs)
+        return outputs

@@ -9,6 +9,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
+import numpy as np
+
 from bflnode.fl.data.manifest import NO_PREPROCESSING, Preprocessing
 from bflnode.fl.data.samples import DatasetError, Inputs
 from bflnode.fl.data.text_flags import TextFlags, text_warnings
@@ -57,6 +59,11 @@ class Unlabelled:
     def warnings(self) -> list[str]:
         """The counts of truncated and unreadable texts."""
         return text_warnings(self.text_flags)
+
+    @classmethod
+    def of_rows(cls, rows: Rows, text_flags: TextFlags | None = None) -> "Unlabelled":
+        """A table's rows, numbered from 1, with a note on those that have no values."""
+        return cls("row", range(1, rows.table.rows + 1), rows.inputs, _with_empty_rows_noted(rows), text_flags)
 
 
 def read_unlabelled(
@@ -107,8 +114,7 @@ def read_unlabelled(
             lines = read_lines(path)
             embeddings = encoder.encode_texts(lines, progress)
             return Unlabelled("line", range(1, len(lines) + 1), embeddings, text_flags=encoder.text_flags(lines))
-        rows, flags = read_flagged_rows(path, text, encoder, progress, keep)
-        return replace(_of_rows(rows), text_flags=flags)
+        return Unlabelled.of_rows(*read_flagged_rows(path, text, encoder, progress, keep))
     if text:
         raise DatasetError("this model has no text encoder: leave out --text")
     if schema is not None and suffix != ARRAY_SUFFIX:
@@ -116,7 +122,7 @@ def read_unlabelled(
             raise DatasetError(
                 f"{path} is not a table, but this model needs tabular data: give a file such as .csv or .xlsx"
             )
-        return _of_rows(load_rows(path, schema, answers, progress))
+        return Unlabelled.of_rows(load_rows(path, schema, answers, progress))
     if is_tabular:
         raise DatasetError(f"{path} is a table, but this model has no schema: give images or an .npz file")
     if keep:
@@ -162,8 +168,17 @@ def _encoder(preprocessing: Preprocessing) -> Encoder:
     return load_encoder(preprocessing.encoder)
 
 
-def _of_rows(rows: Rows) -> Unlabelled:
-    return Unlabelled("row", range(1, rows.table.rows + 1), rows.inputs, rows)
+def _with_empty_rows_noted(rows: Rows) -> Rows:
+    gaps = [np.isnan(found.values) for found in rows.columns]
+    if not gaps or not (empty := np.flatnonzero(np.all(gaps, axis=0)).tolist()):
+        return rows
+    noted = rows.table.structure.row_notes
+    notes = {row: (*rows.notes.get(row, ()), "all values are missing") for row in empty if row not in noted}
+    remark = (
+        f"All of the model's inputs are missing in {len(empty)} of {rows.table.rows} rows, first in row "
+        f"{empty[0] + 1}: do not use the predictions for these rows."
+    )
+    return replace(rows, remarks=(*rows.remarks, remark), notes={**rows.notes, **notes})
 
 
 def _encode_files(

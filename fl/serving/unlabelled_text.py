@@ -9,9 +9,9 @@ from bflnode.fl.encoders import Encoder
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.support.text_file import TextFileError, read_text
 from bflnode.fl.tables.checks.questions import open_questions
-from bflnode.fl.tables.loading import Rows, read_mapping_file
-from bflnode.fl.tables.readers.reading import read_table
-from bflnode.fl.tables.schemas.mapping import answers_beside, parse_answers
+from bflnode.fl.tables.loading import Rows, table_mapping
+from bflnode.fl.tables.readers.in_memory import MemoryTable
+from bflnode.fl.tables.readers.reading import read_source
 from bflnode.fl.tables.values.table import SpellingNote
 
 DEFAULT_COLUMN = "text"
@@ -42,15 +42,24 @@ def read_flagged_rows(
     Raises:
         DatasetError: the table cannot be read, or lacks a column.
     """
-    mapping_file = answers_beside(path)
-    answers = parse_answers(read_mapping_file(mapping_file, is_needed=False), mapping_file)
+    return read_text_rows(path, column, encoder, progress, keep)
+
+
+def read_text_rows(
+    source: Path | MemoryTable, column: str, encoder: Encoder, progress: Progress, keep: tuple[str, ...] = ()
+) -> tuple[Rows, TextFlags]:
+    """`read_flagged_rows`, also for a table in memory."""
+    answers = table_mapping(source)[0]
     names = (answers.column.get(column) or column, *keep) if column else ()
-    table = read_table(path, replace(answers.reading, for_prediction=True, known_names=names), progress)
+    table = read_source(source, replace(answers.reading, for_prediction=True, known_names=names), progress)
     name = column or (table.columns[0].name if len(table.columns) == 1 else DEFAULT_COLUMN)
     name = answers.column.get(name) or name
     if not column and not table.has(name):
         found = printable(", ".join(one.name for one in table.columns))
-        raise DatasetError(f"{path}: name the text column with --text (`text=` in Python); it has {found}")
+        raise DatasetError(
+            f"{table.path}: name the text column with --text, or in Python with `model.read(table, text=COLUMN)`; "
+            f"it has {found}"
+        )
     for kept in keep:
         table.column(kept)
     texts = table.column(name).verbatim()

@@ -26,12 +26,15 @@ from .draft.draft_options import AUTOMATIC, DraftOptions
 from .draft.drafting import DRAFT_WARNING, Draft, drafted
 from .draft.mapped_values import value_mapping, with_mapped_values
 from .encoding import encoded, encoded_inputs
+from .readers.in_memory import MemoryTable
 from .readers.limits import MAX_DRAFT_COLUMNS
-from .readers.reading import SharedRead, read_table
+from .readers.reading import SharedRead, read_source
+from .schemas.columns import DATE, CategoryColumn, NumberColumn
 from .schemas.derived import can_derive
 from .schemas.findings import Finding, UnitFinding
 from .schemas.mapping import MAX_BYTES, Answers, answers_beside, parse_answers
 from .schemas.persons import BLANK, hash_identifiers, repetition_warning
+from .schemas.python_values import texts_by_value
 from .schemas.schema import Schema
 from .schemas.schema_text import toml_key
 from .schemas.translation import NOTHING, Translated, left_out_rows, translated, translated_labels, without_left_out
@@ -159,14 +162,23 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
         MisfitError: something must be settled first.
         DatasetError: it can't be read.
     """
-    place = answers_beside(path)
-    own, earlier = parse_answers(read_mapping_file(place, is_needed=False), place), parse_answers(answers, place)
+    return read_rows(path, schema, answers, progress)
+
+
+def read_rows(
+    source: Path | MemoryTable, schema: Schema, answers: bytes = b"", progress: Progress = silent, *, mapping: str = ""
+) -> Rows:
+    """`load_rows`, also for a table in memory. The TOML text `mapping` replaces the mapping file beside a table."""
+    own, place = table_mapping(source, mapping)
+    earlier = parse_answers(answers, place)
     # The mapping of a registered table also covers the columns that this model does not use.
     used = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
     unused = {*earlier.column, *earlier.factor, *earlier.offset, *earlier.value} - used
     own, earlier = _without_columns(own, unused), _without_columns(earlier, unused)
     reading = replace(own.after(earlier).reading, for_prediction=True, stored_units=schema.version == 1)
-    table = read_table(path, replace(reading, known_names=known_columns(schema, own.after(earlier))), progress)
+    if isinstance(source, MemoryTable):
+        source = replace(source, spellings=_spellings(schema, own.after(earlier)))
+    table = read_source(source, replace(reading, known_names=known_columns(schema, own.after(earlier))), progress)
     # Columns that are called otherwise here than in the earlier table are looked for again.
     here = {
         name: column
@@ -178,6 +190,7 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
     site = replace(site, column={**site.column, **dict.fromkeys(outcomes, "")})
     # Predictions stay at the site, so guesses that depend on one row need no answer.
     table, questions = parse_table(table, schema, replace(site, leave_out={}))
+    table = _with_empty_dates(table, schema)
     # Rows that may be totals or footers get a prediction and a note, but cannot make the table misfit.
     is_record = ~np.isin(np.arange(table.rows), list(table.structure.row_notes))
     records = table.rows_where(is_record) if is_record.any() and not is_record.all() else table
@@ -186,8 +199,8 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
     faults = tuple(finding for finding in findings if finding.is_serious)
     if faults:
         raise MisfitError(
-            f"{path} does not match the model's schema: review these suggestions and write the correct ones into "
-            f"{place}",
+            f"{table.path} does not match the model's schema: review these suggestions and write the correct ones "
+            f"into {place}",
             faults,
         )
     columns = tuple(translated(table, column, site) for column in schema.columns)
@@ -199,6 +212,36 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
         if len(rows) >= FEW:
             notes |= {row: (*notes.get(row, ()), f"{found.column.name} may be in another unit") for row in rows}
     return Rows(table, columns, encoded_inputs(table, schema, site), remarks, dict(sorted(notes.items())))
+
+
+def table_mapping(source: Path | MemoryTable, mapping: str = "") -> tuple[Answers, Path]:
+    """The column mapping in the TOML text `mapping`, or else beside the file, and its place for messages."""
+    if isinstance(source, Path) and not mapping:
+        place = answers_beside(source)
+        return parse_answers(read_mapping_file(place, is_needed=False), place), place
+    place = Path("`model.read(table, mapping='LINES')`")
+    return parse_answers(mapping.encode(), place), place
+
+
+def _with_empty_dates(table: Table, schema: Schema) -> Table:
+    """An empty column shows no type. It must not misfit a date, or a single record could not lack one."""
+    parsed = dict(table.parsed)
+    for column in schema.columns:
+        if isinstance(column, NumberColumn) and column.unit == DATE and (own := parsed.get(column.name)):
+            numbers = table.column(own.name).numbers
+            if numbers is not None and np.isnan(numbers).all():
+                parsed[column.name] = replace(own, is_date=True)
+    return replace(table, parsed=parsed)
+
+
+def _spellings(schema: Schema, answers: Answers) -> dict[str, dict[object, str]]:
+    """`MemoryTable.spellings`: a number or boolean is the level that equals it, and among numbers True is 1."""
+    found = {}
+    for column in schema.columns:
+        levels = column.levels if isinstance(column, CategoryColumn) else ("0", "1")
+        texts = texts_by_value(levels) | texts_by_value(answers.value.get(column.name, {}))
+        found[column.name] = texts
+    return found | {own: found[name] for name, own in answers.column.items() if name in found}
 
 
 def read_site(path: Path, options: TableOptions = UNKNOWN, progress: Progress = silent) -> SiteTable:

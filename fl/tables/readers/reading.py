@@ -21,6 +21,7 @@ from .delimited import DelimitedText
 from .formats import PARQUET_SUFFIXES, folder_files, is_part, partition_values
 from .gaps import ask_about_days, column_of_numbers
 from .gathering import GatheredColumn, gathered
+from .in_memory import IN_MEMORY, MemoryTable, memory_columns
 from .kinds import Cells, Habits, column_of, date_order, decimal_marks
 from .layout import Layout, UniqueNames, laid_out
 from .limits import MAX_PARTS, check_size
@@ -75,6 +76,21 @@ def read_table(path: Path, reading: Reading = NOTHING_SAID, progress: Progress =
         table.column(name)
     stored = table.structure.other_units
     return table if stored is None else _with_variants(table, read_table(path, replace(reading, stored_units=stored)))
+
+
+def read_source(source: Path | MemoryTable, reading: Reading, progress: Progress = silent) -> Table:
+    """`read_table`, also for a table in memory."""
+    if isinstance(source, Path):
+        return read_table(source, reading, progress)
+    remarks = Remarks()
+    _note_unused(reading, ("encoding", *_LAYOUT_SETTINGS), remarks)
+    found = memory_columns(source, reading, remarks)
+    columns = tuple(_finished(column, reading.missing_in(column.name), remarks) for column in found)
+    rows = len(source.columns[0][1])
+    table = Table(IN_MEMORY, columns, rows, tuple(remarks.notes), tuple(remarks.doubts), reading=reading)
+    for name in (*reading.missing, *reading.decimal_in, *reading.suffix):
+        table.column(name)
+    return table
 
 
 class SharedRead:

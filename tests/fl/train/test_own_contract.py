@@ -148,6 +148,9 @@ def test_a_classifier_has_accuracy_and_named_predictions_with_any_loss(tmp_path,
     assert task.delivered().class_names == ("no", "yes")
     model = task.delivered()
     assert model.predict_classes(inputs).tolist() == Y.tolist()
+    given = inputs.double().numpy() if isinstance(inputs, torch.Tensor) else inputs
+    assert model.predict_labels(given).tolist() == [("no", "yes")[label] for label in Y]
+    assert model.predict_proba(given).argmax(1).tolist() == Y.tolist()
     as_released = model(inputs) if "loss" in hooks else Y
     torch.testing.assert_close(model.predict(inputs), as_released)
     sent = bundled({"model": task.weights, "samples": {"inputs": (IMAGES if inputs is IMAGES else X).numpy()}})

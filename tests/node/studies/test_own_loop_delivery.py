@@ -82,13 +82,14 @@ def test_each_delivery_of_a_trainers_model_has_the_reported_loss(tmp_path, monke
     logits = [
         mine(inputs)["logits"],
         results.model("north")(inputs)["logits"],
+        np.log(results.model("north").predict_proba("inputs.npz")),
         onnxruntime.InferenceSession("model.onnx").run(None, {"input": PIXELS[rows]})[0],
         np.log([one["probabilities"] for one in read("model", "predict", "inputs.npz", *choice)["predictions"]]),
         results.model("north", which="local-only")(inputs)["logits"],
     ]
 
     losses = [nn.functional.cross_entropy(torch.as_tensor(one), torch.tensor(LABELS[rows])).item() for one in logits]
-    assert losses == pytest.approx([north["personalised"]] * 4 + [north["local_only"]], rel=1e-4)
+    assert losses == pytest.approx([north["personalised"]] * 5 + [north["local_only"]], rel=1e-4)
     assert north["personalised"] == pytest.approx(results.history("loss").records[1]["personalised"], rel=1e-4)
     assert mine.offset.any()
     assert south["served"] == "global"  # its own models have seen one class

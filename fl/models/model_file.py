@@ -6,9 +6,11 @@ The network's own files are canonical (`weights`) and have no description, since
 belongs getting from one to the other. What is made of them with torch is in `loaded_model`.
 """
 
+import hashlib
 import json
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, BinaryIO
 
 import numpy as np
 from numpy.typing import NDArray
@@ -33,6 +35,14 @@ _DTYPES = {"F64": "<f8", "F32": "<f4", "F16": "<f2", "BF16": "<u2", "BOOL": "?"}
 _METADATA = "__metadata__"
 """Where safetensors has text by name."""
 
+_MARKER = f'{{"{_METADATA}"'.encode()
+"""The start of a header that `described_header` has written."""
+
+_STATUS = ("differential_privacy", "unfinished")
+
+_MAX_HEADER_BYTES = 10**8
+"""The limit of the safetensors format."""
+
 
 class ModelFileError(ValueError):
     """A file that can't be used as a model. The message goes on after the file's name."""
@@ -52,6 +62,8 @@ class ModelDescription:
         class_rates: the rates that the weights assume; None if they have learned those of their training data.
         origin: which of a site's models this is, with its round and task; empty for a model of the chain.
         column_mapping: TOML text by which the exporting site reads its tables; empty if they follow the schema.
+        differential_privacy: "yes" or "no", with details in brackets; empty in files from before version 0.9.0.
+        unfinished: such as "round 2 of 8" if the task had not finished; otherwise empty.
     """
 
     id: str
@@ -63,6 +75,13 @@ class ModelDescription:
     class_rates: ClassRates | None = None
     origin: str = ""
     column_mapping: str = ""
+    differential_privacy: str = ""
+    unfinished: str = ""
+
+    @property
+    def status(self) -> dict[str, str]:
+        """The metadata on privacy and on an unfinished task."""
+        return {key: getattr(self, key) for key in _STATUS if getattr(self, key)}
 
 
 def described_header(header: bytes, description: ModelDescription) -> bytes:
@@ -79,14 +98,14 @@ def described_header(header: bytes, description: ModelDescription) -> bytes:
         **({"class_rates": json.dumps(description.class_rates.to_json())} if description.class_rates else {}),
         **({"origin": description.origin} if description.origin else {}),
         **({"column_mapping": description.column_mapping} if description.column_mapping else {}),
+        **description.status,
     }
     return _header({_METADATA: metadata, **json.loads(header[SIZE_PREFIX:])})
 
 
 def without_description(content: bytes | memoryview) -> bytes | memoryview:
     """The canonical file that `described_header` has changed; any other content is returned as it is."""
-    marker = f'{{"{_METADATA}"'.encode()
-    if content[SIZE_PREFIX : SIZE_PREFIX + len(marker)] != marker:
+    if content[SIZE_PREFIX : SIZE_PREFIX + len(_MARKER)] != _MARKER:
         return content
     size = header_size(bytes(content[:SIZE_PREFIX]))
     try:
@@ -95,6 +114,22 @@ def without_description(content: bytes | memoryview) -> bytes | memoryview:
         return content
     del entries[_METADATA]
     return b"".join([_header(entries), content[size:]])
+
+
+def digest_without_status(file: BinaryIO) -> str:
+    """The SHA-256 of any file; for a model, without its `status`, and so as for an earlier version's file."""
+    start = file.read(SIZE_PREFIX + len(_MARKER))
+    if start[SIZE_PREFIX:] == _MARKER and len(start) < header_size(start) <= _MAX_HEADER_BYTES:
+        start += file.read(header_size(start) - len(start))
+        with suppress(ValueError, AttributeError, RecursionError):
+            entries = json.loads(start[SIZE_PREFIX:])
+            kept = {key: text for key, text in entries[_METADATA].items() if key not in _STATUS}
+            if kept != entries[_METADATA]:
+                start = _header(entries | {_METADATA: kept})
+    digest = hashlib.sha256(start)
+    while piece := file.read(2**20):
+        digest.update(piece)
+    return digest.hexdigest()
 
 
 def _header(entries: dict[str, Any]) -> bytes:
@@ -163,8 +198,9 @@ def _description(metadata: dict[str, Any]) -> ModelDescription:
     version = max(FIRST_VERSION, int(metadata.get("input_version", FIRST_VERSION)))
     rates = ClassRates.from_json(json.loads(metadata["class_rates"]), names) if "class_rates" in metadata else None
     origin, mapping = str(metadata.get("origin", "")), str(metadata.get("column_mapping", ""))
+    status = (str(metadata.get(key, "")) for key in _STATUS)
     return ModelDescription(
-        metadata["id"], metadata["architecture"], names, schema, manifest, version, rates, origin, mapping
+        metadata["id"], metadata["architecture"], names, schema, manifest, version, rates, origin, mapping, *status
     )
 
 

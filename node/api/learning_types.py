@@ -790,6 +790,11 @@ class Model(Consequences):
     boosts_small_sites: NotRequired[bool]
     """Whether a table's local-only baseline tries boosting with under 200 rows; false if absent."""
     is_private: bool
+    epsilon: NotRequired[float]
+    """The epsilon of the whole task; 0 without differential privacy."""
+    planned_rounds: NotRequired[int]
+    is_finished: NotRequired[bool]
+    """Whether the task's training has ended without being cancelled, which early stopping can do sooner."""
     is_initial: bool
     """Whether the task started from it, so that no learning round has changed it."""
     memory: Memory | None

@@ -13,7 +13,7 @@ from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.fl.data.class_rates import EQUAL, ClassRates, GivenRates, equal_rates_notice
 from bflnode.fl.data.manifest import FIRST_VERSION, ManifestError, ModuleSpec, TaskManifest
-from bflnode.fl.data.samples import DatasetError, numbered_classes
+from bflnode.fl.data.samples import DatasetError, numbered_classes, printable
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.models.model_file import (
     VALUES,
@@ -33,6 +33,7 @@ from bflnode.node.formatting import without_password
 from bflnode.node.task_profile import Personalisation, defines_inputs
 
 from .datasets import summary
+from .model_status import unfinished_warning, with_status
 from .recipes import RecipeStore
 
 if TYPE_CHECKING:
@@ -95,6 +96,8 @@ def load_model(
         return _with_metadata(loaded, description, class_rates)
     except (ModelFileError, ManifestError, UnknownArchitecture, InvalidWeights, SchemaError) as error:
         fault = str(error) if isinstance(error, ModelFileError) else f"cannot be loaded: {error}"
+        if name.lower().endswith((".onnx", ".pt2")) and description is None:
+            fault = "is for ONNX Runtime or torch.export: bflnode loads `bflnode model export -o model.safetensors`"
         raise ModelFileError(f"{name} {fault}") from error
 
 
@@ -103,6 +106,10 @@ def _with_metadata(
 ) -> "LoadedModel":
     model.origin = description.origin if description else ""
     model.column_mapping = description.column_mapping.encode() if description else b""
+    if description is not None:
+        model.differential_privacy, model.unfinished = description.differential_privacy, description.unfinished
+    if model.unfinished:
+        _log.warning("%s", unfinished_warning(printable(model.unfinished)))
     assumed = description.class_rates if description else None
     if assumed is None and wanted is not None:
         raise ModelFileError(
@@ -217,6 +224,7 @@ def export_program(
         "is_personalised": prior is not None,
         "class_rates": None if rates is None else rates.to_json(),
         **({"origin": description.origin} if description.origin else {}),
+        **description.status,
         **(about or {}),
     }
     if encoder is not None:
@@ -276,6 +284,10 @@ def description_of(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescr
         found: a node's answer to `model`.
         data: files that may know what the classes are called where the task doesn't say so.
     """
+    return with_status(_task_description(found, data), found)
+
+
+def _task_description(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescription:
     model, version = task_model_of(found), found.get("input_version", FIRST_VERSION)
     rates = ClassRates.equal(model.classes) if assumes_equal_rates(found) else None
     if found.get("manifest"):

@@ -1,6 +1,6 @@
 """Prediction files in which every row names its model, so that rows can be merged and still be traced."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -23,5 +23,23 @@ class PredictionFile(Predictions):
 
     def _cells(self) -> Iterator[list[object]]:
         rows, identity = super()._cells(), origin_text(self.model)
+        yield [*next(rows), "predicted by"]
+        yield from ([*row, identity] for row in rows)
+
+
+@dataclass(frozen=True, kw_only=True)
+class ExportPredictionFile(Predictions):
+    """The same layout for an exported model, whose file has its identity as text."""
+
+    model: Mapping[str, str]
+
+    def records(self) -> Iterator[dict[str, Any]]:
+        """One record per sample, in order."""
+        return ({**record, "model": self.model, "applied": None} for record in super().records())
+
+    def _cells(self) -> Iterator[list[object]]:
+        rows, identity = super()._cells(), self.model["origin"]
+        if self.model["unfinished"]:
+            identity += f"; unfinished: {self.model['unfinished']}"
         yield [*next(rows), "predicted by"]
         yield from ([*row, identity] for row in rows)

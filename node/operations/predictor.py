@@ -9,6 +9,7 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.class_rates import EQUAL, SITE, ClassRates
 from bflnode.fl.data.manifest import FIRST_VERSION, Preprocessing
 from bflnode.fl.data.samples import DatasetError, Inputs, LabelledData, Shard, load_shard
+from bflnode.fl.models.model_file import ModelDescription
 from bflnode.fl.models.task_model import BuiltInModel, TaskModel
 from bflnode.fl.scoring.decision_rule import ModelFunction
 from bflnode.fl.scoring.metrics import Metrics
@@ -29,6 +30,7 @@ from bflnode.node.data.model_files import (
     with_description,
 )
 from bflnode.node.data.model_identity import origin_text
+from bflnode.node.data.model_status import with_status
 from bflnode.node.state.privacy_ledger import bound_dataset
 from bflnode.node.task_profile import Personalisation
 from bflnode.node.workers.job_files import combined_model
@@ -210,8 +212,20 @@ class Predictor:
 
     def _about(self, content: bytes) -> dict[str, object]:
         """The metadata that identifies a program. Its `id` is that of the chain's model."""
-        identifier = content_id(checked_model(content)[0])
-        return {"id": identifier, "is_personalised": self.is_personal, "applied": self.applied, "origin": self.origin}
+        weights, description = checked_model(content)
+        return {
+            "id": content_id(weights),
+            "is_personalised": self.is_personal,
+            "applied": self.applied,
+            "origin": self.origin,
+            **(self._with_status(description).status if description else {}),
+        }
+
+    def _with_status(self, description: ModelDescription) -> ModelDescription:
+        """The shared model's guarantee does not pass to the weights that a site has adapted."""
+        if self.source is None:
+            return replace(description, differential_privacy="")
+        return with_status(description, {**self.source.found, "applied": self.applied}, is_personal=self.is_personal)
 
     def _assumed_rates(self, content: bytes) -> ClassRates | None:
         description = checked_model(content)[1]
@@ -220,6 +234,7 @@ class Predictor:
     def _described(self, content: bytes, weights: bytes) -> bytes:
         description = checked_model(content)[1]
         assert description is not None, "a personalised export is described"
+        description = self._with_status(description)
         description = replace(description, id=content_id(weights), architecture=self.model.id, origin=self.origin)
         return with_description(weights, replace(description, class_rates=self._assumed_rates(content)))
 

@@ -53,7 +53,7 @@ from bflnode.node.privacy.outputs.pending_baselines import is_baseline_postponed
 from bflnode.node.privacy.outputs.personal_models import personal_memory
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.results import result_cautions
-from bflnode.node.state.served_task import has_stopped_training
+from bflnode.node.state.served_task import has_stopped_training, was_cancelled
 from bflnode.node.state.verdicts import final_verdict
 from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.blob_store import BlobStore
@@ -196,6 +196,9 @@ def model_json(
         "omits_class_rates": profile.omits_class_rates,
         "boosts_small_sites": profile.boosts_small_sites,
         "is_private": epsilon_asked(task.terms) > 0,
+        "epsilon": epsilon_asked(task.terms),
+        "planned_rounds": task.specification.rounds,
+        "is_finished": has_stopped_training(task) and not was_cancelled(task),
         "memory": memory,
         "is_stored": False,
         "path": None,

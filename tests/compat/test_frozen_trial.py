@@ -46,3 +46,7 @@ def test_the_released_export_and_a_new_one_predict_from_the_sites_file_as_before
         logits = model(model.read(trial / "sites" / "south.csv"))
 
         assert logits.softmax(1).amax(1).tolist() == pytest.approx(before, abs=1e-4)
+        stated = "" if file.parent != tmp_path else "yes" if kind == "global" else "no"
+        assert (model.differential_privacy.partition(" ")[0], model.unfinished) == (stated, "")
+        found = read("model", "predict", trial / "sites" / "south.csv", "--model", file)["predictions"]
+        assert [one["probability"] for one in found] == pytest.approx(before, abs=1e-4)

@@ -36,7 +36,15 @@ from .evaluation import model_eval
 from .importance import model_importance
 from .model_summary import print_final_scores, print_summary
 from .model_use import model_use
-from .predictor import check_which, model_error, site_predictor, warn, warn_of_absent_classes, which_option
+from .predictor import (
+    announce_status,
+    check_which,
+    model_error,
+    site_predictor,
+    warn,
+    warn_of_absent_classes,
+    which_option,
+)
 
 if TYPE_CHECKING:
     from bflnode.fl.models.model_file import ModelDescription
@@ -271,6 +279,7 @@ def model_get(
     answer |= announce_rates(found, predictor, export_command(found) if url or compressed else "")
     if "base_path" in found and not compressed:
         answer["path"] = str(output)  # the decoded file is temporary
+    answer |= announce_status(found, predictor) if is_described else {}
     emit(answer, as_json, lambda _: _print_written(output, found, predictor, is_personal=bool(prior or which)))
     if not (is_described or compressed or url or as_json):
         mention_export(found)
@@ -308,9 +317,10 @@ def model_export(
 ) -> None:
     """Write the model in service, with its classes and preprocessing.
 
-    `bflnode.load_model(FILE)` then predicts as `bflnode model predict` does, without a node or its home. The file has
-    this site's personalisation and class rates, and for tables its column mapping. `bflnode model get` writes the
-    shared models, which have none of these. The global model's mapping omits cells that few persons have.
+    `bflnode.load_model(FILE)` and `bflnode model predict --model FILE` then predict without a node or its home. The
+    file has this site's personalisation and class rates, and for tables its column mapping. `bflnode model get` writes
+    the shared models, which have none of these. The global model's mapping omits cells that few persons have. The file
+    states whether it has differential privacy, and whether its task was unfinished.
     """
     from bflnode.node.data.model_files import own_module
 
@@ -346,11 +356,15 @@ def model_export(
         raise model_error(error) from error
     announce_model(found, as_json)
     answer = {**found, **(predictor.to_json() if predictor else {}), **announce_rates(found, predictor)}
-    answer |= {"output": str(output), "has_column_mapping": has_mapping}
+    answer |= {"output": str(output), "has_column_mapping": has_mapping, **announce_status(found, predictor)}
     is_personal = kind == LOCAL_ONLY or (predictor is not None and predictor.is_personal)
     if predictor is not None and found["applied"]["kind"] == GLOBAL and found["applied"]["round"]:
         found["origin"] = f"global model of round {found['applied']['round']}"
     emit(answer, as_json, lambda _: _print_written(output, found, predictor, is_personal=is_personal))
+    if not as_json:
+        paragraph(f"Differential privacy: {answer['differential_privacy']}.")
+    if answer["unfinished"] and home.is_in_testnet():
+        warn(f"`bflnode testnet resume {shlex.quote(str(home.root.parent))}` finishes an interrupted trial.")
     if has_mapping:
         warn("The file contains this site's column mapping, and reads tables with this site's names, units and codes.")
     if form == "safetensors" and found["defines_inputs"] and not as_json:

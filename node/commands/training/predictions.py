@@ -2,7 +2,9 @@
 
 import os
 import re
-from dataclasses import asdict
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -24,11 +26,14 @@ from bflnode.node.formatting import percent
 
 from .chosen_model import announce_model, choice_options, description, find_model, model_task_option, refuse_recipe
 from .class_rates import announce_rates, class_rates_option, rated_predictor, which_for_rates
+from .exported_model import open_export
 from .predictor import check_which, model_error, site_predictor, switch, warn_of_absent_classes, which_option
 
 if TYPE_CHECKING:
+    from bflnode.fl.data.manifest import Preprocessing
     from bflnode.fl.data.samples import Shard
-    from bflnode.fl.scoring.decision_rule import Threshold
+    from bflnode.fl.scoring.decision_rule import ModelFunction, Threshold
+    from bflnode.fl.serving.loaded_model import LoadedModel
     from bflnode.fl.serving.predictions import Predictions
     from bflnode.fl.serving.unlabelled import Unlabelled
     from bflnode.fl.tables.schemas.schema import Schema
@@ -40,10 +45,22 @@ SHOWN_PREDICTIONS = 50
 """Predictions in a terminal."""
 
 
+@dataclass(frozen=True, slots=True)
+class _Input:
+    """The command's INPUT, with the options for reading it."""
+
+    given: str
+    text: str
+    keep: tuple[str, ...]
+    is_sentence: bool
+    intensity: tuple[float, float] | None
+
+
 @click.command(
     "predict",
     epilog=examples(
         "bflnode model predict patients.csv",
+        "bflnode model predict patients.csv --model heart.safetensors",
         "bflnode model predict patients.csv --keep patient -o predictions.csv",
         "bflnode model predict patients.csv --threshold 0.1 --positive ill",
         "bflnode model predict photos --json",
@@ -52,6 +69,13 @@ SHOWN_PREDICTIONS = 50
     ),
 )
 @click.argument("path", metavar="INPUT", type=click.Path(readable=False))
+@click.option(
+    "--model",
+    "model_file",
+    type=OwnPath(),
+    metavar="FILE",
+    help="Predict with this file from `bflnode model export`, without a node or its home.",
+)
 @click.option(
     "--text",
     default="",
@@ -120,6 +144,7 @@ def model_predict(
     intensity: tuple[float, float] | None = None,
     which: str = "",
     class_rates: str = "",
+    model_file: Path | None = None,
     **choice: Any,
 ) -> None:
     """Predict classes or numeric values with a model.
@@ -129,24 +154,33 @@ def model_predict(
     line. By default this uses the personalised model; after a task of edition 7 or later, the global or local-only
     model instead if that is clearly better on the site's test data.
 
-    A table needs no target column, and is read with the column mapping of this node's dataset. Each prediction lists
-    the features that support it most: "pain 4 (x3.1)" means that the odds of the class are 3.1 times what they would be
-    if pain were a missing value. For a numeric target, "(+3.1)" is added to the value.
+    A table needs no target column, and is read with the column mapping of this node's dataset, or of the --model file.
+    Each prediction lists the features that support it most: "pain 4 (x3.1)" means that the odds of the class are 3.1
+    times what they would be if pain were a missing value. For a numeric target, "(+3.1)" is added to the value.
     """
     from bflnode.fl.data.manifest import SEVERAL_INPUTS
     from bflnode.fl.scoring.decision_rule import Threshold
-    from bflnode.fl.tables.loading import MisfitError
     from bflnode.node.data.model_files import own_module
     from bflnode.node.data.prediction_file import PredictionFile
 
     if output is not None:
         require_free(output, force)
+    if path.endswith(".safetensors") and not sentence:
+        raise CommandError(f"INPUT is the data to predict from: give {path} as --model")
+    source = _Input(path, text, keep, sentence, intensity)
+    if model_file is not None:
+        with _prediction_errors(output):
+            model = open_export(model_file, class_rates)
+            rule = Threshold.of(threshold, positive, model.class_names)
+            predictions, about = _predict_with_export(model, source, rule, output, as_json)
+        _report(predictions, about, rule, output, as_json)
+        return
     wanted = switch("prior", prior, no_prior), switch("memory", memory, no_memory)
     check_which(which, *wanted, choice)
     which = which_for_rates(class_rates, which, any(wanted), choice)
     found = find_model(home, **choice)
     refuse_recipe(found, "`model predict`")
-    try:
+    with _prediction_errors(output):
         names = description(home, found).class_names
         if (module := own_module(found)) is not None and module.has_several_inputs:
             raise CommandError(SEVERAL_INPUTS)
@@ -159,15 +193,57 @@ def model_predict(
         else:
             predictor = site_predictor(home, found, *wanted, which)
         schema = _schema(home, found, predictor.dataset)
-        samples = _samples(path, predictor, schema, text=text, keep=keep, is_sentence=sentence, intensity=intensity)
+        samples = _site_samples(source, predictor, schema)
         found["applied"] = predictor.applied
         if output is not None and not names:
             _write_outputs(output, predictor, samples, found, as_json)
             return
-        predictions = _predictions(predictor, samples, schema, names, keep=keep, rule=rule)
+        predictor.require_inputs(samples.inputs)
+        predictions = _predictions(predictor.function(), samples, schema, names, keep=keep, rule=rule)
         if output is not None:
             parts = (predictions.samples, predictions.prediction, predictions.class_names, predictions.kept)
             PredictionFile(*parts, model=found).write(output)
+    _print_remarks(samples)
+    warn_of_absent_classes(predictor)
+    announce_model(found, as_json)
+    _report(predictions, {**found, **predictor.to_json(), **announce_rates(found, predictor)}, rule, output, as_json)
+
+
+def _predict_with_export(
+    model: "LoadedModel", source: _Input, rule: "Threshold | None", output: Path | None, as_json: bool
+) -> "tuple[Predictions, dict[str, Any]]":
+    """Predict, write any output file, and return the predictions with the model's keys for `--json`."""
+    import torch
+
+    from bflnode.node.data.prediction_file import ExportPredictionFile
+
+    _check_output(output, has_classes=True, needs_classes=False)
+    names, schema = model.class_names, model.schema
+    samples = _samples(source, model.input_shape, model.preprocessing, schema, model.column_mapping)
+    predictions = _predictions(
+        lambda inputs: model.outputs(torch.from_numpy(inputs)), samples, schema, names, keep=source.keep, rule=rule
+    )
+    identity = {
+        "id": model.id,
+        "origin": model.origin or f"model {model.id}",
+        "differential_privacy": model.differential_privacy,
+        "unfinished": model.unfinished,
+    }
+    if output is not None:
+        ExportPredictionFile(samples, predictions.prediction, names, predictions.kept, model=identity).write(output)
+    _print_remarks(samples)
+    if not as_json:
+        click.echo(f"using {printable(identity['origin'])}", err=True)
+    rates = model.class_rates and model.class_rates.to_json()
+    return predictions, {**identity, "class_names": list(names), "class_rates": rates}
+
+
+@contextmanager
+def _prediction_errors(output: Path | None) -> Iterator[None]:
+    from bflnode.fl.tables.loading import MisfitError
+
+    try:
+        yield
     except MisfitError as error:
         show_findings([asdict(finding) for finding in error.findings], is_error=True)
         raise CommandError(str(error)) from error
@@ -175,15 +251,22 @@ def model_predict(
         raise model_error(error) from error
     except OSError as error:
         raise CommandError(f"{error.filename or output}: {error.strerror}") from error
+
+
+def _print_remarks(samples: "Unlabelled") -> None:
     for remark in (*(() if samples.rows is None else samples.rows.remarks), *samples.warnings):
         click.echo(f"? {printable(remark)}", err=True)
-    warn_of_absent_classes(predictor)
-    announce_model(found, as_json)
-    answer = {**found, **predictor.to_json(), **announce_rates(found, predictor), "text_warnings": samples.warnings}
+
+
+def _report(
+    predictions: "Predictions", about: dict[str, Any], rule: "Threshold | None", output: Path | None, as_json: bool
+) -> None:
+    answer = {**about, "text_warnings": predictions.samples.warnings}
     if rule is not None:
-        answer |= {"threshold": rule.probability, "positive": names[rule.label]}
+        positive = predictions.class_names[rule.label]
+        answer |= {"threshold": rule.probability, "positive": positive}
         if not as_json:
-            click.echo(f"predicting {printable(names[rule.label])} from a probability of {threshold:g} on", err=True)
+            click.echo(f"predicting {printable(positive)} from a probability of {rule.probability:g} on", err=True)
     if output is not None:
         emit(
             {**answer, "output": str(output), "samples": len(predictions)},
@@ -227,32 +310,37 @@ def _write_outputs(
     )
 
 
+def _site_samples(source: _Input, predictor: "Predictor", schema: "Schema | None") -> "Unlabelled":
+    from bflnode.node.operations.own_predictor import OwnPredictor
+
+    answers = predictor.dataset.answers if predictor.dataset else b""
+    has_own_loop = isinstance(predictor, OwnPredictor) and predictor.has_own_loop
+    return _samples(source, predictor.input_shape, predictor.preprocessing, schema, answers, has_own_loop=has_own_loop)
+
+
 def _samples(
-    given: str,
-    predictor: "Predictor",
+    source: _Input,
+    shape: tuple[int, int, int] | None,
+    preprocessing: "Preprocessing",
     schema: "Schema | None",
+    answers: bytes,
     *,
-    text: str,
-    keep: tuple[str, ...],
-    is_sentence: bool,
-    intensity: tuple[float, float] | None,
+    has_own_loop: bool = False,
 ) -> "Unlabelled":
     """Read and encode the command's input."""
     from bflnode.fl.serving.loop_model import read_loop_inputs
     from bflnode.fl.serving.own_model import read_model_inputs
     from bflnode.fl.serving.unlabelled import encode_sentence, read_unlabelled, takes_text
-    from bflnode.node.operations.own_predictor import OwnPredictor
 
-    preprocessing, path = predictor.preprocessing, OwnPath().convert(given, None, None)
-    if is_sentence and (text or keep):
+    given, text, keep, intensity = source.given, source.text, source.keep, source.intensity
+    path = OwnPath().convert(given, None, None)
+    if source.is_sentence and (text or keep):
         raise click.UsageError("--text and --keep name columns of a table: leave them out with --sentence.")
-    if is_sentence or (takes_text(preprocessing) and not (text or keep or _is_file_name(given))):
+    if source.is_sentence or (takes_text(preprocessing) and not (text or keep or _is_file_name(given))):
         return encode_sentence(given, preprocessing)
-    shape, answers = predictor.input_shape, predictor.dataset.answers if predictor.dataset else b""
     if shape is None:
         if text or keep or intensity:
             raise click.UsageError("this model takes prepared arrays: leave out --text, --keep and --intensity.")
-        has_own_loop = isinstance(predictor, OwnPredictor) and predictor.has_own_loop
         return read_loop_inputs(path) if has_own_loop else read_model_inputs(path)
     with reading_bar() as progress:
         return read_unlabelled(
@@ -277,7 +365,7 @@ def _is_file_name(given: str) -> bool:
 
 
 def _predictions(
-    predictor: "Predictor",
+    function: "ModelFunction",
     samples: "Unlabelled",
     schema: "Schema | None",
     names: tuple[str, ...],
@@ -290,8 +378,7 @@ def _predictions(
 
     kept = [samples.rows.table.column(name) for name in keep] if samples.rows is not None else []
     parts = schema.parts if samples.rows is not None and schema is not None else ()
-    predictor.require_inputs(samples.inputs)
-    return Predictions(samples, prediction_of(predictor.function(), samples.inputs, parts, rule), names, kept)
+    return Predictions(samples, prediction_of(function, samples.inputs, parts, rule), names, kept)
 
 
 def _schema(home: "Home", found: "learning_types.Model", shard: "Shard | None") -> "Schema | None":

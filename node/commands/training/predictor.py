@@ -72,6 +72,16 @@ def warn_of_absent_classes(predictor: "Predictor", options: str = "--no-prior") 
         warn(printable(warning))
 
 
+def announce_status(found: "learning_types.Model", predictor: "Predictor | None") -> dict[str, str]:
+    """Warn of an unfinished model, and return an exported file's statements for `--json`."""
+    from bflnode.node.data.model_status import privacy_text, unfinished_text, unfinished_warning
+
+    if unfinished := unfinished_text(found):
+        warn(unfinished_warning(unfinished))
+    is_personal = predictor is not None and predictor.is_personal
+    return {"differential_privacy": privacy_text(found, is_personal=is_personal), "unfinished": unfinished}
+
+
 def warn(text: str) -> None:
     """Print a warning on standard error."""
     click.echo(f"? {text}", err=True)

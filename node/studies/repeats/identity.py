@@ -15,6 +15,7 @@ from typing import Any
 
 from bflnode.fl.loaders.arrays import as_array
 from bflnode.fl.loaders.datasets import KINDS
+from bflnode.fl.models.model_file import digest_without_status
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.tables.schemas.schema import Schema
@@ -68,7 +69,7 @@ def _array_digest(values: Any) -> list[object]:
 
 def _file_digest(path: Path) -> str:
     with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
+        return digest_without_status(file)
 
 
 def _folder_digest(top: Path) -> str:

@@ -4,6 +4,7 @@ import csv
 import re
 
 import numpy as np
+import pandas as pd
 import pytest
 import safetensors.numpy
 import torch
@@ -96,6 +97,7 @@ def test_evaluation_prediction_and_export_use_one_predictor(tmp_path):
     assert run_torch((tmp_path / "served.pt2").read_bytes(), images)[0] == close_to(predicted("new.npz"))
     read("model", "export")
     assert softmax(bflnode.load_model("model.safetensors")(torch.from_numpy(images))) == close_to(predicted("new.npz"))
+    assert predicted("new.npz", "--model", "model.safetensors") == close_to(predicted("new.npz"))
     assert "already exists" in refusal("export")
     read("model", "get", "--described", "-o", "m.safetensors")
     released = model_files.as_program((tmp_path / "m.safetensors").read_bytes(), "torch", data)
@@ -110,7 +112,7 @@ def test_evaluation_prediction_and_export_use_one_predictor(tmp_path):
 
 
 @pytest.mark.usefixtures("text_task")
-def test_a_text_model_takes_sentences_lines_and_tables(tmp_path):
+def test_a_text_model_takes_sentences_lines_and_tables(tmp_path, caplog):
     expected = np.concatenate([predicted(text) for text in TEXTS])
     assert expected[0] != close_to(expected[1])
     (tmp_path / "lines.txt").write_text("\n".join(TEXTS))
@@ -123,6 +125,17 @@ def test_a_text_model_takes_sentences_lines_and_tables(tmp_path):
     rows = list(csv.DictReader((tmp_path / "out.csv").read_text("utf-8-sig").splitlines()))
     assert [row["id"] for row in rows] == ["007", "2024.10", "Total"]
     assert rows[0]["class"] == CLASSES[expected[0].argmax()]
+
+    read("model", "export")
+    assert predicted(*table, "--model", "model.safetensors") == close_to(predicted(*table))
+    model, frame = bflnode.load_model("model.safetensors"), pd.read_csv("new.csv")
+    for given in TEXTS, pd.Series(TEXTS), tmp_path / "lines.txt", [{"id": 1, "text": text} for text in TEXTS]:
+        assert model.predict_proba(given) == close_to(expected)
+    with pytest.raises(ValueError, match="text=COLUMN"):
+        model.predict(frame)
+    assert model.predict_proba(model.read(frame, text="message")) == close_to(predicted(*table))
+    assert len(model.predict_labels("new.csv")) == 1
+    assert "give pathlib.Path('new.csv')" in caplog.text
 
     assert "name the text column with --text" in refusal("predict", "new.csv")
     assert "does not exist" in refusal("predict", "my tickets.csv")
@@ -198,6 +211,9 @@ def test_images_are_scaled_by_the_tasks_intensity_everywhere(has_encoder, tmp_pa
         assert predicted("scan.npz") == expected
         assert softmax(model(model.read("scan.png"))) == expected
         assert softmax(model(torch.from_numpy(batch))) == expected
+        assert model.predict_proba(batch) == expected
+        assert model.predict_proba("scan.png") == expected
+        assert predicted("scan.png", "--model", "model.safetensors") == expected
         assert run_export((tmp_path / "export").read_bytes(), batch.astype(np.float32))[0] == expected
     with pytest.raises(ValueError, match="float images must range from 0 to 1"):
         model(torch.from_numpy(batch).float())
@@ -225,6 +241,7 @@ def test_a_recipes_model_is_evaluated_by_the_approved_recipe_and_keeps_its_tenso
     with pytest.raises(ValueError, match="load_state_dict"):
         bflnode.load_model("model.safetensors")
     read("model", "export", "--force")
+    assert "needs its recipe's code" in refusal("predict", "new.npz", "--model", "model.safetensors")
     assert serialize(safetensors.numpy.load_file("model.safetensors")) == weights
     for arguments in (("predict", "new.csv"), ("get", "--format", "onnx", "-o", "m"), ("export", "-o", "m.onnx")):
         assert "load_state_dict" in refusal(*arguments)

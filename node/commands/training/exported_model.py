@@ -1,0 +1,60 @@
+"""Opens the exported file of `model predict --model`, which needs no home."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+from click.core import ParameterSource
+
+from bflnode.node.commands.console.options import CommandError
+
+from .predictor import warn
+
+if TYPE_CHECKING:
+    from bflnode.fl.serving.loaded_model import LoadedModel
+
+_HOME_OPTIONS = frozenset(
+    {"home", "task", "which", "identifier", "client", "cluster", "number", "prior", "no_prior", "memory", "no_memory"}
+)
+"""The parameters that choose among a home's models."""
+
+
+def open_export(path: Path, class_rates: str) -> "LoadedModel":
+    """Load a built-in model; raises `OSError` or `ValueError` for an unusable file."""
+    from bflnode.fl.data.class_rates import EQUAL, SITE, equal_rates_notice
+    from bflnode.fl.models.model_file import ModelFileError, read_model
+    from bflnode.node.data.model_files import load_model
+    from bflnode.node.task_profile import defines_inputs
+
+    _refuse_home_options()
+    if path.is_dir():
+        raise CommandError(f"{path} is a folder: give a file from `bflnode model export`, or a node's home as --home")
+    if class_rates == SITE:
+        raise click.UsageError("--class-rates site needs a home: with --model, give CLASS=RATE,... or equal.")
+    try:
+        description = read_model(path.read_bytes())[1]
+    except ModelFileError:
+        return load_model(path, "")  # its error names the file and the remedy
+    if description is None:
+        raise CommandError(f"{path} has only weights: `bflnode model export` writes a file for --model")
+    if not defines_inputs(description.architecture):
+        raise CommandError(
+            f"{path} needs its recipe's code, which --model does not run: give --home of a node that has approved the "
+            f"recipe instead, or call bflnode.load_model({str(path)!r}, recipe=FOLDER) in Python"
+        )
+    if description.class_rates is None and class_rates:
+        raise CommandError(f"{path} states no class rates to replace: leave out --class-rates")
+    if description.class_rates and description.class_rates.source == EQUAL and not class_rates:
+        warn(equal_rates_notice("--class-rates CLASS=RATE,... sets other rates"))
+    return load_model(path, "", class_rates=class_rates or description.class_rates)
+
+
+def _refuse_home_options() -> None:
+    context = click.get_current_context()
+    given = [
+        option.opts[0]
+        for option in context.command.params
+        if option.name in _HOME_OPTIONS and context.get_parameter_source(option.name) is ParameterSource.COMMANDLINE
+    ]
+    if given:
+        raise click.UsageError(f"--model chooses the model by itself: leave out {', '.join(given)}.")

@@ -35,32 +35,24 @@ import numpy as np
 import pandas as pd
 
 from benchmarks.result_tables import table
-from benchmarks.scorecard import experiment
+from benchmarks.scorecard import experiment, serving
 from benchmarks.scorecard.__main__ import use_one_thread
 from benchmarks.scorecard.cases import CASES, Case, Dataset, Split, load, partition, training_and_test
 from benchmarks.scorecard.grouped_cases import GroupedCase, grouped_partition
 from benchmarks.scorecard.scores import metric_name, points
 from benchmarks.tabular_network import Noise, run_task
-from bflnode.fl.data.class_rates import SITE, ClassRates
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
-from bflnode.fl.models.architectures import architecture
 from bflnode.fl.scoring.evaluation import sample_losses
 from bflnode.fl.scoring.model_choice import Errors, choose_model
 from bflnode.fl.serving import baseline
-from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.tables.draft.draft_options import DraftOptions
 from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.readers.reading import read_table
 from bflnode.fl.tables.schemas.columns import TargetClass
-from bflnode.fl.tensors.weights import serialize
-from bflnode.fl.train.prior import folded_tensors
 from bflnode.node.api.site_model_types import GLOBAL, LOCAL_ONLY, PERSONALISED
-from bflnode.node.duties.local_baseline import baseline_job
-from bflnode.node.task_profile import Personalisation
-from bflnode.node.workers.learners import learner_for
 from bflnode.node.workers.scoring_jobs import _fitted_baseline, run_site_scores
-from bflnode.node.workers.worker_protocol import Candidate, SiteScoreJob, TrainJob
+from bflnode.node.workers.worker_protocol import Candidate, SiteScoreJob
 
 OUTSIDE_SAMPLES = 2000
 TRAILING_POINTS, FAR_POINTS = 3, 5
@@ -117,11 +109,6 @@ def nonlinear_table(rows: int = 8000) -> Dataset:
     return Dataset(pd.DataFrame(inputs).add_prefix("x"), labels, ("no", "yes"), None)
 
 
-def stored(path: Path, content: bytes) -> str:
-    path.write_bytes(content)
-    return str(path)
-
-
 def table_sites(study: Study, split: Split, seed: int, scratch: Path) -> Iterator[Site]:
     """The largest site drafts the schema, and adds the classes that only its partners have."""
 
@@ -139,53 +126,27 @@ def table_sites(study: Study, split: Split, seed: int, scratch: Path) -> Iterato
     shards = [Shard(*map(data.take, training_and_test(rows))) for rows in split.sites.values()]
     for name, shard in zip(split.sites, shards, strict=True):
         save_shard(scratch / f"{name}.npz", shard)
-    network, adapted = f"linear/1x1x{schema.features}/{data.classes}", Personalisation.NEWTON_STEPS
+    network = f"linear/1x1x{schema.features}/{data.classes}"
     for noise in study.noises:
         *_, last = run_task(schema, shards, noise, seed)
-        result, local = stored(scratch / "result", serialize(last.model)), str(scratch / "local")
-        candidates = (
-            Candidate(GLOBAL, None, result, None, adapted),
-            Candidate(PERSONALISED, None, result, None, adapted, is_personalised=True),
-            Candidate(LOCAL_ONLY, None, local, None, adapted),
-        )
         for name, shard, weights in zip(split.sites, shards, split.weights, strict=True):
-            job = SiteScoreJob(network, str(scratch / f"{name}.npz"), candidates, PERSONALISED, local)
-            job = replace(job, boosts_small_sites=True, checks_labels=True, is_table=True)
+            job = serving.table_job(network, last.model, scratch / f"{name}.npz")
             yield Site(shard, job, data.take(split.outside), weights, variant=", no noise" * (noise == "none"))
 
 
 def image_sites(study: Study, split: Split, seed: int, scratch: Path) -> Iterator[Site]:
-    """The local-only baseline trains by the node's own jobs. A personalised model's file includes its label prior."""
     settings = {"architecture": study.case.model, "task": {"rule": "paa", "clusters": 1} if study.is_fedavg else {}}
     task = experiment.train(study.case, split, seed, scratch, settings)
     outside = LabelledData(task.inputs, split.data.targets, split.data.classes).take(split.outside)
-    result, adapted = stored(scratch / "result", serialize(folded_tensors(task.result))), Personalisation.LABEL_PRIOR
-    for number, (name, shard) in enumerate(zip(split.sites, task.shards, strict=True)):
-        save_shard(data := scratch / f"{name}.npz", shard)
-        local = stored(scratch / f"{name}-local", architecture(task.architecture).initial_weights(seed))
-        for turn in range(len(task.updates)):
-            job = TrainJob(task.architecture, local, str(data), local, seed=turn)
-            job = baseline_job(job, task.terms, is_first=turn == 0)
-            learner_for(job).train(job, lambda *_: None, 1)
-        if study.is_fedavg:
-            federated = [Candidate(GLOBAL, None, result)]
-        else:
-            own = stored(scratch / "own", serialize(folded_tensors(task.personalised[number])))
-            federated = [Candidate(GLOBAL, None, result, class_rates=SITE), Candidate(PERSONALISED, None, own)]
-        alone = Candidate(LOCAL_ONLY, None, local, None, adapted, is_personalised=True)
-        scoring = SiteScoreJob(task.architecture, str(data), (*federated, alone), federated[-1].kind)
+    for number, shard in enumerate(task.shards):
+        scoring = serving.network_job(task, number, seed, scratch, is_fedavg=study.is_fedavg)
         has_report = any(updates[number].has_label_report for updates in task.updates)
         yield Site(shard, scoring, outside, split.weights[number], has_report)
 
 
 def predictions(site: Site, one: Candidate) -> list[np.ndarray]:
     """A scored model's outputs for the test split, and for the outside samples."""
-    network, weights, train = architecture(site.job.architecture_id), Path(one.path).read_bytes(), site.shard.train
-    if one.path == site.job.baseline_path:
-        network = baseline.baseline_network(network, weights)
-    rates = ClassRates.of_counts(train.histogram()) if one.class_rates == SITE else None
-    model = SiteModel(network, is_newton=site.job.is_table, is_fitted=False, rates=rates)
-    predict = model.function(weights, train if one.is_personalised else None)
+    predict = serving.predictor(site.job, one, site.shard.train)
     return [predict(site.shard.test.inputs), predict(site.outside.inputs)]
 
 

@@ -22,12 +22,12 @@ def invoke(folder, *words):
     return CliRunner().invoke(command.main, [str(folder), "--output", str(folder / "scores.csv"), *words])
 
 
-def invented_run(case, split=0, epsilon="default", **given):
+def invented_run(case, split=0, variant="default", **given):
     """The rows of two sites, whose scores lie one point on either side of the given ones."""
     given = dict.fromkeys(report.SHOWN, 50.0) | given
     rows = [{"site": f"site{shift}", **{key: one + shift for key, one in given.items()}} for shift in (-1, 1)]
     facts = {"metric": "accuracy", "architecture": "cnn/1x8x8/2", "missed_updates": 0, "cpu_s": 60, "commit": "abc"}
-    return pd.DataFrame(rows).assign(case=case, epsilon=epsilon, split=split, **facts).reindex(columns=report.COLUMNS)
+    return pd.DataFrame(rows).assign(case=case, variant=variant, split=split, **facts).reindex(columns=report.COLUMNS)
 
 
 @pytest.mark.slow
@@ -180,11 +180,11 @@ def test_command_resumes_after_an_interrupt_or_a_failure_and_repeats_other_commi
     monkeypatch.setitem(CASES, "chile", replace(CASES["chile"], file="chile.csv"))
     measured, faults = [], {("default", 1): KeyboardInterrupt(), ("0", 1): cases.ScorecardError("no node")}
 
-    def measure(name, epsilon, seed, *_):
-        if (epsilon, seed) in faults:
-            raise faults.pop((epsilon, seed))
-        measured.append((epsilon, seed))
-        return invented_run(name, seed, epsilon)
+    def measure(name, variant, seed, *_):
+        if (variant, seed) in faults:
+            raise faults.pop((variant, seed))
+        measured.append((variant, seed))
+        return invented_run(name, seed, variant)
 
     def run(commit, *words):
         measured.clear()
@@ -205,15 +205,15 @@ def test_confirmation_cases_run_only_on_request_and_missing_data_names_its_comma
     assert "solar only confirms: add --confirm" in invoke(tmp_path, "--case", "solar").stderr
     default, everything = invoke(tmp_path).stderr, invoke(tmp_path, "--confirm").stderr
     assert f"benchmarks.prepare_data SOURCES {tmp_path} scorecard banking77" in default
-    added = [name for name, case in CASES.items() if case.file in everything and case.file not in default]
-    assert added == ["clothing", "solar", "insurance", "wages"]
+    added = [name for name, case in cases.BOTH_SIZES.items() if case.file in everything and case.file not in default]
+    assert added == ["clothing", "solar", "insurance", "wages", "crashes", "packages", "garments"]
 
 
 def test_picture_shows_the_default_runs_with_losses_ties_and_confirmation_cases(tmp_path, monkeypatch):
     figures = []
     monkeypatch.setattr(picture.Figure, "savefig", lambda figure, *_, **__: figures.append(figure))
     runs = [invented_run("signs", served=55), invented_run("solar", served=45), invented_run("chile")]
-    for run in (*runs, invented_run("chile", epsilon="0", served=99)):
+    for run in (*runs, invented_run("chile", variant="0", served=99)):
         report.store_run(tmp_path / "scores.csv", run.assign(commit="abc"))
 
     assert CliRunner().invoke(report.main, [str(tmp_path / "scores.csv")]).exit_code == 0

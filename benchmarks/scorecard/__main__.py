@@ -1,12 +1,14 @@
-"""Score the models that real nodes deliver with no training setting, on samples that no site holds.
+"""Score the models that bflnode delivers without tuning, on samples that no site holds.
 
 \b
     python -m benchmarks.scorecard FOLDER --confirm
     python -m benchmarks.scorecard FOLDER --case signs --case chile --split 0 --output trial.csv
 
-FOLDER has the datasets of `python -m benchmarks.prepare_data SOURCES FOLDER scorecard banking77`. The text case needs
-`bflnode encoder fetch minilm`. References are cached in FOLDER/scorecard/references. Each finished run is stored at
-once, so the same command resumes after Ctrl-C.
+FOLDER has the datasets of `python -m benchmarks.prepare_data SOURCES FOLDER scorecard banking77 large`. Texts and large
+image cases need `bflnode encoder fetch` for minilm and resnet18. References are cached in FOLDER/scorecard/references.
+Each finished run is stored at once, so the same command resumes after Ctrl-C.
+
+Small cases run on real nodes, with no training setting.
 
 \b
 On each site's own distribution, as a mean over sites:
@@ -21,6 +23,11 @@ On the union of these distributions:
 The references train on exactly the nodes' training samples, so without the fifth that each node holds out. For tables
 and text, nodes choose that fifth and their noise by secret keys, so repeated runs differ. Scores are accuracy, or for
 tables with two classes AUC and with a numeric target R², times 100. The spread is the standard deviation over splits.
+
+Large cases run in one process with the model that `--architecture auto` chooses, and tables also with the default and
+with `--epsilon 0`. The result is scored on each site's distribution, and the served model at the largest site. The
+references are the better of scikit-learn's linear model and boosting, on the rows or the same embeddings, and for texts
+also TF-IDF. They train on all of a site's samples. The spread is the standard error of paired differences.
 """
 
 import logging
@@ -38,11 +45,12 @@ from threadpoolctl import threadpool_limits
 from benchmarks.result_tables import TABLES
 from bflnode.studies import StudyError
 
-from . import nodes, report, scores
-from .cases import CASES, SPLITS, ScorecardError, load, partition
+from . import large, nodes, report, scores
+from .cases import BOTH_SIZES, CASES, LARGE_CASES, ON_NODES, SPLITS, ScorecardError, load, partition
 
 ROOT = Path(__file__).resolve().parents[2]
 MEASURED_CODE = ("consensus", "fl", "node", "package", "storage", "benchmarks/scorecard")
+SIZES = {"small": CASES, "large": LARGE_CASES}
 
 
 def current_commit() -> str:
@@ -67,31 +75,33 @@ def use_one_thread() -> None:
     logging.getLogger("bflnode").setLevel(logging.ERROR)  # every load would repeat its notes on rates and rows
 
 
-def measure(name: str, epsilon: str, seed: int, folder: Path, scratch: Path) -> pd.DataFrame:
+def measure(name: str, variant: str, seed: int, folder: Path, scratch: Path) -> pd.DataFrame:
     """The rows of one run."""
-    case, began_s = CASES[name], cpu_s()
+    case, began_s = BOTH_SIZES[name], cpu_s()
     split = partition(case, load(case, folder), seed)
-    nodes.train(case, split, epsilon, seed, scratch)
-    delivery = nodes.collect(case, split, scratch)
-    return scores.score(case, split, delivery, folder / "scorecard" / "references").assign(
-        case=name,
-        epsilon=epsilon,
-        split=seed,
-        architecture=delivery.architecture,
-        rounds=delivery.rounds,
-        missed_updates=delivery.missed_updates,
-        cpu_s=round(cpu_s() - began_s),
-    )
+    cache = folder / "scorecard" / "references"
+    if case.sizes:
+        rows = large.measure(case, split, variant, seed, scratch=scratch, cache=cache)
+    else:
+        nodes.train(case, split, variant, seed, scratch)
+        delivery = nodes.collect(case, split, scratch)
+        rows = scores.score(case, split, delivery, cache).assign(
+            architecture=delivery.architecture, rounds=delivery.rounds, missed_updates=delivery.missed_updates
+        )
+    return rows.assign(case=name, variant=variant, split=seed, cpu_s=round(cpu_s() - began_s))
 
 
-def selected_cases(names: tuple[str, ...], confirm: bool, folder: Path) -> list[str]:
-    chosen = [name for name in dict.fromkeys(names or CASES) if confirm or not CASES[name].only_confirms]
+def selected_cases(names: tuple[str, ...], size: str | None, confirm: bool, folder: Path) -> list[str]:
+    offered = SIZES.get(size, BOTH_SIZES)
+    if others := [name for name in names if name not in offered]:
+        raise click.UsageError(f"{others[0]} is not a {size} case: leave out --size")
+    chosen = [name for name in dict.fromkeys(names or offered) if confirm or not offered[name].only_confirms]
     if reserved := [name for name in names if name not in chosen]:
         raise click.UsageError(f"{reserved[0]} only confirms: add --confirm once the defaults are chosen")
-    if missing := [CASES[name].file for name in chosen if not (folder / CASES[name].file).exists()]:
+    if missing := [BOTH_SIZES[name].file for name in chosen if not (folder / BOTH_SIZES[name].file).exists()]:
         raise click.UsageError(
             f"{folder} lacks {', '.join(missing)}: run `python -m benchmarks.prepare_data SOURCES {folder} scorecard "
-            "banking77`, or choose others with --case"
+            "banking77 large`, or choose others with --case"
         )
     return chosen
 
@@ -106,10 +116,12 @@ def stored_runs(output: Path) -> dict[tuple[str, str, int], str]:
 
 @click.command(help=__doc__, context_settings={"max_content_width": 120})
 @click.argument("folder", type=click.Path(exists=True, file_okay=False, path_type=Path))
-@click.option("--case", "names", multiple=True, type=click.Choice(list(CASES)), help="Run this case; repeatable.")
+@click.option("--case", "names", multiple=True, type=click.Choice(list(BOTH_SIZES)), help="Run this case; repeatable.")
 @click.option(
     "--split", "seeds", multiple=True, type=click.IntRange(0, max(SPLITS)), help="Run this split; repeatable."
 )
+@click.option("--size", type=click.Choice(list(SIZES)), help="Run only the cases of this size.")
+@click.option("--nodes", "on_nodes", is_flag=True, help="Run large cases on real nodes, and only with `auto`.")
 @click.option("--confirm", is_flag=True, help="Include the confirmation cases. Do not choose defaults by their scores.")
 @click.option("--repeat", is_flag=True, help="Measure the selected runs again, unless they are stored for this commit.")
 @click.option(
@@ -124,6 +136,8 @@ def main(
     *,
     names: tuple[str, ...],
     seeds: tuple[int, ...],
+    size: str | None,
+    on_nodes: bool,
     confirm: bool,
     repeat: bool,
     output: Path,
@@ -131,12 +145,12 @@ def main(
 ) -> None:
     if output.suffix != ".csv":
         raise click.UsageError(f"--output is {output}: give a name that ends in .csv")
-    chosen, stored, commit = selected_cases(names, confirm, folder), stored_runs(output), current_commit()
+    chosen, stored, commit = selected_cases(names, size, confirm, folder), stored_runs(output), current_commit()
     runs = [
-        (name, epsilon, seed)
+        (name, variant, seed)
         for seed in sorted({*seeds} or SPLITS)
         for name in chosen
-        for epsilon in CASES[name].epsilons
+        for variant in ((ON_NODES,) if on_nodes and name in LARGE_CASES else BOTH_SIZES[name].variants)
     ]
     outdated = [run for run in runs if run in stored and (stored[run] != commit or commit.endswith("+"))]
     if outdated and not repeat:
@@ -144,12 +158,12 @@ def main(
     pending, failed = [run for run in runs if run not in stored or (repeat and run in outdated)], []
     if keep:
         keep.mkdir(parents=True, exist_ok=True)
-    for number, (name, epsilon, seed) in enumerate(pending, 1):
-        title, prefix = f"{name}, epsilon {epsilon}, split {seed}", f"{name}-{epsilon}-{seed}-"
+    for number, (name, variant, seed) in enumerate(pending, 1):
+        title, prefix = f"{name}, variant {variant}, split {seed}", f"{name}-{variant}-{seed}-"
         click.echo(f"Run {number} of {len(pending)}: {title}", err=True)
         try:
             with nullcontext(mkdtemp(prefix=prefix, dir=keep)) if keep else TemporaryDirectory() as scratch:
-                rows = measure(name, epsilon, seed, folder, Path(scratch).absolute())
+                rows = measure(name, variant, seed, folder, Path(scratch).absolute())
         except (ScorecardError, StudyError) as error:
             click.echo(f"Failed: {error}", err=True)
             failed.append(title)

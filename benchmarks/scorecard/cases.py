@@ -1,5 +1,6 @@
 """The scorecard's datasets, and their partition into sites and outside samples that no site holds."""
 
+from collections import ChainMap
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal, Self
@@ -7,8 +8,8 @@ from typing import Literal, Self
 import numpy as np
 import pandas as pd
 
-DEFAULT, NO_NOISE = "default", "0"
-"""The values of a run's epsilon: left unset, or `epsilon = 0`."""
+DEFAULT, NO_NOISE, AUTO, ON_NODES = "default", "0", "auto", "nodes"
+"""A run's variants: no setting, `epsilon = 0`, and `--architecture auto` in one process or on real nodes."""
 
 SPLITS = (0, 1, 2)
 
@@ -50,9 +51,15 @@ class Case:
     sizes: tuple[int, ...] = ()
 
     @property
-    def epsilons(self) -> tuple[str, ...]:
+    def variants(self) -> tuple[str, ...]:
         """Only tables have noise by default."""
+        if self.sizes:
+            return (AUTO, DEFAULT, NO_NOISE) if self.kind == "table" else (AUTO,)
         return (DEFAULT, NO_NOISE) if self.kind == "table" else (DEFAULT,)
+
+    @property
+    def has_unequal_sizes(self) -> bool:
+        return len(set(self.sizes)) > 1
 
 
 CASES = {
@@ -83,6 +90,8 @@ LARGE_CASES = {
     "garments": Case("images", "large/garments.npz", "random", sizes=(1200, 600, 300, 120, 60), only_confirms=True),
 }
 """The cases for `--architecture auto`."""
+
+BOTH_SIZES = ChainMap(LARGE_CASES, CASES)
 
 
 @dataclass(frozen=True, slots=True)

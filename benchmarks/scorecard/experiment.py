@@ -65,16 +65,23 @@ class Trained:
 
 def train(case: Case, split: Split, seed: int, scratch: Path, settings: dict[str, Any]) -> Trained:
     """Run the task with these further settings of the experiment."""
+    inputs = model_inputs(case, split.data)
+    return train_shards(_shards(case, split, inputs), inputs, seed, scratch, {"encoder": case.encoder} | settings)
+
+
+def train_shards(
+    shards: list[Shard], inputs: np.ndarray, seed: int, scratch: Path, settings: dict[str, Any]
+) -> Trained:
+    """As `train`, for samples that are already encoded."""
     document = {"name": "scorecard", "rounds": ROUNDS, "evaluate_every": ROUNDS, "seeds": [seed], "task": {}}
-    document |= {"clients": len(split.sites), "data": {"kind": "sites", "path": "."}, "training": {"device": "cpu"}}
-    content = tomli_w.dumps(document | {"encoder": case.encoder} | settings).encode()
+    document |= {"clients": len(shards), "data": {"kind": "sites", "path": "."}, "training": {"device": "cpu"}}
+    content = tomli_w.dumps(document | settings).encode()
     folder = make_folder(scratch, scratch, parse_experiment(content, scratch), content)
-    (plan,), inputs = folder.plans, model_inputs(case, split.data)
-    shards = _shards(case, split, inputs)
+    (plan,) = folder.plans
     population = population_of_sites(shards, population_options(folder.experiment, 0, seed))
     sites = _Sites(population)
     simulation = _Run(Schedule(), folder, plan, checked_methods(folder.experiment)[plan.entry.title], population, sites)
-    updates = [_updates(simulation.chain, record.number, len(split.sites)) for record in simulation.rounds()]
+    updates = [_updates(simulation.chain, record.number, len(shards)) for record in simulation.rounds()]
     task = folder.metadata()["architecture"], simulation.chain.task.terms
     return Trained(*task, inputs, shards, simulation.result_model(), list(sites.models.values()), updates)
 

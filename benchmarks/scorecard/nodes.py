@@ -4,12 +4,15 @@ import logging
 import signal
 import subprocess
 import sys
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import tomli_w
 import torch
+from PIL import Image
 from scipy.optimize import linear_sum_assignment
 from scipy.spatial.distance import cdist
 
@@ -119,7 +122,7 @@ def train(case: Case, split: Split, epsilon: str, seed: int, folder: Path) -> No
         options += ["--encoder", case.encoder]
     if epsilon != DEFAULT:
         options += ["--set", f"epsilon={epsilon}"]
-    _run_testnet(options, folder / "testnet.log")
+    run_command(["testnet", "run", *options], folder / "testnet.log")
 
 
 def write_sites(split: Split, folder: Path) -> None:
@@ -141,6 +144,13 @@ def _write_images(split: Split, folder: Path) -> None:
         np.savez(folder / f"{name}.npz", class_names=split.data.classes, **arrays)
 
 
+def write_image_files(images: np.ndarray, folders: Sequence[Path]) -> None:
+    """Write each image into its folder without loss, under names that sort as the images do."""
+    for number, (pixels, folder) in enumerate(zip(images, folders, strict=True)):
+        folder.mkdir(parents=True, exist_ok=True)
+        Image.fromarray(pixels.transpose(1, 2, 0)).save(folder / f"{number:06}.png", compress_level=0)
+
+
 def model_inputs(case: Case, data: Dataset) -> np.ndarray:
     """Images or texts as the model takes them. bflnode caches embeddings, so each is computed once."""
     if not case.encoder:
@@ -151,9 +161,9 @@ def model_inputs(case: Case, data: Dataset) -> np.ndarray:
     return embed_images(encoder, data.inputs, len(data.inputs))
 
 
-def _run_testnet(options: list[str], log: Path) -> None:
+def run_command(words: list[str], log: Path) -> None:
     """The command has its own process group, so it gets Ctrl-C exactly once, and has time to stop its nodes."""
-    command = [sys.executable, "-P", "-m", "bflnode.node.cli", "testnet", "run", *options]
+    command = [sys.executable, "-P", "-m", "bflnode.node.cli", *words]
     with (
         log.open("wb") as file,
         subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, process_group=0) as child,
@@ -166,7 +176,7 @@ def _run_testnet(options: list[str], log: Path) -> None:
             raise
     if child.returncode:
         ending = "\n".join(log.read_text().splitlines()[-10:])
-        raise ScorecardError(f"bflnode testnet run ended with exit code {child.returncode}:\n{ending}")
+        raise ScorecardError(f"bflnode {' '.join(words[:2])} ended with exit code {child.returncode}:\n{ending}")
 
 
 def collect(case: Case, split: Split, folder: Path) -> Delivery:
@@ -189,8 +199,7 @@ def collect(case: Case, split: Split, folder: Path) -> Delivery:
     sites = []
     for home, rows in zip(homes, split.sites.values(), strict=True):
         served, shared = bflnode.load_model(home), bflnode.load_model(home, which="global")
-        with open_reader(Home(home)) as reader:
-            record = current_model(reader)
+        record = model_record(home)
         positions = training_positions(own_data(Home(home), record), inputs[rows].numpy(), split.data.take(rows))
         sites.append(SiteDelivery(rows[positions], record["site"]["served"], outputs(served), outputs(shared)))
     result_outputs = pooled_rates_outputs = outputs(result)
@@ -198,7 +207,7 @@ def collect(case: Case, split: Split, folder: Path) -> Delivery:
         outcomes = split.data.outcomes[np.concatenate([site.training_rows for site in sites])]
         counts = [np.sum(outcomes == name) + 0.5 for name in result.class_names]
         pooled_rates_outputs = outputs(bflnode.load_model(file, class_rates=counts))
-    updates = _updates(homes)
+    updates = read_updates(homes)
     return Delivery(
         architecture=read_model(file.read_bytes())[1].architecture,
         rounds=len(updates),
@@ -211,7 +220,12 @@ def collect(case: Case, split: Split, folder: Path) -> Delivery:
     )
 
 
-def _updates(homes: list[Path]) -> list[list[Update]]:
+def model_record(home: Path) -> Mapping[str, Any]:
+    with open_reader(Home(home)) as reader:
+        return current_model(reader)
+
+
+def read_updates(homes: list[Path]) -> list[list[Update]]:
     accounts = []
     for home in homes:
         with client.connect(home) as node:

@@ -15,7 +15,9 @@ from pathlib import Path
 import numpy as np
 import sklearn
 import torch
+from sklearn.base import BaseEstimator
 from sklearn.ensemble import HistGradientBoostingClassifier, HistGradientBoostingRegressor
+from sklearn.feature_extraction.text import TfidfVectorizer
 from sklearn.impute import SimpleImputer
 from sklearn.linear_model import LogisticRegression, RidgeCV
 from sklearn.pipeline import make_pipeline
@@ -73,7 +75,18 @@ def boosting(inputs: np.ndarray, targets: np.ndarray, classes: int, new: np.ndar
     return HistGradientBoostingRegressor(random_state=0).fit(inputs, targets).predict(new)[:, None]
 
 
-def _logits(model: LogisticRegression | HistGradientBoostingClassifier, classes: int, new: np.ndarray) -> np.ndarray:
+def embedding_boosting(inputs: np.ndarray, labels: np.ndarray, classes: int, new: np.ndarray) -> np.ndarray:
+    """Boosting with 16 bins, because the default 255 are slow with hundreds of continuous inputs."""
+    return _logits(HistGradientBoostingClassifier(max_bins=16, random_state=0).fit(inputs, labels), classes, new)
+
+
+def tfidf(texts: np.ndarray, labels: np.ndarray, classes: int, new: np.ndarray) -> np.ndarray:
+    """Logistic regression on the TF-IDF of words and word pairs. Vectors of length 1 need a weaker penalty."""
+    model = make_pipeline(TfidfVectorizer(ngram_range=(1, 2), sublinear_tf=True), LogisticRegression(C=10))
+    return _logits(model.fit(texts, labels), classes, new)
+
+
+def _logits(model: BaseEstimator, classes: int, new: np.ndarray) -> np.ndarray:
     probabilities = np.zeros((len(new), classes))
     probabilities[:, model.classes_] = model.predict_proba(new)
     return np.log(probabilities.clip(MIN_PROBABILITY))

@@ -13,15 +13,15 @@ import pandas as pd
 from benchmarks.result_tables import TABLES, table
 from bflnode.storage.durable import atomic_file
 
-from . import picture
-from .cases import CASES, DEFAULT, NO_NOISE, SPLITS
+from . import large_report, picture
+from .cases import CASES, DEFAULT, LARGE_CASES, NO_NOISE, ON_NODES, SPLITS, Case
 
-RUN = ["case", "epsilon", "split"]
+RUN = ["case", "variant", "split"]
 """The columns that identify a run."""
 
 SCORES = [
     "served", "alone", "pooled", "alone_boosting", "pooled_boosting", "result", "result_pooled_rates", "fedavg",
-    "partner_recall", "partner_recall_global", "partner_cost",
+    "partner_recall", "partner_recall_global", "partner_cost", "alone_tfidf", "pooled_tfidf",
 ]  # fmt: skip
 COLUMNS = [
     *RUN, "site", "training_samples", "metric", *SCORES,
@@ -49,7 +49,7 @@ def read_rows(path: Path) -> pd.DataFrame:
     """The stored rows; none if the file does not exist."""
     if not path.exists():
         return pd.DataFrame(columns=COLUMNS)
-    return pd.read_csv(path, dtype={"epsilon": str, "commit": str}, usecols=COLUMNS)
+    return pd.read_csv(path, dtype={"variant": str, "commit": str}, usecols=COLUMNS)
 
 
 def store_run(path: Path, run: pd.DataFrame) -> None:
@@ -66,10 +66,10 @@ def store_run(path: Path, run: pd.DataFrame) -> None:
 def run_means(rows: pd.DataFrame) -> pd.DataFrame:
     """Each run's scores, as means over its sites.
 
-    For a table, `alone` and `pooled` become the better of the linear model and boosting, by the mean over splits.
+    `alone` and `pooled` become the better of the linear model and boosting, by the mean over splits.
     """
     means = rows.groupby(RUN)[SCORES].mean()
-    overall = means.groupby(["case", "epsilon"]).transform("mean")
+    overall = means.groupby(["case", "variant"]).transform("mean")
     for name in ("alone", "pooled"):
         means[name] = means[name].mask(overall[f"{name}_boosting"] > overall[name], means[f"{name}_boosting"])
     return means.reset_index()
@@ -128,7 +128,7 @@ def targets(means: pd.DataFrame) -> list[Target]:
     is_table = means["case"].isin([name for name, case in CASES.items() if case.kind == "table"])
     others, noisy, exact = (
         means[~is_table],
-        *(means[is_table & (means["epsilon"] == one)] for one in (DEFAULT, NO_NOISE)),
+        *(means[is_table & (means["variant"] == one)] for one in (DEFAULT, NO_NOISE)),
     )
     lead = means["served"] - means["alone"]
     found = [
@@ -144,7 +144,7 @@ def targets(means: pd.DataFrame) -> list[Target]:
         found.append(Target(f"{title}: served - alone, mean", 0, average, is_strict=True))
     pairs = exact.merge(noisy, on=["case", "split"], suffixes=("", "_noisy"))
     recall_margin = means["partner_recall"] - means["partner_recall_global"] / 2
-    variants = means.assign(case=means["case"] + np.where(means["epsilon"] == NO_NOISE, ", epsilon 0", ""))
+    variants = means.assign(case=means["case"] + np.where(means["variant"] == NO_NOISE, ", epsilon 0", ""))
     return [
         *found,
         Target(
@@ -161,8 +161,21 @@ def targets(means: pd.DataFrame) -> list[Target]:
 
 def summary(rows: pd.DataFrame) -> str:
     """The scores by case, the targets, and any reason not to quote them, in Markdown."""
-    means = run_means(rows)
-    return "\n\n".join([_case_table(rows, means), LEGEND, _target_table(means), *_cautions(rows)]) + "\n"
+    small, large = (rows[rows["case"].isin(list(cases))] for cases in (CASES, LARGE_CASES))
+    parts = []
+    if len(small):
+        means = run_means(small)
+        parts += ["## Small cases", _case_table(small, means), LEGEND, _target_table(means), *_cautions(small, CASES)]
+    if len(large):
+        is_largest = large["site"] == large_report.LARGEST
+        parts += large_report.summary(
+            large,
+            compared=run_means(large_report.compared_rows(large)),
+            largest=run_means(large[is_largest]),
+            others=run_means(large[~is_largest]),
+        )
+        parts += _cautions(large, LARGE_CASES)
+    return "\n\n".join(parts) + "\n"
 
 
 def publish(path: Path) -> str:
@@ -170,17 +183,18 @@ def publish(path: Path) -> str:
     rows = read_rows(path)
     text = summary(rows)
     path.with_suffix(".md").write_text(text, encoding="utf-8")
-    picture.draw(path.with_suffix(".png"), run_means(rows), rows.groupby("case")["metric"].first().to_dict())
+    means = run_means(large_report.compared_rows(rows))
+    picture.draw(path.with_suffix(".png"), means, rows.groupby("case")["metric"].first().to_dict())
     return text
 
 
 def _case_table(rows: pd.DataFrame, means: pd.DataFrame) -> str:
     lines = []
     for name, case in CASES.items():
-        for epsilon in case.epsilons:
-            own, runs = (part[(part["case"] == name) & (part["epsilon"] == epsilon)] for part in (means, rows))
+        for variant in case.variants:
+            own, runs = (part[(part["case"] == name) & (part["variant"] == variant)] for part in (means, rows))
             if len(own):
-                title = name + ", epsilon 0" * (epsilon == NO_NOISE) + " (confirmation)" * case.only_confirms
+                title = name + ", epsilon 0" * (variant == NO_NOISE) + " (confirmation)" * case.only_confirms
                 model = ", ".join(runs["architecture"].str.partition("/")[0].unique())
                 figures = [_figure(own[column]).text() for column in SHOWN]
                 lines.append([title, model, runs["metric"].iloc[0], str(len(own)), *figures])
@@ -199,11 +213,11 @@ def _target_table(means: pd.DataFrame) -> str:
     return table(["target", "bound", *groups], lines)
 
 
-def _cautions(rows: pd.DataFrame) -> list[str]:
+def _cautions(rows: pd.DataFrame, cases: dict[str, Case]) -> list[str]:
     runs, cautions = rows.drop_duplicates(RUN), []
-    expected = len(SPLITS) * sum(len(case.epsilons) for case in CASES.values())
-    if len(runs) < expected:
-        cautions.append(f"Incomplete: these are {len(runs)} of {expected} runs.")
+    expected = len(SPLITS) * sum(len(case.variants) for case in cases.values())
+    if (found := (runs["variant"] != ON_NODES).sum()) < expected:
+        cautions.append(f"Incomplete: these are {found} of {expected} runs.")
     if incomplete := sorted(set(runs["case"][runs["missed_updates"] > 0])):
         cautions.append(f"Some sites' updates were not aggregated in: {', '.join(incomplete)}.")
     commits = ", ".join(sorted(set(runs["commit"])))

@@ -35,10 +35,10 @@ def score(case: Case, split: Split, delivery: Delivery, cache: Path) -> pd.DataF
     measure = partial(points, metric, targets[split.outside])
     training = np.concatenate([site.training_rows for site in delivery.sites])
     owners = np.concatenate([np.full(len(site.training_rows), number) for number, site in enumerate(delivery.sites)])
-    baselines = _baselines(case, split, delivery, cache)
+    rivals = baselines(case, split, [site.training_rows for site in delivery.sites], delivery.inputs, cache)
     rows = []
     for number, (name, site) in enumerate(zip(split.sites, delivery.sites, strict=True)):
-        outputs = {"served": site.served_outputs} | {key: found[number] for key, found in baselines.items()}
+        outputs = {"served": site.served_outputs} | {key: found[number] for key, found in rivals.items()}
         row = {"site": name, "training_samples": len(site.training_rows), "served_kind": site.served_kind}
         row |= {key: measure(found, split.weights[number]) for key, found in outputs.items()}
         if metric == "accuracy":
@@ -81,31 +81,43 @@ def partner_class_scores(
     }
 
 
-def _baselines(case: Case, split: Split, delivery: Delivery, cache: Path) -> dict[str, list[np.ndarray]]:
+def baselines(
+    case: Case, split: Split, sites: list[np.ndarray], inputs: np.ndarray | None, cache: Path
+) -> dict[str, list[np.ndarray]]:
     """Each site's outputs of training alone and of pooled training, by the column that stores their score.
+
+    `sites` has each site's training rows, and `inputs` the model's inputs unless the case is a table.
 
     A pooled model is adapted to the site, as the served model is. A table's gets the site as an input, and the others
     get its class rates unless the partition is random. Otherwise pooling could lose for lack of that knowledge.
     """
-    data, sites = split.data, [site.training_rows for site in delivery.sites]
+    data = split.data
     pooled_rows, classes = np.concatenate(sites), len(data.classes)
 
     def fitted(train: Callable[..., np.ndarray], inputs: np.ndarray, rows: np.ndarray) -> np.ndarray:
         return references.cached(cache, train, inputs[rows], data.targets[rows], classes, inputs[split.outside])
 
+    def pair(suffix: str, train: Callable[..., np.ndarray], own: np.ndarray) -> dict[str, list[np.ndarray]]:
+        joined = own if data.origins is None else np.column_stack([own, pd.get_dummies(data.origins).to_numpy(float)])
+        return {
+            f"alone{suffix}": [fitted(train, own, rows) for rows in sites],
+            f"pooled{suffix}": [fitted(train, joined, pooled_rows)] * len(sites),
+        }
+
     if case.kind == "table":
         inputs = pd.get_dummies(data.inputs).to_numpy(float)
-        with_site = np.column_stack([inputs, pd.get_dummies(data.origins).to_numpy(float)])
-        found = {}
-        for suffix, train in (("", references.linear), ("_boosting", references.boosting)):
-            found[f"alone{suffix}"] = [fitted(train, inputs, rows) for rows in sites]
-            found[f"pooled{suffix}"] = [fitted(train, with_site, pooled_rows)] * len(sites)
+        return pair("", references.linear, inputs) | pair("_boosting", references.boosting, inputs)
+    if case.sizes:
+        inputs = inputs.reshape(len(inputs), -1)
+        found = pair("", references.logistic, inputs) | pair("_boosting", references.embedding_boosting, inputs)
+        if case.kind == "text":
+            found |= pair("_tfidf", references.tfidf, np.array(list(data.inputs["text"])))
         return found
 
     def log_rates(rows: np.ndarray) -> np.ndarray:
         return np.log((np.bincount(data.targets[rows], minlength=classes) + 0.5) / len(rows))
 
-    train, inputs = references.convolutional, delivery.inputs
+    train = references.convolutional
     if case.kind == "text":
         train, inputs = references.logistic, inputs.reshape(len(inputs), -1)
     pooled, is_skewed = fitted(train, inputs, pooled_rows), case.partition != "random"

@@ -21,10 +21,10 @@ from bflnode.node.testnets.task import flag_spelling
 MIN_TREE_ROWS = 5_000
 """The lower end of the table sizes at which trees were measured against the default."""
 
-TREE_ROUNDS, TREE_LEARNING_RATE = 50, 0.25
+TREE_ROUNDS, TREE_LEARNING_RATE = 70, 0.25
 """Tuned on the scorecard's large tables."""
 
-MIN_TREE_DEPTH, MAX_TREE_DEPTH = 6, 6
+MIN_TREE_DEPTH, MAX_TREE_DEPTH = 4, 6
 """The depths that the scorecard has measured. A table gets the greatest one whose histograms fit a site's vector."""
 
 IMAGE_ENCODER, TEXT_ENCODER = "resnet18", "minilm"

@@ -52,12 +52,15 @@ _NO_ROUNDS = "this node has no learning round to show yet: a round appears after
 
 
 @click.command(
-    epilog=examples("bflnode journal", "bflnode journal --full", "bflnode journal --tensorboard events/node0")
+    epilog=examples("bflnode journal", "bflnode journal --task 2 --full", "bflnode journal --tensorboard events/node0")
 )
+@click.option("--task", "reference", metavar="TASK", help="Show only this task: its number, name or id prefix.")
 @tensorboard_option
 @full_option
 @reading_options
-def journal(home: "Home", as_json: bool, tensorboard: Path | None, is_full: bool = False) -> None:
+def journal(
+    home: "Home", as_json: bool, tensorboard: Path | None, is_full: bool = False, reference: str | None = None
+) -> None:
     """Show this node's metrics by learning round, and compare them with training alone.
 
     One screen has a sample of the latest task's rounds. Accuracy on the local test set is shown before local training
@@ -71,9 +74,11 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None, is_full: bool
     from bflnode.node.commands.console.selection_text import event_rows
 
     with reading(home) as reader:
-        answer = reader.journal()
+        only = reader.task(reference=reference)["id"] if reference else None
+        answer = reader.journal(task=only) if only else reader.journal()
         titles = {entry["task"]: short(entry["task"]) for entry in answer} | task_labels(reader)
-        tasks = [reader.task(reference=task["id"]) for task in reader.tasks()] if tensorboard else []
+        listed = reader.tasks() if tensorboard else []
+        tasks = [reader.task(reference=task["id"]) for task in listed if only in (None, task["id"])]
         by_task = _by_task(answer)
         latest = served = None
         verdicts: dict[str, Verdict] = {}
@@ -89,6 +94,9 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None, is_full: bool
         for found in tasks:
             if selection := found.get("selection"):
                 update(f"task-{short(found['id'])}-pooled", event_rows(selection))
+    if only and not answer and not as_json:
+        paragraph(f"this node has no learning round of task {titles[only]} to show")
+        return
     emit(answer, as_json, partial(_render_journal if is_full else _render_summary, titles=titles, verdicts=verdicts))
     if served is not None:
         site = served.get("site")

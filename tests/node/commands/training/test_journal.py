@@ -6,7 +6,7 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.served_task import write_choice
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
-from tests.node.command_line import read, run
+from tests.node.command_line import complaint, read, run
 from tests.node.stored_homes import home_of
 from tests.screens import one_screen
 
@@ -57,3 +57,12 @@ def test_the_full_list_of_models_has_every_file():
     listed = run("model", "--full").stdout
 
     assert [line["id"] for line in read("model") if line["id"][:12] not in listed] == []
+
+
+@pytest.mark.usefixtures("here")
+def test_the_journal_of_one_task_has_no_other_rounds():
+    task = read("task", "list")[-1]
+
+    assert [entry["task"] for entry in read("journal", "--task", task["number"])] == [task["id"]] * ROUNDS
+    assert run("journal", "--task", task["name"]).stdout.startswith(f"task {task['name']}")
+    assert "absent" in complaint(run("journal", "--task", "absent"), 1)

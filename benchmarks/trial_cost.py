@@ -1,6 +1,6 @@
 """Measures the CPU time and the peak disk use of one trial on real nodes.
 
-    python -m benchmarks.trial_cost --data flights.csv --outcome late --architecture auto
+    python -m benchmarks.trial_cost --data flights.csv --outcome outcome --architecture auto
 
 All options go to `bflnode testnet run`. CPU time is summed over the command and all its descendants, read from /proc
 four times a second. The whole folder's allocated blocks are summed every second in two ways: with each file once, and
@@ -72,6 +72,7 @@ def measure(options: Sequence[str], folder: Path) -> dict[str, float]:
         "peak_mib": round(max(linked for linked, _ in sizes) / 2**20),
         "peak_without_links_mib": round(max(unlinked for _, unlinked in sizes) / 2**20),
         "rounds": len(report["rounds"]),
+        "rounds_with_accuracy": sum(line["post_accuracy"] is not None for line in report["rounds"]),
         "sites_with_verdict": sum(bool(site.get("verdict")) for site in report["models"].values()),
     }
 

@@ -95,7 +95,7 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
     """
 
     def make_homes() -> Testnet:
-        with nothing_half_made(directory):
+        with nothing_half_made(directory), long_step(view.step, "preparing the data and the homes"):
             testnet = make_testnet(directory, options, view.read)
             view.step(require_space(testnet, "give --keep a folder on another disk, or lower --rounds"))
         return testnet

@@ -84,7 +84,7 @@ def returned_site(target, outcomes, weight, bias, is_newton=True):
         return wanted in peers and bool(blobs.put(peers[wanted]))
 
     async def work(job):
-        jobs.append(job)
+        jobs.append(scorer.scoring.id)
         return WORKER_MESSAGES.decode(WORKER_MESSAGES.encode(run_job(job, print, 1))[4:])
 
     trainer, exchange, journal = SimpleNamespace(run=work), SimpleNamespace(attempt=attempt), Journal(home.rounds)
@@ -95,7 +95,7 @@ def returned_site(target, outcomes, weight, bias, is_newton=True):
     peers.update({manifest_of([content]).id: content for content in (model, schema.to_bytes())})
     trio.run(scorer.catch_up)
     trio.run(Scorer(harness, tools, trainer).catch_up)  # as after a restart
-    assert len(jobs) == 1
+    assert (jobs, scorer.scoring) == ([harness.task_id], None)
     return home
 
 

@@ -145,7 +145,7 @@ def _list_scores(number: str, home: "Home", as_json: bool, task: str) -> None:
 def _checked(home: "Home", found: "learning_types.Model") -> "learning_types.Model":
     """The model, with a caution for each stored model that no longer has its content id."""
     from bflnode.node.operations.errors import OperationError
-    from bflnode.node.operations.local_models import site_weights
+    from bflnode.node.operations.results import site_weights
 
     site = found.get("site")
     if site is None or rpc_url() is not None:

@@ -27,6 +27,7 @@ from bflnode.fl.data.samples import DatasetError, Shard, printable
 from bflnode.fl.images.labels import NO_LABELS, LabelOptions
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions, split_off_tests
+from bflnode.fl.models.forest import DEFAULT_DEPTH
 from bflnode.fl.sums.analysis_registry import analyses_with
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.checks.checking import checked
@@ -45,6 +46,7 @@ from bflnode.fl.tables.views.roles import with_indicators
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
 from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_of, shown
 from bflnode.node.data.ingest import Source
+from bflnode.node.state.next_step import tree_depth
 from bflnode.node.tasks.builder import Spelling, toml_spelling
 from bflnode.node.tasks.conflicts import check_model_settings
 from bflnode.node.tasks.evaluation import with_model_description
@@ -275,12 +277,14 @@ def draft_options(wish: Wish, settings: TaskSettings) -> DraftOptions:
         analyses = " or ".join(sorted(analyses_with("report_times")))
         raise DatasetError(f"--time is for survival analysis: give --analysis {analyses}, or leave it out")
     is_numeric = {"numeric": True, "classes": False, "counts": "event" not in wish.drafting}
+    depth = settings.depth or DEFAULT_DEPTH
     options = DraftOptions(
         regression=None if kind is None else is_numeric.get(kind.target),
         columns=settings.selected_columns,
         for_analysis=kind is not None,
         is_descriptive=kind is not None and kind.reports_levels,
         for_trees=settings.grows_trees,
+        fits=(lambda schema: tree_depth(with_indicators(schema), depth) == depth) if settings.grows_trees else None,
     )
     return replace(options, **wish.drafting)
 

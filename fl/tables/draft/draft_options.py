@@ -2,9 +2,11 @@
 
 import csv
 import io
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from bflnode.fl.data.samples import DatasetError, printable
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.cells import match_key
 from bflnode.fl.tables.values.table import Column, Table
 
@@ -25,6 +27,7 @@ class DraftOptions:
         reference: entries `COLUMN=LEVEL`, each of which makes the column a category with that level first.
         is_descriptive: whether the analysis fits no model, so that a target without `time` needs no event.
         for_trees: keep as many frequent levels as trees have bins. Other models would pay for them with privacy noise.
+        fits: whether the task has room for a schema with these further levels. If not, the draft omits them.
     """
 
     regression: bool | None = None
@@ -38,6 +41,7 @@ class DraftOptions:
     reference: tuple[str, ...] = ()
     is_descriptive: bool = False
     for_trees: bool = False
+    fits: Callable[[Schema], bool] | None = None
 
     def arguments(self) -> list[str]:
         """Return the options as arguments of `bflnode data schema`."""

@@ -58,7 +58,7 @@ MAX_CLASSES = 20
 """Different values of a target that are taken for classes; more numbers make it a numeric target."""
 
 MAX_GRADES = 10
-"""A target with more different numbers, such as a grade of 0 to 20, is numeric if some are too rare for a class."""
+"""A target with more different numbers, such as a grade of 0 to 20, gets a remark that it may be a quantity."""
 
 MAX_ANALYSIS_LEVELS = 100
 """Levels of a covariate in an analysis, each of which gets a coefficient."""
@@ -164,11 +164,10 @@ def drafted(
     remarks: dict[str, str] = {}
     left_out: dict[str, str] = {}
     classes, numeric_target, time = tuple[TargetClass, ...](), None, None
-    if _is_regression(wanted, persons, options, has_classes=bool(cuts or names or options.time or options.event)):
+    if _is_regression(wanted, options, has_classes=bool(cuts or names or options.time or options.event)):
         numeric_target = drafted_outcome(table, wanted.name, remarks, persons)
         if options.regression is None:
-            flags = "--cut" if _value_count(wanted) > MAX_CLASSES else "--cut or --classification"
-            _remark(remarks, wanted.name, f"drafted as a numeric target (regression); for classes, give {flags}")
+            _remark(remarks, wanted.name, "drafted as a numeric target (regression); for classes, give --cut")
     elif cuts:
         classes = _cut(table, wanted, sorted(set(cuts)))
     else:
@@ -203,6 +202,8 @@ def drafted(
         numeric_target=numeric_target,
         time=time,
     )
+    if options.for_trees and options.fits is not None and not options.fits(schema):
+        return drafted(table, target, cuts, names, options=replace(options, for_trees=False))
     table = replace(table, parsed=values)
     for name, warning in _leakage_warnings(table, schema).items():
         if warning:
@@ -244,22 +245,14 @@ def _leakage_warnings(table: Table, schema: Schema) -> dict[str, str]:
     return {found.column.name: leakage_warning(found, labels, schema.target) for found in inputs}
 
 
-def _is_regression(target: Column, persons: NDArray[np.uint64], options: DraftOptions, *, has_classes: bool) -> bool:
+def _is_regression(target: Column, options: DraftOptions, *, has_classes: bool) -> bool:
     if options.regression and has_classes:
         raise DatasetError("regression has no classes and no survival time: omit --cut, --classes, --event and --time")
     if options.regression is not None or has_classes:
         return bool(options.regression)
     if target.numbers is None or target.is_date or semantics.is_code(target):
         return False
-    values = _value_count(target)
-    if MAX_GRADES < values <= MAX_CLASSES and not options.for_analysis and not semantics.is_class_name(target.name):
-        return bool(count_persons(distinct(target)[1], persons).min() < MIN_ROWS)
-    return values > MAX_CLASSES
-
-
-def _value_count(own: Column) -> int:
-    assert own.numbers is not None, "the column is numeric"
-    return len(np.unique(own.numbers[~np.isnan(own.numbers)]))
+    return len(np.unique(target.numbers[~np.isnan(target.numbers)])) > MAX_CLASSES
 
 
 def drafted_outcome(table: Table, name: str, remarks: dict[str, str], persons: NDArray[np.uint64]) -> NumberColumn:

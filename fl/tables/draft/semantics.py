@@ -52,7 +52,6 @@ _COUNT_WORDS = _words("count counts cnt num number anzahl")
 _AMOUNT_WORDS = _COUNT_WORDS | _words(
     "n no age time year years month months day days hours minutes since to in per at distance duration rate total score"
 )
-_CLASS_WORDS = _words("class label group cluster")
 _SPLITS = _words("train training test testing val valid validation dev holdout")
 _BIRTH = re.compile(r"birth|\bbdate|\bdob\b|\bborn\b|geburt|naissance|nacimiento|brthdt")
 _LATER_EVENT = re.compile(r"death|died|\bdod\b|disch|\bend\b|last|follow|\bout\b|event|sterbe|entlass")
@@ -109,11 +108,6 @@ def is_code(column: Column) -> bool:
 def is_quantity(name: str) -> bool:
     """Whether the name says that even a few small integers are amounts rather than codes."""
     return bool(_COUNT_WORDS.intersection(name_words(name)))
-
-
-def is_class_name(name: str) -> bool:
-    """Whether a target's name says that its numbers are classes."""
-    return bool(_CLASS_WORDS.intersection(name_words(name)))
 
 
 def is_birth_date(column: Column) -> bool:

@@ -84,8 +84,7 @@ def draft_options(function: Function) -> Function:
     kind = click.option(
         "--regression/--classification",
         default=None,
-        help="Whether the target is a number or a class; default: a number if it has over 20 distinct values, "
-        "or over 10 of which some are too rare to be classes.",
+        help="Whether the target is a number or a class; default: a number if it has over 20 distinct values.",
     )
     time = click.option(
         "--time", metavar="COLUMN", help="For survival data: the follow-up time. The target then marks the event."

@@ -10,6 +10,7 @@ from bflnode.fl.tables.draft.draft_options import DraftOptions
 from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.loading import TableOptions, load_table
 from bflnode.fl.tables.sites import common_schema, parted
+from bflnode.node.founding.sites import Wish, draft_options, model_settings
 from tests.fl.tables.tables import csv_of, table_of
 
 TREES = DraftOptions(for_trees=True)
@@ -40,10 +41,16 @@ def test_trees_lose_no_column_to_further_levels():
     assert len(drafted(table, "y", options=TREES).schema.columns) == 80
 
 
-@pytest.mark.parametrize(("target", "regression", "classes"), [("G3", None, 0), ("G3", False, 12), ("class", None, 12)])
-def test_a_grade_with_rare_values_is_a_number(target, regression, classes):
-    table = table_of(sex=["f", "m"] * 37, **{target: [*range(6, 18)] * 6 + [0, 19]})
-    assert len(drafted(table, target, options=DraftOptions(regression=regression)).schema.classes) == classes
+@pytest.mark.parametrize(("depth", "levels"), [(4, 51), (8, 31)])
+def test_further_levels_never_push_a_trials_histograms_over_their_limit(depth, levels):
+    table = table_of(**{f"c{number}": regions(50) for number in range(40)}, y=[f"k{row % 20}" for row in range(302)])
+    options = draft_options(Wish(), model_settings({"architecture": "trees", "depth": depth}))
+    assert len(drafted(table, "y", options=options).schema.columns[0].levels) == levels
+
+
+def test_a_grade_keeps_its_classes_and_the_draft_suggests_regression():
+    draft = drafted(table_of(sex=["f", "m"] * 37, G3=[*range(6, 18)] * 6 + [0, 19]), "G3")
+    assert draft.decisions() == ["G3: drafted as 12 classes; for a quantity, give --regression"]
 
 
 def test_one_dropped_row_gives_one_warning(tmp_path, caplog):

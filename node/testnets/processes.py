@@ -15,14 +15,14 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from bflnode.fl.support.dependencies import is_installed
 from bflnode.node.api.chain_types import Status
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import ElsewhereError, RpcError, UnreachableError
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.data.task_dependencies import training_obstacle
+from bflnode.node.config.testnet_file import LAUNCHER_SOCKET
 from bflnode.node.keys.private_files import close_to_others
 from bflnode.node.log_reading import LOG_TAIL_LINES as LOG_TAIL_LINES
 from bflnode.node.log_reading import log_tail as log_tail
@@ -33,7 +33,8 @@ from bflnode.storage.errors import StorageError
 from bflnode.storage.home_lock import running_pid
 from bflnode.storage.known_process import KnownProcess
 
-from .folder import LAUNCHER_SOCKET, Testnet
+if TYPE_CHECKING:
+    from .folder import Testnet
 
 READY_DEADLINE_S = 120.0
 """A forked node answers within 2 s alone; many of them on a loaded machine take far longer."""
@@ -104,7 +105,7 @@ def poll(find: Callable[[], Found | None], deadline_s: float) -> Found | None:
         time.sleep(POLL_INTERVAL_S)
 
 
-def launcher_client(testnet: Testnet) -> LauncherClient:
+def launcher_client(testnet: "Testnet") -> LauncherClient:
     """The testnet's launcher, alive or not."""
     return LauncherClient(testnet.run.resolve() / LAUNCHER_SOCKET)
 
@@ -119,7 +120,7 @@ def run_child(client: LauncherClient, request: StartProcess) -> None:
         process.wait()
 
 
-def ensure_launcher(testnet: Testnet) -> LauncherClient:
+def ensure_launcher(testnet: "Testnet") -> LauncherClient:
     """The testnet's launcher; a new one if there is none.
 
     Raises:
@@ -131,7 +132,9 @@ def ensure_launcher(testnet: Testnet) -> LauncherClient:
     return client
 
 
-def up(testnet: Testnet, names: Sequence[str] = (), *, deadline_s: float = READY_DEADLINE_S) -> tuple[NodeStatus, ...]:
+def up(
+    testnet: "Testnet", names: Sequence[str] = (), *, deadline_s: float = READY_DEADLINE_S
+) -> tuple[NodeStatus, ...]:
     """Start nodes, all of them unless named, and wait until each answers. Those that run already are left alone.
 
     Raises:
@@ -155,6 +158,8 @@ def up(testnet: Testnet, names: Sequence[str] = (), *, deadline_s: float = READY
 
 def _require_packages(home: Home) -> None:
     """Refuse to start nodes that could not train, and would wait until their task is cancelled."""
+    from bflnode.node.data.task_dependencies import training_obstacle
+
     for task in () if is_installed("torch") else home.load_genesis().tasks:
         if obstacle := training_obstacle(task.specification, task.terms):
             raise TestnetError(obstacle)
@@ -201,7 +206,7 @@ def _ask(home: Home, running: RunningNode) -> NodeStatus:
         return NodeStatus(*known, None, str(error))
 
 
-def down(testnet: Testnet, names: Sequence[str] = (), *, deadline_s: float = STOP_DEADLINE_S) -> tuple[str, ...]:
+def down(testnet: "Testnet", names: Sequence[str] = (), *, deadline_s: float = STOP_DEADLINE_S) -> tuple[str, ...]:
     """Stop nodes, all of them unless named; when none is left the launcher ends too. Idempotent.
 
     Returns:
@@ -219,7 +224,9 @@ def down(testnet: Testnet, names: Sequence[str] = (), *, deadline_s: float = STO
     return killed
 
 
-def stop_nodes(testnet: Testnet, names: Sequence[str] = (), *, deadline_s: float = STOP_DEADLINE_S) -> tuple[str, ...]:
+def stop_nodes(
+    testnet: "Testnet", names: Sequence[str] = (), *, deadline_s: float = STOP_DEADLINE_S
+) -> tuple[str, ...]:
     """As `down`, but the launcher goes on."""
     homes = [testnet.home(name) for name in names] or list(testnet.homes)
     with contextlib.ExitStack() as stack:
@@ -231,7 +238,7 @@ def stop_nodes(testnet: Testnet, names: Sequence[str] = (), *, deadline_s: float
         return _end(running, deadline_s)
 
 
-def stop_launcher(testnet: Testnet) -> None:
+def stop_launcher(testnet: "Testnet") -> None:
     """End the launcher, and with it every process that it forked; does nothing when there is none."""
     client = launcher_client(testnet)
     if client.is_alive():
@@ -277,14 +284,18 @@ def _is_alive(pid: int) -> bool:
     return True
 
 
-def is_up(testnet: Testnet) -> bool:
+def is_up(testnet: "Testnet") -> bool:
     """Whether any node runs."""
     return any(_find_node(home) is not None for home in testnet.homes)
 
 
-def statuses(testnet: Testnet, names: Sequence[str] = ()) -> tuple[NodeStatus, ...]:
+def statuses(testnet: "Testnet", names: Sequence[str] = ()) -> tuple[NodeStatus, ...]:
     """What each node says, or its home when it isn't running; many are asked at the same time."""
-    homes = [testnet.home(name) for name in names] or testnet.homes
+    return statuses_of([testnet.home(name) for name in names] or testnet.homes)
+
+
+def statuses_of(homes: Sequence[Home]) -> tuple[NodeStatus, ...]:
+    """`statuses` of the given homes."""
     with ThreadPoolExecutor(MAX_ASKED) as threads:
         return tuple(threads.map(status_of, homes))
 

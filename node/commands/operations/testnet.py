@@ -406,16 +406,15 @@ def status(directory: Path, name: str | None, as_json: bool, is_full: bool = Fal
     The accuracy is that of each node's model after its last local training. --full adds the RPC address and the id of
     the last block.
     """
+    from bflnode.node.config.testnet_file import node_homes
     from bflnode.node.testnets import processes
 
-    with _complaining():
-        found = processes.statuses(_load(directory), _names(name))
+    found = processes.statuses_of(node_homes(directory, name, "testnet status"))
     emit([node.to_json() for node in found], as_json, lambda _: _show_statuses(found, is_full=is_full))
 
 
 def _show_statuses(nodes: Sequence["NodeStatus"], *, is_full: bool) -> None:
     from bflnode.node.api.named_metrics import has_custom_metrics
-    from bflnode.node.config.account_names import known_names, with_names
     from bflnode.node.config.home import Home
 
     entries = (node.status["accuracy"] for node in nodes if node.status and node.status["accuracy"])
@@ -428,6 +427,8 @@ def _show_statuses(nodes: Sequence["NodeStatus"], *, is_full: bool) -> None:
         if node.error:
             click.echo(f"{node.name}: {node.error}", err=True)
         elif node.pid and node.status and node.status["advice"]:
+            from bflnode.node.config.account_names import known_names, with_names
+
             click.echo(f"{node.name}: {with_names(node.status['advice'], known_names(Home(node.home)))}", err=True)
 
 
@@ -451,8 +452,9 @@ def _status_row(node: "NodeStatus") -> tuple[object, ...]:
 @log_options
 def logs(directory: Path, name: str | None, follow: bool, lines: int) -> None:
     """Print the last log lines of all nodes, or of node NAME."""
-    loaded = _load(directory)
-    print_logs([loaded.home(name)] if name is not None else loaded.homes, lines, follow=follow)
+    from bflnode.node.config.testnet_file import node_homes
+
+    print_logs(node_homes(directory, name, "testnet logs"), lines, follow=follow)
 
 
 @testnet.command(epilog=examples("bflnode testnet add net"))

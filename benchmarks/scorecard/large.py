@@ -109,7 +109,7 @@ def _train_table(split: Split, settings: Mapping[str, Any], seed: int, scratch: 
 
     if task.trains_locally:
         given = {"architecture": task.architecture, "rounds": task.rounds, "evaluate_every": task.rounds}
-        trained = experiment.train_shards(shards, data.inputs, seed, scratch, given)
+        trained = experiment.train_shards(shards, data.inputs, seed, scratch / "experiment", given)
         return Models(network, task.rounds, ordered(logits(trained.result, outside)))
     if not task.grows_trees:
         noise = "local" if task.epsilon else "none"
@@ -125,7 +125,7 @@ def _train_table(split: Split, settings: Mapping[str, Any], seed: int, scratch: 
 
 
 def _train_head(case: Case, split: Split, seed: int, scratch: Path) -> Models:
-    task = experiment.train(case, split, seed, scratch, {})
+    task = experiment.train(case, split, seed, scratch / "experiment", {})
     outside = task.inputs[split.outside]
     served = _served(serving.network_job(task, 0, seed, scratch), task.shards[0], outside)
     missed = sum(update.cluster is None for one in task.updates for update in one)

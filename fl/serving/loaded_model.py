@@ -40,7 +40,7 @@ from bflnode.fl.tensors.weights import parse
 from .blocks import in_blocks
 from .given_inputs import array_tensor, input_advice, is_path, is_text_table, sample_warnings
 from .unlabelled import Unlabelled, read_unlabelled, takes_text
-from .unlabelled_text import read_text_rows
+from .unlabelled_text import encode_text_column
 
 _log = logging.getLogger(__name__)
 
@@ -214,7 +214,7 @@ class LoadedModel(nn.Module):
             )
         table = Path(source) if is_path(source) else memory_table(source)
         if table is not None and self._encoder is not None and is_text_model:
-            return Unlabelled.of_rows(*read_text_rows(table, text, self._encoder, silent))
+            return Unlabelled.of_rows(*encode_text_column(table, text, self._encoder, silent))
         if table is not None and self.schema is not None:
             return Unlabelled.of_rows(read_rows(table, self.schema, self.column_mapping, mapping=mapping))
         raise DatasetError(f"cannot read this {type(source).__name__}: {self._advice()}")

@@ -42,10 +42,10 @@ def read_flagged_rows(
     Raises:
         DatasetError: the table cannot be read, or lacks a column.
     """
-    return read_text_rows(path, column, encoder, progress, keep)
+    return encode_text_column(path, column, encoder, progress, keep)
 
 
-def read_text_rows(
+def encode_text_column(
     source: Path | MemoryTable, column: str, encoder: Encoder, progress: Progress, keep: tuple[str, ...] = ()
 ) -> tuple[Rows, TextFlags]:
     """`read_flagged_rows`, also for a table in memory."""

@@ -6,11 +6,13 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from io import BytesIO
 from pathlib import Path
 from statistics import fmean
 from typing import TYPE_CHECKING
 
 from bflnode.fl.data.class_rates import GivenRates
+from bflnode.fl.models.model_file import digest_without_status
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import ENDED, JournalEntry, Task, TaskLine
 from bflnode.node.api.named_metrics import format_metric
@@ -258,7 +260,7 @@ class TrainingResults:
         """
         with translated():
             path, content = expanded(file), self._delivery.file(site, which, best, class_rates, cluster)
-        if path.exists() and not (path.is_file() and (force or path.read_bytes() == content)):
+        if path.exists() and not (path.is_file() and (force or _has_model(path, content))):
             raise FileExistsError(f"{path} already exists: choose another name, or give force=True")
         with atomic_file(path) as stream:
             stream.write(content)
@@ -317,3 +319,9 @@ class TrainingResults:
 
     def __repr__(self) -> str:
         return f"<Results of {self.name}: model(), accuracy(), history(), clusters(), groups(), pay()>"
+
+
+def _has_model(path: Path, content: bytes) -> bool:
+    """Whether a file already has this model, also if an earlier version wrote it."""
+    with path.open("rb") as file:
+        return digest_without_status(file) == digest_without_status(BytesIO(content))

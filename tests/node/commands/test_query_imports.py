@@ -2,7 +2,6 @@
 
 import subprocess
 import sys
-from functools import partial
 
 import pytest
 import trio
@@ -24,6 +23,8 @@ HEAVY = {
     *("bflnode.consensus.chain", "bflnode.node.commands.training"),
 }
 
+HEAVIEST = {"numpy", "torch", "sklearn", "pydantic", "trio", "libp2p", "bflnode.consensus.chain.transaction"}
+
 PROGRAM = """
 import atexit, sys
 atexit.register(lambda: print(*sys.modules, file=sys.stderr))
@@ -32,27 +33,44 @@ main()
 """
 
 
-async def heavy_imports(node, *queries):
-    """The heavy modules that each query imports in a new interpreter."""
+def imported(*arguments, exit_code=0):
+    """The modules that a command imports in a new interpreter."""
+    done = subprocess.run(
+        [sys.executable, "-P", "-c", PROGRAM, *arguments], capture_output=True, text=True, check=False
+    )
+    assert done.returncode == exit_code, done.stderr
+    return {*done.stderr.splitlines()[-1].split()}
+
+
+async def heavy_imports(node, *queries, heavy=HEAVY):
+    """The heavy modules that each query imports. `{}` stands for the folder above the home."""
     found = {}
     async with trio.open_nursery() as nursery:
         _write_address_file(node.home, _started(node, await nursery.start(server.serve, node)))
         for query in queries:
-            command = [sys.executable, "-P", "-c", PROGRAM, *query.split(), "--home", node.home.root]
-            done = await trio.to_thread.run_sync(partial(subprocess.run, command, capture_output=True, text=True))
-            assert done.returncode == 0, done.stderr
-            assert "bflnode.node.api.client" in done.stderr.split()
-            found[query] = sorted(HEAVY & {*done.stderr.split()})
+            words = query.format(node.home.root.parent).split() + ["--home", node.home.root] * ("{}" not in query)
+            modules = await trio.to_thread.run_sync(imported, *words)
+            assert "bflnode.node.api.client" in modules
+            found[query] = sorted(heavy & modules)
         nursery.cancel_scope.cancel()
     return {query: modules for query, modules in found.items() if modules}
 
 
-async def test_status_block_and_round_import_nothing_heavy(tmp_path):
+async def test_queries_import_nothing_heavy(tmp_path):
     home = learning_home(tmp_path / "home")
     aggregate = read("tx", read("round", "1", "--home", home.root)["aggregate"], "--home", home.root)
     queries = ("status --full", "block latest", f"block {aggregate['height']}", "round latest", "round current")
     async with opened([home]) as [node]:
         assert await heavy_imports(node, *queries) == {}
+        (tmp_path / "testnet.json").write_text('{"options": {}, "nodes": ["home"]}')
+        queries = ("task show", "model", "rounds --home {}")
+        assert await heavy_imports(node, *queries, heavy=HEAVIEST) == {}
+        # The advice of a node without peers has account names, whose files pydantic reads.
+        assert await heavy_imports(node, "testnet status {}", heavy={"numpy", "trio"}) == {}
+
+
+def test_the_error_without_a_home_imports_nothing_heavy(tmp_path):
+    assert HEAVY & imported("status", "--home", tmp_path / "absent", exit_code=1) == set()
 
 
 async def test_status_imports_nothing_heavy_for_a_consortiums_past_decisions(founder):

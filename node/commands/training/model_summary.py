@@ -103,8 +103,8 @@ def _unscored_step(found: "Model") -> str:
 
 def serves_last_model(found: "Model") -> bool:
     """Whether the site serves the model that its own loop trained last, which needs no final scores."""
+    if (site := found.get("site")) is None or site["served"] != PERSONALISED:
+        return False
     from bflnode.node.task_profile import Personalisation
 
-    site = found.get("site")
-    is_last = found.get("personalisation") == Personalisation.LAST_MODEL
-    return is_last and site is not None and site["served"] == PERSONALISED
+    return found.get("personalisation") == Personalisation.LAST_MODEL

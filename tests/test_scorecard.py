@@ -13,7 +13,7 @@ from sklearn.datasets import load_diabetes, load_digits
 import bflnode
 from benchmarks.scorecard import __main__ as command
 from benchmarks.scorecard import cases, nodes, picture, references, report, scores
-from benchmarks.scorecard.cases import CASES, Case, Dataset
+from benchmarks.scorecard.cases import CASES, LARGE_CASES, Case, Dataset
 from bflnode.datasets import load_shard
 from tests.ready_python import ready_python
 
@@ -227,6 +227,52 @@ def test_picture_shows_the_default_runs_with_losses_ties_and_confirmation_cases(
     ]
     assert [one.patches[0].get_width() for one in bars.containers if hasattr(one, "patches")] == [5, -5, 0]
     assert len(numbers.patches) == 1  # the shade of solar
+
+
+@pytest.mark.parametrize("partition", ["natural", "random"])
+def test_large_case_has_its_sizes_and_shares_no_sample(partition):
+    numbers = np.arange(900)
+    data = Dataset(numbers, numbers % 2, ("a", "b"), np.repeat([0, 1, 2], [100, 500, 300]))
+    split = cases.partition(Case("images", "", partition, sizes=(400, 100, 20)), data, seed=0)
+
+    assert [len(rows) for rows in split.sites.values()] == [400, 100, 20]
+    assert (len(split.outside), sorted(split.data.inputs)) == (380, list(numbers))
+    if partition == "natural":
+        assert [set(split.data.origins[rows]) for rows in split.sites.values()] == [{1}, {2}, {0}]
+
+
+@pytest.mark.slow
+def test_large_table_gets_the_model_that_auto_chooses(tmp_path, monkeypatch):
+    table = pd.DataFrame(np.random.default_rng(0).normal(size=(6000, 2)).round(3), columns=["x", "y"])
+    table.assign(outcome=np.where(table["x"] * table["y"] > 0, "yes", "no")).to_csv(tmp_path / "xor.csv", index=False)
+    monkeypatch.setitem(LARGE_CASES, "diamonds", Case("table", "xor.csv", "random", sizes=(4000, 800, 200)))
+    monkeypatch.setattr("bflnode.node.testnets.auto.choice.TREE_ROUNDS", 12)
+
+    result = invoke(tmp_path, "--case", "diamonds", "--split", "0")
+
+    assert result.exit_code == 0, result.output
+    largest = report.read_rows(tmp_path / "scores.csv").query("site == 'site0'").set_index("variant")
+    assert largest["rounds"].to_dict() == {"auto": 12, "default": 8, "0": 15}
+    assert largest.loc["auto", ["result", "served", "alone_boosting"]].min() > 95
+    assert largest.loc[["default", "0"], ["result", "alone"]].max(axis=None) < 60, "no linear model learns XOR"
+
+
+def test_large_targets_compare_with_the_largest_site_and_allow_for_the_standard_error():
+    runs = []
+    for split, shift in enumerate((-1, 0, 1)):
+        unequal = invented_run("diamonds", split, "auto").assign(site=["site0", "site1"], alone=[52, 20])
+        runs += [
+            unequal.assign(served=52, served_kind=["local-only", None]),
+            invented_run("bikes", split, "auto", result=49 + shift, pooled=52),
+            invented_run("covertype", split, "auto", result=62, alone_boosting=55, pooled=63),
+        ]
+    rows = [line.strip("| ").split(" | ") for line in report.summary(pd.concat(runs)).splitlines()]
+    assert [row[-1] for row in rows if "equal sites:" in row[0]] == [
+        "-1.0 ± 0.6 (bikes): below, within the error",
+        "+60.0 ± 5.8: met",
+        "-3.0 ± 0.0 (diamonds): **missed**",
+    ]
+    assert ["diamonds", "-3.0 ± 0.0", "+0.0 ± 0.0", "local-only, local-only, local-only", "+31.0 ± 0.0"] in rows
 
 
 def test_stored_summary_is_that_of_the_complete_stored_runs():

@@ -40,7 +40,8 @@ class Models:
     """A finished task. Outputs are those for the outside samples, as in `nodes.SiteDelivery`.
 
     Attributes:
-        served: the kind and the outputs of the largest site's served model; only with `auto`.
+        served: the kind and the outputs of the largest site's served model; only with `auto`, and in this process only
+            if sizes are unequal.
     """
 
     architecture: str
@@ -61,7 +62,7 @@ def measure(case: Case, split: Split, variant: str, seed: int, *, scratch: Path,
     if variant == ON_NODES:
         models = _train_on_nodes(case, split, scratch)
     elif case.kind == "table":
-        models = _train_table(split, settings, seed, scratch)
+        models = _train_table(case, split, settings, seed, scratch)
     else:
         models = _train_head(case, split, seed, scratch)
     return _score(case, split, models, cache).assign(
@@ -99,7 +100,7 @@ def _read_table(split: Split, settings: Mapping[str, Any], scratch: Path) -> tup
     return task, task.columns, replace(encoded(read_table(file), task.columns), exact=None)
 
 
-def _train_table(split: Split, settings: Mapping[str, Any], seed: int, scratch: Path) -> Models:
+def _train_table(case: Case, split: Split, settings: Mapping[str, Any], seed: int, scratch: Path) -> Models:
     task, schema, data = _read_table(split, settings, scratch)
     shards = [Shard(*map(data.take, training_and_test(own)), schema=schema.to_bytes()) for own in split.sites.values()]
     outside, network = data.inputs[split.outside], f"linear/1x1x{schema.features}/{data.classes}"
@@ -119,15 +120,19 @@ def _train_table(split: Split, settings: Mapping[str, Any], seed: int, scratch: 
     # The sites' histograms add up to those of their joined rows, which take far less time.
     joined = replace(shards[0], train=concatenated([shard.train for shard in shards]))
     model = deque(trees.run_task(engine, [joined]), maxlen=1)[0].model
+    models = Models(engine.network.id, task.rounds, ordered(forest_outputs(model, outside)))
+    if not case.has_unequal_sizes:
+        return models
     save_shard(largest := scratch / "largest.npz", shards[0])
     kind, served = _served(serving.table_job(engine.network.id, model, largest), shards[0], outside)
-    return Models(engine.network.id, task.rounds, ordered(forest_outputs(model, outside)), (kind, ordered(served)))
+    return replace(models, served=(kind, ordered(served)))
 
 
 def _train_head(case: Case, split: Split, seed: int, scratch: Path) -> Models:
     task = experiment.train(case, split, seed, scratch / "experiment", {})
-    outside = task.inputs[split.outside]
-    served = _served(serving.network_job(task, 0, seed, scratch), task.shards[0], outside)
+    outside, served = task.inputs[split.outside], None
+    if case.has_unequal_sizes:
+        served = _served(serving.network_job(task, 0, seed, scratch), task.shards[0], outside)
     missed = sum(update.cluster is None for one in task.updates for update in one)
     return Models(task.architecture, len(task.updates), logits(task.result, outside), served, missed)
 

@@ -6,11 +6,12 @@ with independent columns, nor from the rows that differ from it in one column, w
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 import numpy as np
 from numpy.typing import NDArray
 
-from .samples import LabelledData
+from .samples import LabelledData, read_npz
 
 MAX_EXPECTED = 0.05
 """Chance explains a repeat if a row is expected to have more equal rows than this."""
@@ -61,7 +62,7 @@ def find_pooled_repeats(sites: Sequence[tuple[NDArray[np.float64], Keys | None]]
     keys = np.concatenate([_row_keys(one) for one in tables])
     equals = _group_sizes(keys)
     parts = np.split(np.arange(len(keys)), bounds)
-    if not any(_are_many(keys[rows], equals[rows] > 1) for rows in (slice(None), *parts)):
+    if not any(_are_many(keys[rows], equals[rows] > 1) for rows in (np.arange(len(keys)), *parts)):
         return [None] * len(sites)
     is_copied = (equals > 1) & (_expected_equals(tables, keys, equals) < MAX_EXPECTED)
     is_widespread, found = _are_many(keys, is_copied), list[Repeats | None]()
@@ -70,6 +71,16 @@ def find_pooled_repeats(sites: Sequence[tuple[NDArray[np.float64], Keys | None]]
         is_affected = is_copied[rows].any() if is_widespread else _are_many(keys[rows], is_copied[rows])
         found.append(Repeats(len(values), len(repeated), len(np.unique(repeated))) if is_affected else None)
     return found
+
+
+def stored_values(path: Path) -> tuple[NDArray[np.float64], Keys | None] | None:
+    """A stored table's values and persons, without its larger inputs; None for other data."""
+    values, units = ("exact_train", "exact_test"), ("units_train", "units_test")
+    arrays = read_npz(path, (*values, *units), is_mapped=True) if path.is_file() else {}
+    if not arrays.keys() >= set(values):
+        return None
+    persons = np.concatenate([arrays[key] for key in units]) if arrays.keys() >= set(units) else None
+    return np.concatenate([arrays[key] for key in values]), persons
 
 
 def _are_many(keys: Keys, is_chosen: NDArray[np.bool_]) -> bool:
@@ -87,7 +98,8 @@ def _expected_equals(
         independent *= frequency
         neighbours = _group_sizes(keys - cells) - equals
         np.maximum(from_neighbours, neighbours * (frequency - equals / len(keys)), out=from_neighbours)
-    return np.maximum(independent, from_neighbours)
+    expected: NDArray[np.float64] = np.maximum(independent, from_neighbours)
+    return expected
 
 
 def _once_per_person(values: NDArray[np.float64], units: Keys | None) -> NDArray[np.float64]:

@@ -158,6 +158,10 @@ class LoadedModel(nn.Module):
         """The logits, or the values (samples, 1) of a numeric target, computed in blocks and without gradients."""
         return finite(self._logits(inputs).numpy(force=True))
 
+    def prepared_outputs(self, inputs: NDArray[Any]) -> Outputs:
+        """`outputs` for an array that the reader has converted already."""
+        return self.outputs(torch.from_numpy(inputs))
+
     def feature_importance(self) -> dict[str, float]:
         """For boosted trees, each column's part of the gain of all splits, the largest first.
 

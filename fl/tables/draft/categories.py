@@ -85,7 +85,5 @@ def merge_remark(
 
 
 def _remedy(for_trees: bool) -> str:
-    trees = (
-        "" if for_trees else f", or use trees, whose draft keeps up to {MAX_TREE_LEVELS} where they fit"
-    )
+    trees = "" if for_trees else f", or use trees, whose draft keeps up to {MAX_TREE_LEVELS} where they fit"
     return f"Group the values in the column mapping file{trees}"

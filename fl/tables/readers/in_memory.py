@@ -163,7 +163,7 @@ def _cell(value: Any, spellings: Mapping[object, str]) -> Cell:
     return value.decode(errors="replace") if isinstance(value, bytes) else str(value)
 
 
-def _number_cell(value: float, spelling: str | None) -> Cell:
+def _number_cell(value: int | float, spelling: str | None) -> Cell:
     if spelling is not None:
         return spelling
     if isinstance(value, float):

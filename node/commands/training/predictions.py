@@ -213,16 +213,12 @@ def _predict_with_export(
     model: "LoadedModel", source: _Input, rule: "Threshold | None", output: Path | None, as_json: bool
 ) -> "tuple[Predictions, dict[str, Any]]":
     """Predict, write any output file, and return the predictions with the model's keys for `--json`."""
-    import torch
-
     from bflnode.node.data.prediction_file import ExportPredictionFile
 
     _check_output(output, has_classes=True, needs_classes=False)
     names, schema = model.class_names, model.schema
     samples = _samples(source, model.input_shape, model.preprocessing, schema, model.column_mapping)
-    predictions = _predictions(
-        lambda inputs: model.outputs(torch.from_numpy(inputs)), samples, schema, names, keep=source.keep, rule=rule
-    )
+    predictions = _predictions(model.prepared_outputs, samples, schema, names, keep=source.keep, rule=rule)
     identity = {
         "id": model.id,
         "origin": model.origin or f"model {model.id}",

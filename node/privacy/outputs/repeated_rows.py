@@ -9,11 +9,7 @@ from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
 
-import numpy as np
-from numpy.typing import NDArray
-
-from bflnode.fl.data.repeats import Keys, find_pooled_repeats, find_repeats
-from bflnode.fl.data.samples import read_npz
+from bflnode.fl.data.repeats import find_pooled_repeats, find_repeats, stored_values
 from bflnode.fl.scoring.comparison import Comparison, with_verdict
 from bflnode.fl.scoring.site_scores import SiteScores
 from bflnode.fl.scoring.verdict import Verdict
@@ -42,7 +38,7 @@ def mark_repeats_across(homes: Sequence[Home]) -> str:
     Returns:
         A warning, unless each of these sites has had its own at its import.
     """
-    tables = {home.root: table for home in homes if (table := _table(home.shard)) is not None}
+    tables = {home.root: table for home in homes if (table := stored_values(home.shard)) is not None}
     if len({values.shape[1] for values, _ in tables.values()}) != 1:
         return ""
     unwarned = []
@@ -83,14 +79,4 @@ def _mark(home: Home) -> Path:
 
 @lru_cache(maxsize=MAX_REMEMBERED)
 def _has_own_repeats(path: Path, _version: str) -> bool:
-    return (table := _table(path)) is not None and find_repeats(*table) is not None
-
-
-def _table(path: Path) -> tuple[NDArray[np.float64], Keys | None] | None:
-    """A stored table's values and persons, without its larger inputs; None for other data."""
-    values, units = ("exact_train", "exact_test"), ("units_train", "units_test")
-    arrays = read_npz(path, (*values, *units), is_mapped=True) if path.is_file() else {}
-    if not arrays.keys() >= set(values):
-        return None
-    persons = np.concatenate([arrays[key] for key in units]) if arrays.keys() >= set(units) else None
-    return np.concatenate([arrays[key] for key in values]), persons
+    return (table := stored_values(path)) is not None and find_repeats(*table) is not None

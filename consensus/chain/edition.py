@@ -15,7 +15,7 @@ from types import MappingProxyType
 FIRST_EDITION = 1
 """The released rules, which a genesis that names no edition has."""
 
-LATEST_EDITION = 9
+LATEST_EDITION = 10
 """What new networks begin with."""
 
 
@@ -268,6 +268,9 @@ class Rules:
     has_third_training_version: bool = False
     """New tasks train the baseline as long as a plain loop, and check every base model. Else results can mislead."""
 
+    has_stable_groups: bool = False
+    """Groups of new tasks survive a late site, a site with one class and an outage. Else these can ruin the result."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -369,9 +372,11 @@ _EIGHTH = replace(
 
 _NINTH = replace(_EIGHTH, has_group_models=True, has_third_training_version=True)
 
-_RULES: Mapping[int, Rules] = MappingProxyType(
-    dict(enumerate((Rules(), _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH), FIRST_EDITION))
-)
+_TENTH = replace(_NINTH, has_stable_groups=True)
+
+_EDITIONS = (Rules(), _SECOND, _THIRD, _FOURTH, _FIFTH, _SIXTH, _SEVENTH, _EIGHTH, _NINTH, _TENTH)
+
+_RULES: Mapping[int, Rules] = MappingProxyType(dict(enumerate(_EDITIONS, FIRST_EDITION)))
 
 
 def rules_of(edition: int) -> Rules:

@@ -409,6 +409,10 @@ class Aggregation(Record):
     outcome: SumOutcome = SumOutcome.CONTINUES
     screened: Annotated[tuple[ScreenedUpdate, ...], AtMost(MAX_CLIENTS)] = ()
     """The verdicts of screening. Labels skip the updates that it left out, and so does a settled round's `included`."""
+    result_clusters: Annotated[tuple[Annotated[int, Between(0, MAX_CLIENTS - 1)], ...], AtMost(MAX_CLIENTS)] = ()
+    """With stable groups: the clusters whose members' updates make the last output."""
+    keeps_result: bool = False
+    """With stable groups: the last output is an earlier round's model, because a group has no accepted update."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -461,6 +465,8 @@ class LearningRound(Record):
     screen: ScreenContext | None = None
     candidates: Annotated[tuple[Candidate, ...], AtMost(MAX_PLACES)] = ()
     """The attempt's places as they were elected, also those that have failed since; see `Rules.records_elections`."""
+    dropped_bases: Annotated[tuple[BlobId, ...], AtMost(MAX_CLIENTS)] = ()
+    """With stable groups: the base model of each site that was dropped for missed rounds, and is no newcomer."""
 
     @property
     def aggregator(self) -> AccountId:

@@ -242,6 +242,8 @@ class Terms(Record):
     manifest."""
     has_group_models: bool = False
     """Whether each cluster keeps its own model, and its sites when they miss a round; see `rounds.groups`."""
+    has_stable_groups: bool = False
+    """Whether absent sites count, and only comparable updates form groups; see `groups.roster`. The chain sets it."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -290,6 +292,7 @@ def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
     return replace(
         terms,
         training_version=version if rules.has_second_training_version and not is_analysis(terms) else 0,
+        has_stable_groups=rules.has_stable_groups and terms.has_group_models,
         screens_mistakes=rules.screens_mistakes and terms.sums is None,
         serves_best_model=rules.serves_best_model and not is_analysis(terms),
         has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0,
@@ -325,6 +328,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "training_version": rules.has_second_training_version,
         "has_loop_module": rules.has_second_training_version,
         "has_group_models": rules.has_group_models,
+        "has_stable_groups": rules.has_stable_groups,
         "screen": rules.screens_updates,
         "local_training": rules.has_regularised_training,
         "min_steps": rules.has_regularised_training,
@@ -372,6 +376,11 @@ def training_version(terms: Terms | None) -> int:
 def has_group_models(terms: Terms | None) -> bool:
     """Whether a cluster's model is made of its members' updates alone, under the default strategy."""
     return terms is not None and terms.has_group_models
+
+
+def has_stable_groups(terms: Terms | None) -> bool:
+    """Whether a task whose terms are in force has group models under the rules of `rounds.groups.roster`."""
+    return terms is not None and terms.has_stable_groups
 
 
 def manifest_id(terms: Terms | None) -> BlobId:

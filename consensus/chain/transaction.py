@@ -141,6 +141,8 @@ class TaskLeave(Record):
     """Stop taking part in a task after the current learning round."""
 
     task: Hash
+    is_temporary: bool = False
+    """With stable groups: the site still counts, as after missed rounds. Experiments sample their clients this way."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,7 @@ from bflnode.consensus.chain.transaction import TaskLeave
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy import valuation
 from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.rounds.cluster_choice import rename_replaced_keys
 from bflnode.consensus.rounds.registration import end_task, leave
 from bflnode.consensus.rounds.replacement import dismiss
 from bflnode.consensus.rounds.settlement import void
@@ -50,6 +51,8 @@ def remove_account(work: Workspace, account: AccountId, heir: AccountId | None) 
         _move_reputation(work, account, heir)
     for current in work.rounds:
         work.put_round(_renew_committee(work, _withdraw_client(work, current, account, heir), account))
+        if current.phase is Phase.COMMIT:
+            rename_replaced_keys(work, work.task(current.slot.task))
     for task in open_tasks(work.view):
         if heir is None:
             _expel_from_task(work, task, account)

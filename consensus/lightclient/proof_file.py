@@ -427,11 +427,12 @@ def describe_result(task: Task, settled: SettledRound, model: BlobId = NO_BLOB) 
         why = "a genesis task has none" if task.terms is None else "no attempt was aggregated"
         raise Rejection(Reason.WRONG_ROUND, fault=f"there is no global model: {why}", number=settled.slot.number)
     majority = _member_labels(aggregation, aggregation.outputs[-1]) if has_group_models(task.terms) else []
+    grouped = [label for label in aggregation.labels if label in aggregation.result_clusters]
     found = ProvenResult(
         task=task,
         settled=settled,
         output=aggregation.outputs[-1],
-        members=len(majority or settled.included),
+        members=0 if aggregation.keeps_result else len(grouped or majority or settled.included),
         approvals=_approvals(settled),
     )
     if model == NO_BLOB:

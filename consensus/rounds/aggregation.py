@@ -10,7 +10,7 @@ from itertools import compress
 from bflnode.consensus.chain.screen_records import ScreenedUpdate
 from bflnode.consensus.chain.specification import ProbeMode
 from bflnode.consensus.chain.task import Aggregation, LearningRound
-from bflnode.consensus.chain.terms import optimiser_of, sums_of
+from bflnode.consensus.chain.terms import NO_BLOB, optimiser_of, sums_of
 from bflnode.consensus.chain.transaction import AggregateBody, ProbeOpening, SumAggregate, probe_commitment
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, TransactionId
@@ -19,9 +19,10 @@ from bflnode.consensus.store.workspace import Workspace
 from bflnode.consensus.validators.leaders import head_start_ms
 
 from .aggregators import require_place
-from .cluster_choice import choose_clusters, round_history
+from .cluster_choice import cluster_updates, round_history
 from .clustering import centroids, cluster, matrix_from_triangle
 from .groups.bases import allowed_clusters
+from .groups.roster import Roster, result_source, round_roster
 from .screening import claimed_verdicts
 from .sums import accept_sum, state_among, sum_outputs
 
@@ -48,14 +49,17 @@ def accept_aggregation(
         return accept_sum(task, current, sender, body, transaction)
     accounts = [current.clients[position].account for position in current.included]
     bases = [current.clients[position].base for position in current.included]
-    history = round_history(work.view, task, current)
+    history, roster = round_history(work.view, task, current), round_roster(work.view, task, current)
     clusters = allowed_clusters(specification, task.terms, current.slot.number)
-    labels, representatives = round_clusters(body.triangle, accounts, screened, clusters, history, bases)
+    labels, representatives = round_clusters(body.triangle, accounts, screened, clusters, history, bases, roster)
     if optimiser_of(task.terms) is not None:
         if len(body.outputs) != 3 or body.outputs != sum_outputs(body.outputs[0], state_among(body.outputs)):
             raise Rejection(Reason.WRONG_OUTPUTS, outputs=len(body.outputs), expected="model, moments, model")
     elif len(body.outputs) != len(representatives) + common_models:
         raise Rejection(Reason.WRONG_OUTPUTS, outputs=len(body.outputs), clusters=len(representatives))
+    source = result_source(roster, accounts, bases, screened, labels)
+    if source.kept not in (NO_BLOB, body.outputs[-1]):
+        raise Rejection(Reason.WRONG_OUTPUTS, result=body.outputs[-1], expected=source.kept)
     return Aggregation(
         transaction=transaction,
         aggregator=sender,
@@ -65,6 +69,8 @@ def accept_aggregation(
         labels=labels,
         centroids=representatives,
         screened=screened,
+        result_clusters=source.clusters,
+        keeps_result=source.kept != NO_BLOB,
     )
 
 
@@ -110,6 +116,7 @@ def round_clusters(
     clusters: int,
     history: ClusterHistory | None,
     bases: Sequence[BlobId] = (),
+    roster: Roster | None = None,
 ) -> tuple[tuple[int, ...], tuple[int, ...]]:
     """The labels and centroids of a round's accepted updates.
 
@@ -120,12 +127,13 @@ def round_clusters(
         clusters: the number of clusters, or with a history their maximum.
         history: None if the task keeps none.
         bases: the base model of each account.
+        roster: None in a task without stable groups.
     """
     kept = [not verdicts or verdicts[index].is_accepted for index in range(len(accounts))]
     accepted = tuple(compress(accounts, kept))
     if history is None:
         return clustered(triangle, len(accepted), clusters)
-    labels, _ = choose_clusters(history, accepted, triangle, clusters, tuple(compress(bases, kept)))
+    labels, _ = cluster_updates(history, accepted, triangle, clusters, tuple(compress(bases, kept)), roster)
     return labels, centroids(matrix_from_triangle(triangle, len(accepted)), labels)
 
 

@@ -7,6 +7,7 @@ spectral clustering only proposes partitions. This is a consensus rule, so all a
 gaps and weights are in units of 1e-4; `benchmarks.cluster_choice` measures the effect of the thresholds.
 """
 
+from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import lru_cache
@@ -14,8 +15,9 @@ from statistics import median_low
 
 import numpy as np
 
-from bflnode.consensus.chain.task import Exclusion, LearningRound, Task
+from bflnode.consensus.chain.task import Exclusion, LearningRound, Participant, Task
 from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, BlobId
+from bflnode.consensus.store.membership import current_key
 from bflnode.consensus.store.task_tables import CLUSTER_HISTORIES, ClusterHistory, ComparedSite
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import Workspace
@@ -31,6 +33,7 @@ from .clustering import (
     triangle_from_matrix,
 )
 from .groups.bases import allowed_clusters, successors
+from .groups.roster import Roster, place_uncompared, round_roster
 from .groups.separation import find_groups, mean_between, pair_range, separation
 
 CONVERGED_SIMILARITY = 2_000
@@ -60,13 +63,15 @@ UNRELATED_SIMILARITY, UNRELATED_GAP = 1_500, 1_000
 """Below this similarity, this gap makes an outlier at once. Otherwise noise would be paid in full at first."""
 
 MAX_ABSENCE = 10
-"""Rounds for which an absent site is remembered, so that missing a round changes nobody's cluster."""
+"""Rounds for which an absent site is remembered in a task without stable groups."""
 
 MIN_PEERS = 3
 """The fewest sites with a majority against an outlier."""
 
 
-def empty_history(*, adapts_clusters: bool, has_group_models: bool) -> ClusterHistory | None:
+def empty_history(
+    *, adapts_clusters: bool, has_group_models: bool, has_stable_groups: bool = False
+) -> ClusterHistory | None:
     """A task's first history; None if it clusters each round's similarities alone.
 
     Group models need one also for a fixed number: once each group's model has converged, a round's similarities are
@@ -74,14 +79,20 @@ def empty_history(*, adapts_clusters: bool, has_group_models: bool) -> ClusterHi
     """
     if not adapts_clusters and not has_group_models:
         return None
-    return ClusterHistory(is_scale_free=has_group_models, is_fixed=not adapts_clusters)
+    return ClusterHistory(
+        is_scale_free=has_group_models, is_fixed=not adapts_clusters, keeps_absent_sites=has_stable_groups
+    )
 
 
 def cluster_history(reader: StateReader, task: Task) -> ClusterHistory | None:
     """The history before a task's current round, if it keeps one."""
     if (terms := task.terms) is None:
         return None
-    empty = empty_history(adapts_clusters=terms.adapts_clusters, has_group_models=terms.has_group_models)
+    empty = empty_history(
+        adapts_clusters=terms.adapts_clusters,
+        has_group_models=terms.has_group_models,
+        has_stable_groups=terms.has_stable_groups,
+    )
     return None if empty is None else CLUSTER_HISTORIES.get(reader, task.id) or empty
 
 
@@ -102,11 +113,39 @@ def record_similarities(work: Workspace, current: LearningRound, task: Task) -> 
     accounts = tuple(current.clients[position].account for position in current.included)
     clusters = allowed_clusters(task.specification, task.terms, current.slot.number)
     bases = tuple(current.clients[position].base for position in current.included)
-    _, updated = choose_clusters(history, accounts, current.aggregation.triangle, clusters, bases)
+    roster = round_roster(work.view, task, current)
+    _, updated = cluster_updates(history, accounts, current.aggregation.triangle, clusters, bases, roster)
     if not history.is_scale_free:  # with group models, such a site becomes a newcomer
         mislabelled = {client.account for client in current.clients if client.exclusion is Exclusion.LABELS}
         updated = _without_isolated(updated, mislabelled)
     CLUSTER_HISTORIES.put(work.view, task.id, updated)
+
+
+def rename_replaced_keys(work: Workspace, task: Task) -> None:
+    """Give each heir its predecessor's place in the history of stable groups. Not for a round past COMMIT."""
+    history = CLUSTER_HISTORIES.get(work.view, task.id)
+    if history is None or not history.keeps_absent_sites:
+        return
+    sites = tuple(replace(site, account=current_key(work.view, site.account)) for site in history.sites)
+    if sites != history.sites:
+        order = sorted(range(len(sites)), key=lambda index: sites[index].account)
+        CLUSTER_HISTORIES.put(work.view, task.id, _with_only(replace(history, sites=sites), order))
+
+
+def keep_members(work: Workspace, task: Task, members: Sequence[Participant]) -> None:
+    """At OPEN, reduce the history of stable groups to these sites.
+
+    A group that has left no longer counts in `groups`, or the other sites could split without the significance test.
+    """
+    rename_replaced_keys(work, task)
+    if (history := CLUSTER_HISTORIES.get(work.view, task.id)) is None:
+        return
+    bases = {member.account: member.base for member in members}
+    kept = [index for index, site in enumerate(history.sites) if site.account in bases]
+    if len(kept) < len(history.sites):
+        sizes = Counter(bases[history.sites[index].account] for index in kept)
+        groups = min(history.groups, max(1, sum(size > 1 for size in sizes.values())))
+        CLUSTER_HISTORIES.put(work.view, task.id, replace(_with_only(history, kept), groups=groups))
 
 
 def _with_only(history: ClusterHistory, kept: list[int]) -> ClusterHistory:
@@ -132,6 +171,29 @@ def _without_isolated(history: ClusterHistory, accounts: Collection[AccountId]) 
         if site.account not in accounts or typical - nearest[index] < UNRELATED_GAP
     ]
     return _with_only(history, kept)
+
+
+def cluster_updates(
+    history: ClusterHistory,
+    accounts: tuple[AccountId, ...],
+    triangle: bytes,
+    max_clusters: int,
+    bases: tuple[BlobId, ...],
+    roster: Roster | None,
+) -> tuple[tuple[int, ...], ClusterHistory]:
+    """`choose_clusters` for the comparable updates. The others follow their base models, and leave no history."""
+    if roster is None or roster.uncompared.isdisjoint(accounts):
+        return choose_clusters(history, accounts, triangle, max_clusters, bases)
+    observed = matrix_from_triangle(triangle, len(accounts))
+    kept = [index for index, account in enumerate(accounts) if account not in roster.uncompared]
+    labels: tuple[int, ...] = ()
+    if kept:
+        among = triangle_from_matrix(observed[np.ix_(kept, kept)])
+        labels, history = choose_clusters(
+            history, tuple(accounts[at] for at in kept), among, max_clusters, tuple(bases[at] for at in kept)
+        )
+    compared = dict(zip(kept, labels, strict=True))
+    return place_uncompared(compared, bases, roster.bases_without(set(accounts)), max_clusters), history
 
 
 @lru_cache(maxsize=4)
@@ -221,7 +283,8 @@ def _remembered_sites(history: ClusterHistory, accounts: Sequence[AccountId]) ->
     for account in accounts:
         sites[account] = replace(sites.get(account, ComparedSite(account)), absence=0)
     latest = sorted(sites.values(), key=lambda site: (site.absence, site.account))[:MAX_CLIENTS]
-    return sorted((site for site in latest if site.absence <= MAX_ABSENCE), key=lambda site: site.account)
+    kept = (site for site in latest if history.keeps_absent_sites or site.absence <= MAX_ABSENCE)
+    return sorted(kept, key=lambda site: site.account)
 
 
 def _earlier_means(history: ClusterHistory, index_of: dict[AccountId, int]) -> Integers:

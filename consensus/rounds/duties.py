@@ -46,6 +46,7 @@ from bflnode.consensus.validators.leaders import acting_aggregators
 
 from .cluster_choice import round_history
 from .groups.bases import offered_bases, previous_base
+from .groups.roster import Roster, round_roster
 from .publication import can_open, may_accept
 from .registration import has_broken_too_often
 from .screening import context_for
@@ -225,6 +226,8 @@ class Aggregate:
     """The context for screening `models`; None if they are not screened."""
     cluster_history: ClusterHistory | None = None
     """None if the task's number of clusters is fixed."""
+    roster: Roster | None = None
+    """None in a task without stable groups."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -247,6 +250,8 @@ class AttestTo:
     """The context for screening `models`; None if they are not screened."""
     cluster_history: ClusterHistory | None = None
     """None if the task's number of clusters is fixed."""
+    roster: Roster | None = None
+    """None in a task without stable groups."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -513,6 +518,7 @@ def _aggregate_duty(reader: StateReader, current: LearningRound, task: Task) -> 
         state=current.state,
         screen=context_for(current, [model.index for model in models]),
         cluster_history=round_history(reader, task, current),
+        roster=round_roster(reader, task, current),
     )
 
 
@@ -536,6 +542,7 @@ def _attest_duty(reader: StateReader, current: LearningRound, task: Task, accoun
             state=current.state,
             screen=context_for(current, current.included),
             cluster_history=round_history(reader, task, current),
+            roster=round_roster(reader, task, current),
         )
     ]
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.genesis import Parameters
 from bflnode.consensus.chain.task import (
+    MISSES_BEFORE_LEAVING,
     MOST_MEDIAN_SAMPLES,
     PATIENCE,
     Exclusion,
@@ -21,15 +22,16 @@ from bflnode.consensus.chain.task import (
     TaskStatus,
     class_bitmap,
 )
-from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, has_solver_state
+from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, has_solver_state, has_stable_groups
 from bflnode.consensus.chain.transaction import TaskLeave, TaskRegister
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.codec.types import AccountId, BlobId, Hash
+from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, BlobId, Hash
 from bflnode.consensus.economy import valuation
 from bflnode.consensus.economy.repetition import repeat_task
 from bflnode.consensus.economy.reputation import is_barred, note_task
 from bflnode.consensus.economy.scheduling import begin_turn, by_turn, has_place, leave_task, open_tasks
 from bflnode.consensus.store.archive import ARCHIVING, is_archived
+from bflnode.consensus.store.membership import is_removed
 from bflnode.consensus.store.tables import (
     PARTICIPANTS,
     TASKS,
@@ -42,6 +44,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import EventKind, Workspace
 
 from .aggregators import with_election
+from .cluster_choice import keep_members
 from .copies import ordering_height, remember_model
 from .screening import opening_context
 from .selection import scored_model
@@ -119,7 +122,7 @@ def leave(work: Workspace, sender: AccountId, body: TaskLeave) -> None:
     """Take a client out from the next learning round on; with `Rules.skips_leavers` at once unless it has committed.
 
     Raises:
-        Rejection: UNKNOWN_TASK, NOT_OPEN (its records are archived, or about to be), NOT_PARTICIPANT.
+        Rejection: UNKNOWN_TASK, NOT_OPEN (its records are archived, or about to be), NOT_PARTICIPANT, UNSUPPORTED.
     """
     task = TASKS.get(work.view, body.task)
     if task is None:
@@ -128,9 +131,15 @@ def leave(work: Workspace, sender: AccountId, body: TaskLeave) -> None:
         raise Rejection(Reason.NOT_OPEN, task=body.task, status=task.status.name)
     key = participant_key(task.id, sender)
     participant = PARTICIPANTS.get(work.view, key)
+    if body.is_temporary and not has_stable_groups(task.terms):
+        raise Rejection(Reason.UNSUPPORTED, task=body.task, fault="only a task with stable groups keeps absent sites")
+    if participant and has_stable_groups(task.terms) and _is_dropped(work.view, participant) and not body.is_temporary:
+        PARTICIPANTS.put(work.view, key, replace(participant, misses=0))
+        return
     if participant is None or participant.is_leaving:
         raise Rejection(Reason.NOT_PARTICIPANT, task=body.task, sender=sender)
-    PARTICIPANTS.put(work.view, key, replace(participant, is_leaving=True))
+    misses = MISSES_BEFORE_LEAVING if body.is_temporary else participant.misses
+    PARTICIPANTS.put(work.view, key, replace(participant, is_leaving=True, misses=misses))
     left = replace(task, clients=task.clients - 1)
     # Its time was over long ago, maybe, while it only waited for its turn.
     lacks_client = work.rules.has_contracts and _has_enough(task) and not _has_enough(left)
@@ -166,6 +175,12 @@ def newcomers_base(reader: StateReader, task: Task) -> BlobId:
 def is_expelled(participant: Participant | None) -> bool:
     """Whether a client of a task with terms has left it with too many faults to register again."""
     return participant is not None and participant.is_leaving and has_broken_too_often(participant)
+
+
+def _is_dropped(reader: StateReader, participant: Participant) -> bool:
+    """Whether a client is out of the rounds only because it missed some, so that it is expected back."""
+    is_away = participant.is_leaving and participant.misses == MISSES_BEFORE_LEAVING
+    return is_away and not is_expelled(participant) and not is_removed(reader, participant.account)
 
 
 def has_broken_too_often(participant: Participant | None) -> bool:
@@ -269,6 +284,11 @@ def open_round(work: Workspace, task: Task) -> None:
         participants = reliable
     for participant in participants:
         remember_model(work, task.id, participant.base, SeenModel(None, task.round, ordering_height(work)))
+    dropped: list[Participant] = []
+    if has_stable_groups(task.terms):
+        grouped = [one for _, one in PARTICIPANTS.scan(work.view, task.id) if not one.is_newcomer]
+        dropped = [one for one in grouped if _is_dropped(work.view, one)]
+        keep_members(work, task, [*(one for one in grouped if not one.is_leaving), *dropped])
     now_ms = work.context.time_ms
     opened = LearningRound(
         slot=task.slot,
@@ -292,7 +312,8 @@ def open_round(work: Workspace, task: Task) -> None:
         opened_header_ms=now_ms,
         state=state_after(previous_round(work.view, task)) if has_solver_state(task.terms) else NO_BLOB,
         scored=scored_model(work.view, task),
-        screen=opening_context(work.view, task, participants),
+        screen=opening_context(work.view, task, participants, dropped),
+        dropped_bases=tuple(one.base for one in dropped[:MAX_CLIENTS]),
     )
     opened = with_election(work, opened, task)
     work.put_task(replace(task, status=TaskStatus.RUNNING))

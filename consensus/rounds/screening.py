@@ -180,13 +180,18 @@ def _test_agreement(context: ScreenContext, updates: list[ScreenedUpdate]) -> li
     return [tested.get(update.position, update) for update in updates]
 
 
-def opening_context(reader: StateReader, task: Task, participants: Sequence[Participant]) -> ScreenContext | None:
-    """The context of all clients of a round that opens; None if the round is not screened."""
+def opening_context(
+    reader: StateReader, task: Task, participants: Sequence[Participant], dropped: Sequence[Participant] = ()
+) -> ScreenContext | None:
+    """The context of all clients of a round that opens; None if the round is not screened.
+
+    The `dropped` sites take no part in the round, but still count in their groups.
+    """
     specification, mode = task.specification, screen_of(task.specification, task.terms)
     if task.terms is None or mode is Screen.OFF or len(participants) < MIN_SITES:
         return None
     last = previous_round(reader, task) if specification.momentum_permille else None
-    warned = only_warned(task, participants)
+    warned = only_warned(task, [*participants, *dropped])
     has_prior = specification.rule is Rule.PRIOR_ROWS and specification.classes > 1
     sites = tuple(
         SiteContext(

@@ -182,6 +182,8 @@ class ClusterHistory(Record):
     """Whether groups are found as in a task with group models, by `rounds.groups.separation`."""
     is_fixed: bool = False
     """Whether the task fixes the number of clusters, so that the evidence only decides on their members."""
+    keeps_absent_sites: bool = False
+    """Whether a site stays however long it is absent, as in a task with stable groups."""
 
 
 OPEN_TASKS = Cell(b"cell/open-tasks", OpenTasks)

@@ -108,7 +108,8 @@ def outputs(
 class Aggregator:
     """Computes the outputs of one aggregation, whole or part by part with the same result.
 
-    The arguments are those of `outputs`. With `has_global`, the global model follows those of the clusters.
+    The arguments are those of `outputs`. With `has_global`, the global model follows those of the clusters. Under
+    `has_group_models`, `result_clusters` names the clusters whose members make it, in place of the majority or all.
     """
 
     def __init__(
@@ -118,6 +119,7 @@ class Aggregator:
         labels: Sequence[int],
         *,
         has_global: bool = False,
+        result_clusters: Sequence[int] = (),
     ) -> None:
         assert len(contributions) == len(labels) > 0, (len(contributions), len(labels))
         if rule.has_group_models:
@@ -134,7 +136,13 @@ class Aggregator:
                 self._clusters.append(Group.of(rule, contributions, members))
         majority = (at for at, one in enumerate(self._clusters) if 2 * len(one.members) > len(labels))
         self._majority = next(majority, None) if rule.has_group_models else None
+        if result_clusters:
+            self._majority = result_clusters[0] if len(result_clusters) == 1 else None
         self._has_own_global = has_global and len(self._clusters) > 1 and self._majority is None
+        self._grouped: Group | None = None
+        if self._has_own_global and 0 < len(result_clusters) < len(self._clusters):
+            members = [index for index, own in enumerate(labels) if own in result_clusters]
+            self._grouped = Group.of(rule, contributions, members)
 
     @property
     def distinct(self) -> int:
@@ -164,6 +172,10 @@ class Aggregator:
             if index == self.repeated:
                 result = output
             yield output
+        if self._grouped is not None:
+            result = self._algorithm.own_model(self._grouped, part, entries, for_all)
+            if medians:
+                result = result | self._cluster_statistics(self._grouped, entries, medians)
         for _ in range(len(self._clusters), self._count):
             yield result
 

@@ -18,6 +18,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.economy.contribution import TOLERANCE, Coalition, agree, coalitions, packed, unpacked
 from bflnode.consensus.economy.valuation import players
+from bflnode.consensus.rounds.groups.roster import recorded_source
 from bflnode.consensus.rounds.screening import context_for, measured_positions
 from bflnode.consensus.store.task_tables import Valuation
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes, task_model
@@ -226,6 +227,7 @@ class AggregationAudit(_Audit):
             state=self.settled.state,
             has_global_model=len(claim.outputs) > len(claim.centroids),  # the ledger has checked their number
             screen=context_for(self.settled, positions),
+            choose_result=lambda _verdicts, _labels: recorded_source(claim),
         )
 
     def _check_screening(self, inputs: RoundInputs, paths: Paths) -> RoundInputs:

@@ -45,8 +45,10 @@ class JointSource:
     def _averaged(self) -> tuple[int, ...]:
         """The positions of the sites whose updates are in the round's last output."""
         included, aggregation = self.settled.included, self.settled.aggregation
-        if aggregation is None:
+        if aggregation is None or aggregation.keeps_result:
             return ()
+        if aggregation.result_clusters:
+            return tuple(at for at in included if self.settled.clients[at].cluster in aggregation.result_clusters)
         majority = majority_cluster(aggregation.labels) if has_group_models(self.terms) else None
         return (
             included

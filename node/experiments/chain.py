@@ -34,6 +34,7 @@ from bflnode.consensus.chain.genesis import (
 )
 from bflnode.consensus.chain.screen_records import ScreenContext
 from bflnode.consensus.chain.task import LearningRound, Phase, SettledRound
+from bflnode.consensus.chain.terms import has_stable_groups
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
     Attest,
@@ -237,6 +238,12 @@ class VirtualChain:
         return 0 if self.header is None else self.header.height
 
     @property
+    def has_stable_groups(self) -> bool:
+        """Whether a client that is not sampled still counts in its group, and a round may keep the last result."""
+        task = TASKS.get(self.tree, self._task)
+        return task is not None and has_stable_groups(task.terms)
+
+    @property
     def is_screening(self) -> bool:
         """Whether a round is running whose updates are screened."""
         current = current_round(self.tree)
@@ -371,7 +378,8 @@ class VirtualChain:
         present, wanted = ({client for client in group if not self._is_expelled(client)} for group in (now, later))
         if not later or present == wanted:
             return
-        leaving = [self._paid(client, TaskLeave(self._task)) for client in sorted(present - wanted)]
+        leave = TaskLeave(self._task, is_temporary=self.has_stable_groups)
+        leaving = [self._paid(client, leave) for client in sorted(present - wanted)]
         self._include([*leaving, *(self._register(client) for client in sorted(wanted - present))])
 
     def _is_expelled(self, client: int) -> bool:

@@ -5,12 +5,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import MAX_ADAPTIVE_CLUSTERS
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, BlobId
-from bflnode.consensus.rounds.cluster_choice import choose_clusters, empty_history
+from bflnode.consensus.rounds.cluster_choice import cluster_updates, empty_history
 from bflnode.consensus.rounds.clustering import triangle_from_matrix
 from bflnode.consensus.rounds.groups.bases import FIRST_SPLIT_ROUND
+from bflnode.consensus.rounds.groups.roster import Roster, is_comparable
 from bflnode.consensus.store.task_tables import ClusterHistory
 from bflnode.fl.aggregate.prototypes import CorrelationMatrix, choose_probe, own_probe, serialize_samples
 from bflnode.fl.data.manifest import TaskManifest
@@ -48,13 +50,18 @@ class _AdaptiveClustering:
     accounts: tuple[AccountId, ...]
     is_early: bool
     bases: tuple[BlobId, ...]
+    roster: Roster | None
     updated: ClusterHistory | None = None
 
     def __call__(self, matrix: CorrelationMatrix, clusters: int) -> tuple[int, ...]:
         triangle = triangle_from_matrix(matrix.astype("int64"))
         most = 1 if self.is_early else clusters if self.history.is_fixed else MAX_ADAPTIVE_CLUSTERS
-        labels, self.updated = choose_clusters(self.history, self.accounts, triangle, most, self.bases)
+        labels, self.updated = cluster_updates(self.history, self.accounts, triangle, most, self.bases, self.roster)
         return labels
+
+
+def _account(client: int) -> AccountId:
+    return AccountId(client.to_bytes(32, "big"))
 
 
 class Run(Simulation):
@@ -124,13 +131,28 @@ class Run(Simulation):
         if entry.name not in CHAIN_METHODS:
             return None
         adapts = adapts_clusters(method_settings(self._experiment, entry, self._method, self._similarity))
-        if (empty := empty_history(adapts_clusters=adapts, has_group_models=self._has_group_models)) is None:
+        has_groups = self._has_group_models
+        is_stable = has_groups and rules_of(self._experiment.edition).has_stable_groups
+        empty = empty_history(adapts_clusters=adapts, has_group_models=has_groups, has_stable_groups=is_stable)
+        if empty is None:
             return None
         stored = bytes.fromhex(self._state.cluster_history)
         history = ClusterHistory.from_bytes(stored, max_bytes=len(stored)) if stored else empty
-        accounts = tuple(AccountId(one.client.to_bytes(32, "big")) for one in sent)
+        accounts = tuple(_account(one.client) for one in sent)
         bases = tuple(BlobId(bytes.fromhex(self._received_id(one.client))) for one in sent)
-        return _AdaptiveClustering(history, accounts, self._has_group_models and number < FIRST_SPLIT_ROUND, bases)
+        roster = self._roster(sent, number) if is_stable else None
+        return _AdaptiveClustering(history, accounts, has_groups and number < FIRST_SPLIT_ROUND, bases, roster)
+
+    def _roster(self, sent: "tuple[Sent, ...]", number: int) -> Roster:
+        known, classes = self._state.received, self._architecture.classes
+        uncompared = frozenset(
+            _account(one.client)
+            for one in sent
+            if not is_comparable(
+                held=sum(map(bool, one.histogram)), classes=classes, is_newcomer=one.client not in known, number=number
+            )
+        )
+        return Roster(uncompared, tuple((_account(one), BlobId(bytes.fromhex(base))) for one, base in known.items()))
 
     def _next_state(self, number: int, results: "Mapping[int, ClientResult]", given: "_Given") -> RunState:
         state = super()._next_state(number, results, given)

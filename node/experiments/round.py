@@ -396,13 +396,15 @@ class Simulation(ABC):
         is_screened = self.chain is not None and self.chain.is_screening
         checked = () if self._labels is None else self._labels.needed
         screened = {*now.values(), *checked} if is_screened else ()
+        settled = self.chain.settled(number) if self.chain is not None and self.chain.has_stable_groups else None
+        result = [settled.aggregation.outputs[-1].hex()] if settled and settled.aggregation else []
         return RunState(
             round=number,
             head=self._state.head,
             newcomers=given.newcomers,
             received=given.received,
             given={**self._state.given, **now},
-            bases=tuple(sorted({*screened, *given.moments})),
+            bases=tuple(sorted({*screened, *given.moments, *result})),
         )
 
     def _measures(

@@ -63,6 +63,11 @@ def training_notes(draft: Draft, rules: Rules) -> Iterator[str]:
             "Warning: before edition 9, groups of sites that differ share most of their models, and can do worse than "
             "alone. If you expect such groups, see `bflnode chain upgrade status`."
         )
+    if draft.body.terms.has_group_models and not rules.has_stable_groups:
+        yield (
+            "Warning: before edition 10, a late site, a site with one class or an outage can change the groups and "
+            "ruin the result. If you expect any of these, set clusters = 1, or see `bflnode chain upgrade status`."
+        )
     profile = profile_of(draft.body)
     if not profile.trains_locally or not variances(draft.model.roles.statistics):
         return

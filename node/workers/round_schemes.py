@@ -33,6 +33,7 @@ from bflnode.consensus.rounds.aggregation import round_clusters
 from bflnode.consensus.rounds.clustering import matrix_from_triangle
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo
 from bflnode.consensus.rounds.groups.bases import allowed_clusters
+from bflnode.consensus.rounds.groups.roster import ResultSource, result_source
 from bflnode.consensus.rounds.screening import judge, with_sketch_hash
 from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
@@ -111,6 +112,7 @@ class RoundInputs:
         screen: the context for screening the updates; None if they are not screened.
         verdicts: on all measured updates, once `screened` has reduced the other sequences to the accepted ones.
         triangle: the result of the `similarity_job`, if screening has computed it on the way.
+        choose_result: the chain's rule for the last output, given the verdicts and the labels.
     """
 
     slot: Slot
@@ -124,6 +126,7 @@ class RoundInputs:
     screen: ScreenContext | None = None
     verdicts: tuple[ScreenedUpdate, ...] = ()
     triangle: bytes | None = None
+    choose_result: Callable[[Sequence[ScreenedUpdate], Sequence[int]], ResultSource] | None = None
 
     def screened(self, measured: ScreenResult) -> "RoundInputs":
         """The inputs of clustering and aggregation, given the result of the `screen_job`."""
@@ -177,6 +180,8 @@ class OutputPlan:
     job: AggregateJob | SumJob
     files: tuple[Path, ...]
     triangle: bytes = b""
+    kept: tuple[BlobId, ...] = ()
+    """An earlier model that follows the computed outputs as the result."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -344,21 +349,24 @@ class ModelScheme(RoundScheme):
         self, inputs: RoundInputs, paths: Paths, triangle: bytes, labels: tuple[int, ...], place: Callable[[str], Path]
     ) -> OutputPlan:
         """One output per cluster in the order of labels, then the global model."""
-        outputs = tuple(place(str(label)) for label in range(max(labels) + 1 + inputs.has_global_model))
+        source = inputs.choose_result(inputs.verdicts, labels) if inputs.choose_result else ResultSource()
+        kept = () if source.kept == NO_BLOB else (source.kept,)
+        outputs = tuple(place(str(label)) for label in range(max(labels) + 1 + inputs.has_global_model - len(kept)))
         models, bases = _files(paths, inputs.updates), _files(paths, self._bases(inputs))
         files = AggregationFiles(models, bases, tuple(map(str, outputs)))
         job = aggregate_job(self._specification, inputs.clients, triangle, labels, files, self._manifest())
         job = replace(job, uses_median_statistics=inputs.screen is not None and inputs.screen.uses_median_statistics)
         if self._has_group_models:
             job = replace(job, rule=replace(job.rule, has_group_models=True), triangle=None)
-        return OutputPlan(replace(job, clips=self._clips(inputs, paths)), outputs, triangle)
+        job = replace(job, clips=self._clips(inputs, paths), result_clusters=source.clusters)
+        return OutputPlan(job, outputs, triangle, kept)
 
     def collect(
         self, inputs: RoundInputs, plan: OutputPlan, _result: Result
     ) -> tuple[AggregateBody, tuple[StagedBlob, ...]]:
         """Every planned file is an output."""
         staged = stage(plan.files, ordered_map)
-        body = AggregateBody(inputs.slot, plan.triangle, tuple(file.id for file in staged), inputs.opening)
+        body = AggregateBody(inputs.slot, plan.triangle, (*(file.id for file in staged), *plan.kept), inputs.opening)
         return with_measurements(body, inputs.verdicts), staged
 
     def wrong_output(self, computed: AggregateBody, claim: Aggregation) -> WrongOutput | None:
@@ -512,16 +520,18 @@ def round_scheme(specification: TaskSpecification, terms: Terms | None, blobs: B
 
 def round_inputs(duty: Aggregate | AttestTo, opening: ProbeOpening | None) -> RoundInputs:
     """The inputs of a duty's round, with the aggregator's own probe if the task has one."""
+    accounts, bases = [one.account for one in duty.models], tuple(one.base for one in duty.models)
     return RoundInputs(
         slot=duty.slot,
         clients=duty.models,
         updates=tuple(offered.model for offered in duty.models),
-        bases=tuple(offered.base for offered in duty.models),
+        bases=bases,
         probe_seed=duty.probe_seed,
         opening=opening,
         state=duty.state,
         has_global_model=duty.is_contract,
         screen=duty.screen,
+        choose_result=None if duty.roster is None else partial(result_source, duty.roster, accounts, bases),
     )
 
 
@@ -530,7 +540,7 @@ def round_labels(duty: Aggregate | AttestTo, inputs: RoundInputs, triangle: byte
     accounts = [offered.account for offered in duty.models]
     bases = [offered.base for offered in duty.models]
     clusters = allowed_clusters(duty.specification, duty.terms, duty.slot.number)
-    labels, _ = round_clusters(triangle, accounts, inputs.verdicts, clusters, duty.cluster_history, bases)
+    labels, _ = round_clusters(triangle, accounts, inputs.verdicts, clusters, duty.cluster_history, bases, duty.roster)
     return labels
 
 

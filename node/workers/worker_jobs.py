@@ -217,7 +217,9 @@ def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:
         )
         for index in range(count)
     ]
-    aggregator = Aggregator(rule, contributions, job.labels, has_global=has_common_model(job))
+    aggregator = Aggregator(
+        rule, contributions, job.labels, has_global=has_common_model(job), result_clusters=job.result_clusters
+    )
     paths, pieces = [Path(path) for path in job.output_paths], list(parts(chosen.table))
 
     def reported(computed: Iterable[_Piece]) -> Iterator[_Piece]:

@@ -361,6 +361,7 @@ class AggregateJob:
         classes: which classes each input's client holds, a bit each, least significant first; only where the rule asks.
         triangle: strict upper triangle of how alike inputs' steps are, where that raises what clusters share; or None.
         step: follows the aggregation, which then has one output.
+        result_clusters: the clusters whose members make the common model, if the chain names them.
     """
 
     architecture_id: str
@@ -376,6 +377,7 @@ class AggregateJob:
     step: OptimiserStep | None = None
     clips: tuple[Clip, ...] = ()
     uses_median_statistics: bool = False
+    result_clusters: tuple[int, ...] = ()
 
 
 def has_common_model(job: AggregateJob) -> bool:

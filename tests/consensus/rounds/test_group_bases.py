@@ -16,6 +16,7 @@ from bflnode.consensus.rounds.cluster_choice import round_history
 from bflnode.consensus.rounds.clustering import triangle_from_matrix
 from bflnode.consensus.rounds.duties import Train
 from bflnode.consensus.rounds.groups.bases import allowed_clusters
+from bflnode.consensus.rounds.groups.roster import result_source, round_roster
 from bflnode.consensus.rounds.label_check import heeds_label_report
 from bflnode.consensus.rounds.screening import context_for, judge
 from bflnode.node.state.results import received_model, result_models
@@ -63,10 +64,13 @@ class Sites:
         triangle = triangle_from_matrix(similarity(accepted, within, between))
         most = allowed_clusters(task.specification, task.terms, task.round)
         accounts, bases = [one.account for one in clients], [one.base for one in clients]
+        roster = round_roster(harness.tree, task, current)
         labels, _ = round_clusters(
-            triangle, accounts, verdicts, most, round_history(harness.tree, task, current), bases
+            triangle, accounts, verdicts, most, round_history(harness.tree, task, current), bases, roster
         )
         outputs = tuple(blob("output", current.slot, label) for label in range(max(labels) + 2))
+        if (kept := result_source(roster, accounts, bases, verdicts, labels).kept) != NO_BLOB:
+            outputs = (*outputs[:-1], kept)
         body = ScreenedAggregate(current.slot, triangle, outputs, None, norms, agreements)
         harness.block(harness.sign(harness.actor(current.aggregator), body))
         return harness.play_round()
@@ -157,13 +161,13 @@ def test_a_late_site_names_its_group_and_the_chain_replays(later):
     assert harness.replayed().root == harness.tree.root
 
 
-def test_naming_a_group_does_not_earn_its_pay():
+def test_naming_a_group_earns_its_pay_only_once():
     sites = parted("aaaabb-")
     sites.harness.block(sites.harness.register(6))
     sites.play("aaaabb-")
     sites.harness.block(sites.choice(6, sites.base(4)))
-    assert sites.play("aaaabbx") == "0000112"
-    paid = [client.gross for client in sites.harness.settled(5).clients]
+    assert [sites.play("aaaabbx") for _ in range(2)] == ["0000111", "0000112"]
+    paid = [client.gross for client in sites.harness.settled(6).clients]
     assert paid[6] < paid[4] < paid[0]
 
 

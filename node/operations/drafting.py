@@ -1,11 +1,14 @@
 """Drafts a task for the chain that a node follows. Nothing is stored or sent."""
 
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any
 
 from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.manifest import FIRST_VERSION, LATEST_VERSION
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, read_model
@@ -21,6 +24,7 @@ from bflnode.node.queries.reader import open_reader
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import with_network_defaults
 from bflnode.node.tasks.conflicts import missing_rule
+from bflnode.node.tasks.evaluation import input_settings
 from bflnode.node.tasks.publish import Draft, build_draft
 from bflnode.node.tasks.recipe_task import RecipeSite
 from bflnode.node.tasks.task_file import TaskSettings
@@ -94,6 +98,38 @@ def draft_task(
     if not rules.has_manifests and settings.columns is not None and (keys := settings.columns.format_4_keys):
         draft = replace(draft, warnings=(*draft.warnings, NEW_SCHEMA.format(keys=", ".join(keys))))
     return with_analysis_version(draft, rules)
+
+
+def continued_settings(home: Home, reference: str) -> dict[str, Any]:
+    """The model, inputs, epsilon and training settings of a finished task with group models; empty for other tasks.
+
+    Raises:
+        OperationError: there is no such task, or it has no result yet.
+    """
+    with TemporaryDirectory() as scratch:
+        inputs = input_settings(_export_result(home, reference, Path(scratch), "initial", ignore))
+    with open_reader(home) as reader:
+        task = reader.task(reference=reference)
+    terms = task["terms"] or {}
+    return inputs | _training_settings(task["specification"], terms) if terms.get("has_group_models") else {}
+
+
+def _training_settings(specification: Mapping[str, Any], terms: Mapping[str, Any]) -> dict[str, Any]:
+    """From the records in JSON, which omit fields that have their default."""
+    training = {"epochs": specification["epochs"], "learning_rate": specification["learning_rate_micro"] / 1e6}
+    settings: dict[str, Any] = {
+        "rule": "prior-rows",
+        "epsilon": terms.get("epsilon_milli", 0) / PERMILLE,
+        "training": training,
+        "server_step": specification.get("step_permille", PERMILLE) / PERMILLE,
+        "momentum": specification.get("momentum_permille", 0) / PERMILLE,
+        "weighting": specification["weighting"],
+    }
+    if not settings["epsilon"]:  # private training has full batches and no regularisation
+        training["batch_size"] = specification["batch_size"]
+        settings["min_steps"] = terms.get("min_steps", 0)
+    choices = ("local_training", "image_shifts", "screen")
+    return settings | {key: terms[key] for key in choices if terms.get(key, "auto") != "auto"}
 
 
 def _initial_file(home: Home, settings: TaskSettings, folder: Path, scratch: Path, notify: Notify) -> Path:

@@ -23,6 +23,7 @@ from bflnode.node.state.result_groups import (
     cluster_round,
     clusters_text,
     group_cautions,
+    kept_result_cautions,
     result_groups,
 )
 from bflnode.node.state.results import best_model, has_cluster_models, received_model
@@ -184,8 +185,9 @@ def find_group(
 
 def round_group_cautions(state: StateReader, found: ProvenResult, groups: Sequence[Group]) -> list[str]:
     """`group_cautions` for a result of any round."""
+    kept = [] if found.is_initial else kept_result_cautions(state, found.settled)
     is_last = found.round == last_successful_round(state, found.task)
-    return group_cautions(found.task, found.round, groups, is_last=is_last)
+    return group_cautions(found.task, found.round, groups, is_last=is_last) + kept
 
 
 def result_origin(found: ProvenResult) -> str:

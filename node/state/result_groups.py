@@ -20,6 +20,9 @@ from .served_task import last_successful_round
 MAX_NAMED_SITES = 6
 """A sentence names at most this many sites of one group, and counts the others."""
 
+JOINT_ROUNDS = 3
+"""The groups' mean is already trained, so a few rounds adapt it to all sites."""
+
 
 def result_groups(
     state: StateReader | None, task: Task, settled: SettledRound, names: Mapping[str, str]
@@ -91,6 +94,29 @@ def cluster_round(state: StateReader, settled: SettledRound, model: BlobId) -> i
     return 0
 
 
+def kept_result_cautions(state: StateReader | None, settled: SettledRound) -> list[str]:
+    """A sentence if a round's result is an earlier round's model. Without `state`, that round is unknown."""
+    if settled.aggregation is None or not settled.aggregation.keeps_result:
+        return []
+    made_in = 0 if state is None else _computing_round(state, settled, settled.aggregation.outputs[-1])
+    origin = f"round {made_in}" if made_in else "an earlier round"
+    return [f"The result dates from {origin}, because a whole group has no update in round {settled.slot.number}."]
+
+
+def _computing_round(state: StateReader, settled: SettledRound, model: BlobId) -> int:
+    for number in range(settled.slot.number - 1, 0, -1):
+        earlier = SETTLED.get(state, settled_key(settled.slot.task, number))
+        if earlier and (found := earlier.aggregation) and model in found.outputs[: -1 if found.keeps_result else None]:
+            return number
+    return 0
+
+
+def joint_rounds_command(task: Task) -> str:
+    """Trains one model for all groups from a finished task's result. The label check would exclude a minority."""
+    settings = f"--set initial={task.number} --set clusters=1 --set rounds={JOINT_ROUNDS} --set label_check=false"
+    return f"bflnode task publish --name joint-{task.number} {settings}"
+
+
 def group_cautions(task: Task, number: int, groups: Sequence[Group], *, is_last: bool, advice: str = "") -> list[str]:
     """For users of a round's result: the `result_groups`, which of them the result fits, and how to get their models.
 
@@ -106,7 +132,9 @@ def group_cautions(task: Task, number: int, groups: Sequence[Group], *, is_last:
     advice = advice or _advice(task, number, is_last)
     return [
         f"After round {number}, {_groups_text(groups)}. {fit}. Get a cluster's model with {advice}. "
-        "A task with `clusters = 1` trains a single model."
+        "For a single model, continue the finished task with `clusters = 1`: "
+        f"`{joint_rounds_command(task)}`. Sites that were set apart then take part again, and no single model can fit "
+        "groups whose labels conflict."
     ]
 
 
@@ -126,7 +154,7 @@ def last_group_cautions(state: StateReader, task: Task, names: Mapping[str, str]
     if not number or (settled := SETTLED.get(state, settled_key(task.id, number))) is None:
         return []
     groups = result_groups(state, task, settled, names)
-    return group_cautions(task, number, groups, is_last=True, advice=advice)
+    return group_cautions(task, number, groups, is_last=True, advice=advice) + kept_result_cautions(state, settled)
 
 
 def _groups_text(groups: Sequence[Group]) -> str:

@@ -47,6 +47,11 @@ def with_evaluated_model(settings: TaskSettings, folder: Path) -> TaskSettings:
     return settings.model_copy(update=changes)
 
 
+def input_settings(path: Path) -> dict[str, Any]:
+    """The settings that give a training task the model and inputs of a described file; raises `OrderError`."""
+    return _described_settings(path, None, trains=True)
+
+
 def _has_tree_indicators(described: dict[str, Any]) -> bool:
     """Whether the model is boosted trees with an indicator for each number, which its dictionary may lack."""
     if "schema" not in described or not described["architecture"].startswith(f"{TREES}/"):
@@ -55,7 +60,7 @@ def _has_tree_indicators(described: dict[str, Any]) -> bool:
     return schema == with_indicators(schema)
 
 
-def _described_settings(path: Path, metric: object) -> dict[str, Any]:
+def _described_settings(path: Path, metric: object, *, trains: bool = False) -> dict[str, Any]:
     try:
         with path.open("rb") as file:
             _, description = read_model(file.read(min(path.stat().st_size, MAX_FILE_SIZE)))
@@ -72,7 +77,7 @@ def _described_settings(path: Path, metric: object) -> dict[str, Any]:
     except ValueError as error:
         raise OrderError(f"{path}: {error}") from error
     if not defines_inputs(description.architecture):
-        if not metric:
+        if not (metric or trains):
             raise OrderError('a recipe\'s model is evaluated by one of its own metrics: name it, as in select = "loss"')
         assert manifest.recipe is not None, "`task_model` has checked the manifest"
         trained_with = {"settings": dict(manifest.recipe.settings)} if manifest.recipe.settings else {}
@@ -85,4 +90,7 @@ def _described_settings(path: Path, metric: object) -> dict[str, Any]:
         "encoder": encoder and encoder_setting(encoder),
         "intensity": manifest.preprocessing.intensity,
     }
+    if trains and encoder and encoder.modality == "text":
+        # Required, but not on the chain: only the requester's own sample files are read by these names.
+        settings |= {"text": "text", "target": "label"}
     return {key: value for key, value in settings.items() if value}

@@ -22,7 +22,7 @@ from bflnode.consensus.chain.evidence import make_evidence
 from bflnode.consensus.chain.genesis import task_id
 from bflnode.consensus.chain.specification import ProbeMode, Rule
 from bflnode.consensus.chain.task import LearningRound, Participant, Phase, SettledRound, Task
-from bflnode.consensus.chain.terms import has_group_models
+from bflnode.consensus.chain.terms import NO_BLOB, has_group_models
 from bflnode.consensus.chain.transaction import (
     AdmitBody,
     AggregateBody,
@@ -63,10 +63,12 @@ from bflnode.consensus.ledger import (
     validate_block,
 )
 from bflnode.consensus.rounds import duties as owed
-from bflnode.consensus.rounds.cluster_choice import choose_clusters, cluster_history
+from bflnode.consensus.rounds.aggregation import round_clusters
+from bflnode.consensus.rounds.cluster_choice import choose_clusters, cluster_history, round_history
 from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
 from bflnode.consensus.rounds.duties import Duty, duties
 from bflnode.consensus.rounds.groups.bases import allowed_clusters
+from bflnode.consensus.rounds.groups.roster import ResultSource, result_source, round_roster
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
     PARTICIPANTS,
@@ -454,10 +456,18 @@ class Harness:
         clusters = allowed_clusters(self.task.specification, self.task.terms, self.slot.number)
         accounts = tuple(current.clients[position].account for position in current.included)[-len(planted) :]
         found = set(choose_clusters(history, accounts, triangle, clusters)[0] if history else cluster(matrix, clusters))
+        source = ResultSource()
+        if roster := round_roster(self.tree, self.task, current):
+            bases = [current.clients[position].base for position in current.included][-len(planted) :]
+            history = round_history(self.tree, self.task, current)
+            chosen, _ = round_clusters(triangle, accounts, (), clusters, history, bases, roster)
+            found, source = set(chosen), result_source(roster, accounts, bases, (), chosen)
         is_for_all = self.task.specification.rule is Rule.PRIOR_ROWS and not has_group_models(self.task.terms)
         outputs = tuple(blob("output", self.slot, 0 if is_for_all else label) for label in sorted(found))
-        if self.task.terms is not None:
-            outputs = (*outputs, blob("common", self.slot))
+        if len(source.clusters) == 1:
+            outputs = (*outputs, outputs[source.clusters[0]])
+        elif self.task.terms is not None:
+            outputs = (*outputs, blob("common", self.slot) if source.kept == NO_BLOB else source.kept)
         is_public = self.task.specification.probe_mode is ProbeMode.PUBLIC
         opening = None if is_public else self.opening(actor)
         return self.sign(actor, AggregateBody(self.slot, triangle, outputs, opening))

@@ -20,6 +20,7 @@ from bflnode.consensus.rounds.aggregation import round_clusters
 from bflnode.consensus.rounds.cluster_choice import round_history
 from bflnode.consensus.rounds.clustering import SIMILARITY_ONE, triangle_from_matrix
 from bflnode.consensus.rounds.groups.bases import allowed_clusters, offered_bases
+from bflnode.consensus.rounds.groups.roster import result_source, round_roster
 from bflnode.consensus.rounds.label_check import CONFUSED, NO_REPORT, takes_label_reports
 from bflnode.consensus.rounds.screening import MIN_SITES, claimed_verdicts
 from bflnode.consensus.store.tables import TASKS
@@ -181,8 +182,11 @@ class RandomRound:
         triangle, history = self._similarities(accepted), round_history(self.harness.tree, task, current)
         bases = [current.clients[position].base for position in current.included]
         most = allowed_clusters(task.specification, task.terms, current.slot.number)
-        _, centroids = round_clusters(triangle, accounts, verdicts, most, history, bases)
-        return replace(body, triangle=triangle, outputs=tuple(self._new_blob() for _ in range(len(centroids) + 1)))
+        roster = round_roster(self.harness.tree, task, current)
+        labels, centroids = round_clusters(triangle, accounts, verdicts, most, history, bases, roster)
+        *models, result = (self._new_blob() for _ in range(len(centroids) + 1))
+        kept = result_source(roster, accounts, bases, verdicts, labels).kept
+        return replace(body, triangle=triangle, outputs=(*models, result if kept == NO_BLOB else kept))
 
     def _with_measurements(
         self, body: AggregateBody, screen: ScreenContext, accounts: Sequence[AccountId]

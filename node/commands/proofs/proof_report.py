@@ -23,7 +23,7 @@ from bflnode.consensus.lightclient.proof_file import (
 )
 from bflnode.node.formatting import tokens_text
 from bflnode.node.queries.sum_tasks import strategy_text
-from bflnode.node.state.result_groups import group_cautions, result_groups
+from bflnode.node.state.result_groups import group_cautions, kept_result_cautions, result_groups
 from bflnode.node.state.results import has_cluster_models, result_cautions
 
 SHOWN_FIELD = 160
@@ -168,8 +168,10 @@ def _groups_json(proven: ProvenResult) -> dict[str, Any]:
     if not groups:
         return {}
     is_last = proven.round == proven.task.specification.rounds
-    cautions = group_cautions(proven.task, proven.round, groups, is_last=is_last) if proven.cluster is None else []
-    return {"groups": groups, "group_cautions": cautions}
+    cautions = group_cautions(proven.task, proven.round, groups, is_last=is_last)
+    # The absent group is not among `groups`, so their caution could call its model a mean.
+    cautions = kept_result_cautions(None, proven.settled) or cautions
+    return {"groups": groups, "group_cautions": cautions if proven.cluster is None else []}
 
 
 def _best_json(proven: ProvenResult) -> dict[str, Any]:
@@ -260,10 +262,11 @@ def _result_facts(proven: dict[str, Any]) -> list[tuple[str, object]]:
     if proven["round"] == 0:
         return [("proven", "this is the task's initial model"), *selected, ("model", proven["output"]), *task]
     model = f"model of cluster {proven['cluster']}" if "cluster" in proven else "global model"
+    origin = f"aggregated from {proven['members']} clients" if proven["members"] else "kept from an earlier round"
     return [
         ("proven", f"this is the {model} of learning round {proven['round']} of {proven['rounds']}"),
         *selected,
-        ("model", f"{proven['output']}, aggregated from {proven['members']} clients"),
+        ("model", f"{proven['output']}, {origin}"),
         *task,
         ("paid", f"{tokens_text(proven['reward'])} for this learning round"),
         ("settled", f"in block {proven['settled_height']}; {approvals}"),

@@ -16,6 +16,7 @@ from bflnode.node.config.account_names import known_names
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.toml_file import TomlFileError, first_fault, parse_table, read_bytes
 from bflnode.node.data.datasets import summary
+from bflnode.node.operations.drafting import continued_settings
 from bflnode.node.operations.task_defaults import DEFAULT_REWARD, default_dictionary, founding_schema
 from bflnode.node.privacy.datasets.store import DatasetStore
 from bflnode.node.studies.repeats.call import Call
@@ -76,6 +77,9 @@ def publish_settings(
     table = {"reward": DEFAULT_REWARD, **merge_settings(written, nest(assigned))}
     if table.keys() & _COLUMN_KEYS and not table.keys() & _INPUT_KEYS and not isinstance(table.get("columns"), Mapping):
         table = _with_default_schema(home.require(), table, dataset)
+    names_task = "initial" in assigned and not expanded(assigned["initial"]).is_file()
+    if names_task and not table.keys() & {"architecture", "columns", *_INPUT_KEYS}:
+        table = merge_settings(continued_settings(home.require(), assigned["initial"]), table)
     if file is None and not table.keys() & {"architecture", *_INPUT_KEYS}:
         options = "--set outcome=COLUMN, analysis=KIND or architecture=ID, such as convnet/3x28x28/10 for images"
         raise click.UsageError(f"say what to compute: {_image_options(home, dataset, table) or options}.")

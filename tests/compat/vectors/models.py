@@ -41,7 +41,7 @@ from tests.consensus.rounds.test_selection import in_edition, metrics, play, pla
 from tests.fl.recipes.modules import module_recipe
 
 from .inputs import dense, integers, scaled, uneven, whole
-from .rounds import group_bases, queue_and_pay
+from .rounds import group_bases, queue_and_pay, stable_groups
 from .screening import (
     agreement_without_sketches,
     cluster_choice,
@@ -202,6 +202,18 @@ def group_models(folder: Path) -> Iterator[bytes]:
         job = replace(_aggregate_job(files, rule), labels=labels, output_paths=outputs, manifest=files.manifest)
         for variant in (job, replace(job, weights=WEIGHTS, uses_median_statistics=True)):
             _run(variant)
+            yield _read(*outputs)
+
+
+def results_of_groups(folder: Path) -> Iterator[bytes]:
+    """The result of the clusters that the chain names: one, those of two sites or more, and all."""
+    rule = jobs.RuleSettings("prior-rows", "mean", step_permille=1250, shared_permille=0, has_group_models=True)
+    for clusters, recipe in product(((1,), (0, 1), (0, 1, 2)), (None, MODULE)):
+        files = Files.of_recipe(folder, recipe) if recipe else Files(folder, uneven)
+        outputs, labels = tuple(files.write() for _ in range(4)), (0, 0, 1, 0, 1, 1, 2)
+        job = replace(_aggregate_job(files, rule), labels=labels, output_paths=outputs, manifest=files.manifest)
+        for variant in (job, replace(job, weights=WEIGHTS, uses_median_statistics=True)):
+            _run(replace(variant, result_clusters=clusters))
             yield _read(*outputs)
 
 
@@ -424,6 +436,8 @@ EXACT: dict[str, Callable[[Path], Iterator[bytes]]] = {
     "fixed number of groups": partial(cluster_choice, max_clusters=3, is_scale_free=True, is_fixed=True),
     "group models": group_models,
     "bases and pay of groups": group_bases,
+    "stable groups": stable_groups,
+    "results of groups": results_of_groups,
 }
 
 WITH_RECIPE = {"similarities of an own model": own_similarities, "coalitions of an own model": own_coalitions}

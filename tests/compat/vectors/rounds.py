@@ -8,6 +8,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.rounds.cluster_choice import cluster_history
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.rounds import test_group_bases
 
@@ -59,4 +60,30 @@ def group_bases(_folder: Path) -> Iterator[bytes]:
             bases = [one.base for one in participants]
             states = [(bases.index(one.base), one.is_newcomer, one.is_leaving) for one in participants]
             rounds.append((labels, states, [sites.harness.balance(actor) for actor in range(SITES)]))
+        yield repr(rounds).encode()
+
+
+STABLE_HISTORIES = (
+    "aaabb- aaabb- aaabb- aaabb- aaabbx aaabbx aaabbx",
+    "aabbxo aabbxo aabbxo a-bbxo --bbxo aa--xo aabbxo",
+    "aaabbo aaabbo aaabbo" + " ---bb-" * 11 + " a--bb-",
+    "aaoooo aaoooo aaoooo --oooo",
+)
+"""As `GROUP_HISTORIES`. An `o` has one class, and a site outside the task registers a round before its letter."""
+
+
+def stable_groups(_folder: Path) -> Iterator[bytes]:
+    """Each round's clusters, result, history and balances in edition 10."""
+    for history in map(str.split, STABLE_HISTORIES):
+        histograms = {actor: (100, 0) for actor, kind in enumerate(history[0]) if kind == "o"}
+        harness, rounds = network(actors=8, edition=10), []
+        sites = test_group_bases.Sites(history[0], histograms=histograms, harness=harness, clients_min=2)
+        for number, (kinds, following) in enumerate(zip(history, [*history[1:], ""], strict=True), start=1):
+            for actor, kind in enumerate(following):
+                if kind != "-" and harness.round.position_of(harness.account(actor)) is None:
+                    harness.block(harness.register(actor))
+            labels, found = sites.play(kinds), harness.settled(number).aggregation
+            stored = cluster_history(harness.tree, harness.task).to_bytes()
+            balances = [harness.balance(actor) for actor in range(SITES)]
+            rounds.append((labels, found.result_clusters, found.keeps_result, stored, balances))
         yield repr(rounds).encode()

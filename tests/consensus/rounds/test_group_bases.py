@@ -9,7 +9,7 @@ from bflnode.consensus.chain.screen_records import CONFUSED
 from bflnode.consensus.chain.specification import Combination, Rule, Similarity
 from bflnode.consensus.chain.task import Exclusion, Phase
 from bflnode.consensus.chain.terms import NO_BLOB, contract_faults, unsupported_term
-from bflnode.consensus.chain.transaction import ChoiceCommit, ScreenedAggregate
+from bflnode.consensus.chain.transaction import AggregateBody, ChoiceCommit, ScreenedAggregate
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.rounds.aggregation import round_clusters
 from bflnode.consensus.rounds.cluster_choice import round_history
@@ -33,13 +33,15 @@ METHOD = {"rule": Rule.PRIOR_ROWS, "similarity": Similarity.UPDATES, "shared_per
 class Sites:
     """A running task. A round is played from a letter for each actor: its kind of data, or a dash if it is absent."""
 
-    def __init__(self, kinds, terms=GROUPED, clusters=8):
-        self.harness = harness = network(actors=8)
+    def __init__(self, kinds, terms=GROUPED, clusters=8, histograms=None, harness=None, **changes):
+        self.harness = harness = harness or network(actors=8)
         harness.registers = False
         members = [actor for actor, kind in enumerate(kinds) if kind != "-"]
-        publish(harness, terms, rounds=40, clusters=clusters, clients_start=len(members), clients_max=8, **METHOD)
+        publish(
+            harness, terms, rounds=40, clusters=clusters, clients_start=len(members), clients_max=8, **METHOD | changes
+        )
         accept(harness)
-        harness.block(*(harness.register(actor) for actor in members))
+        harness.block(*(harness.register(actor, histogram=(histograms or {}).get(actor, ())) for actor in members))
 
     def play(self, kinds, rounds=1, oversized=(), reporting=(), within=7_000, between=0):
         """Returns each actor's cluster in the last of these rounds."""
@@ -50,7 +52,7 @@ class Sites:
 
     def _round(self, kinds, oversized, reporting, within, between):
         harness = self.harness
-        present = [actor for actor, kind in enumerate(kinds) if kind != "-"]
+        present = sorted((actor for actor, kind in enumerate(kinds) if kind != "-"), key=harness.account)
         harness.block(*(harness.commit(actor) for actor in present if self.duty(actor)))
         while harness.phase is Phase.COMMIT:
             harness.wait_until_due()
@@ -59,8 +61,9 @@ class Sites:
         current, task = harness.round, harness.task
         clients = [current.clients[position] for position in current.included]
         norms, agreements = tuple(10_000 if actor in oversized else 100 for actor in present), (5_000,) * len(present)
-        verdicts = judge(context_for(current, current.included), norms, agreements)
-        accepted = [kinds[actor] for actor, verdict in zip(present, verdicts, strict=True) if verdict.is_accepted]
+        context = context_for(current, current.included)
+        verdicts = judge(context, norms, agreements) if context else ()
+        accepted = [kinds[actor] for at, actor in enumerate(present) if not verdicts or verdicts[at].is_accepted]
         triangle = triangle_from_matrix(similarity(accepted, within, between))
         most = allowed_clusters(task.specification, task.terms, task.round)
         accounts, bases = [one.account for one in clients], [one.base for one in clients]
@@ -71,7 +74,8 @@ class Sites:
         outputs = tuple(blob("output", current.slot, label) for label in range(max(labels) + 2))
         if (kept := result_source(roster, accounts, bases, verdicts, labels).kept) != NO_BLOB:
             outputs = (*outputs[:-1], kept)
-        body = ScreenedAggregate(current.slot, triangle, outputs, None, norms, agreements)
+        common = current.slot, triangle, outputs, None
+        body = ScreenedAggregate(*common, norms, agreements) if context else AggregateBody(*common)
         harness.block(harness.sign(harness.actor(current.aggregator), body))
         return harness.play_round()
 

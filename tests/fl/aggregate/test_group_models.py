@@ -53,6 +53,17 @@ def test_each_cluster_gets_its_members_model_and_a_majority_gives_the_result(arc
     assert last == (serialize(one_model(entries)) if result is None else models[result])
 
 
+@pytest.mark.parametrize("clusters", [(1,), (0, 1), (0, 1, 2)])
+def test_the_result_has_only_the_clusters_that_the_chain_names(clusters):
+    labels = [0, 0, 1, 0, 2]
+    entries, _ = contributions("mlp/1x1x5/3", labels)
+    *models, last = map(
+        serialize, Aggregator(RULE, entries, labels, has_global=True, result_clusters=clusters).outputs()
+    )
+    assert models == list(map(serialize, Aggregator(RULE, entries, labels).outputs()))
+    assert last == serialize(one_model([one for one, own in zip(entries, labels, strict=True) if own in clusters]))
+
+
 def test_a_cluster_takes_only_the_rows_that_it_lacks_from_the_global_model():
     labels, holds = [0, 0, 1, 1], [[True, False, False], [True, True, False], [True] * 3, [False, True, True]]
     entries, model = contributions("mlp/1x1x5/3", labels, holds)

@@ -46,7 +46,7 @@ OTHER_FIELDS = {
     "Available": "slot",
     "BookEntry": "noted",
     "Candidate": "account stake is_queued",
-    "ClusterHistory": "sites is_scale_free is_fixed",
+    "ClusterHistory": "sites is_scale_free is_fixed keeps_absent_sites",
     "Commit": "slot",
     "Committed": "transaction key",
     "LearningRound": "slot phase header_ms clock_ms opened_ms deadline_ms is_extended is_in_grace clients committee "

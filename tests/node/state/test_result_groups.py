@@ -1,21 +1,16 @@
 """The groups of sites beside a task's result: their models, their proofs, and the caution that names them."""
 
 from dataclasses import replace
-from functools import partial
 
 import pytest
 
 from bflnode.consensus.chain.specification import Rule, Similarity
-from bflnode.consensus.chain.transaction import AggregateBody
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.rounds.clustering import triangle_from_matrix
-from bflnode.consensus.rounds.groups.bases import FIRST_SPLIT_ROUND, majority_cluster
 from bflnode.consensus.store.archive import archived_tasks
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.commands.proofs.proof_report import proven_facts
 from bflnode.node.queries.reader import open_reader
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
-from tests.consensus.harness import Harness, blob, similarity
 from tests.consensus.old_tasks import archive_all, push_out
 from tests.consensus.rounds.test_selection import ACCURACY, commit, report, reveal
 from tests.node.command_line import read
@@ -28,20 +23,10 @@ REQUESTER = 6
 GROUPED = replace(TERMS, has_group_models=True)
 
 
-def aggregate(harness, actor):
-    """The planted clusters, each with its own model. The result is a majority's model."""
-    slot, planted = harness.slot, harness.labels
-    labels = planted if slot.number >= FIRST_SPLIT_ROUND else (0,) * len(planted)
-    models, majority = [blob("output", slot, label) for label in sorted(set(labels))], majority_cluster(labels)
-    outputs = (*models, blob("mean", slot) if majority is None else models[majority])
-    opening = Harness.aggregate(harness, actor).body.opening
-    return harness.sign(actor, AggregateBody(slot, triangle_from_matrix(similarity(planted)), outputs, opening))
-
-
 def trained(labels, terms=GROUPED, rounds=3):
     """A task of one site per label, after its third round."""
     harness, sites = network(actors=7), len(labels)
-    harness.registers, harness.labels, harness.aggregate = False, labels, partial(aggregate, harness)
+    harness.registers, harness.labels = False, labels
     sizes = {"rounds": rounds, "clusters": len(set(labels)), "clients_start": sites, "clients_min": 3}
     publish(harness, terms, REQUESTER, rule=Rule.PRIOR_ROWS, similarity=Similarity.UPDATES, shared_permille=0, **sizes)
     accept(harness)
@@ -100,7 +85,11 @@ def test_the_result_says_which_sites_it_fits_and_each_group_has_a_proven_model(l
         with pytest.raises(InspectionError, match=r"has no cluster 7: it has cluster 0 \(a, b"):
             reader.model(cluster=7, task="order")
     advice = "`bflnode task result 1 --cluster N --described -o FILE`, or in Python with `results.model(cluster=N)`"
-    single = "A task with `clusters = 1` trains a single model."
+    single = (
+        "For a single model, continue the finished task with `clusters = 1`: `bflnode task publish --name joint-1 "
+        "--set initial=1 --set clusters=1 --set rounds=3 --set label_check=false`. Sites that were set apart then take "
+        "part again, and no single model can fit groups whose labels conflict."
+    )
     assert result["cautions"] == [f"After round 3, {groups}. {fit}. Get a cluster's model with {advice}. {single}"]
     assert result["cautions"][0] in remarks
     assert [one["id"] for one in models] == [harness.participant(actor).base.hex() for actor in range(len(labels))]
@@ -128,7 +117,8 @@ def test_a_group_that_missed_the_last_round_keeps_its_model_and_an_absent_site_i
         harness.play_round(actors=(0, 1, 2))
     home = named_home(tmp_path, harness)
     with open_reader(home) as reader:
-        groups = reader.result("order")["groups"]
+        result, remarks = reader.result("order"), reader.task("order")["remarks"]
+        groups = result["groups"]
         found = reader.result("order", cluster=groups[-1]["cluster"])
         assert reader.model(cluster=groups[-1]["cluster"], task="order")["id"] == kept
     assert [(one["names"], len(one["absent"]), one["round"]) for one in groups[-2:]] == [
@@ -136,6 +126,13 @@ def test_a_group_that_missed_the_last_round_keeps_its_model_and_an_absent_site_i
         (["e", "f"], 2, 3),
     ]
     assert found["id"] == proven(home, found)["output"] == kept
+    assert result["id"] == harness.settled(3).aggregation.outputs[-1].hex()
+    note = f"The result dates from round 3, because a whole group has no update in round {rounds}."
+    assert note in result["cautions"]
+    assert note in remarks
+    facts = dict(proven_facts("result", proven(home, result)))
+    assert facts["caution"] == note.replace("round 3", "an earlier round")
+    assert facts["model"] == f"{result['id']}, kept from an earlier round"
 
 
 def test_an_archived_task_keeps_its_groups_and_their_proofs(tmp_path):

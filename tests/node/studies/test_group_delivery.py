@@ -65,6 +65,9 @@ def check_stopped_homes(homes, monkeypatch):
     downloaded = read("proof", "check", "proof", "--genesis", homes[0].genesis_file, "--model", "model")
     assert downloaded["proven"]["output"] == groups[1]["model"]
 
+    joint = re.search(r"`bflnode (task publish .*?)`", " ".join(result["cautions"]))[1]
+    assert read(*joint.split(), "--dry-run", *place)["rounds"] == 3
+
     lines = []
     results = connect(homes[0].root, report=lines.append).training(0).wait()
     assert any("`results.model(cluster=N)`" in line for line in lines)

@@ -1,0 +1,78 @@
+"""The advised joint rounds keep a task's model, privacy and training, and an older chain warns of its groups."""
+
+from contextlib import nullcontext
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.terms import NO_BLOB, terms_in_force
+from bflnode.consensus.codec.record_json import record_to_json
+from bflnode.fl.models.model_file import ModelDescription
+from bflnode.node.commands.training.publish_settings import publish_settings
+from bflnode.node.data.model_files import content_id, with_description
+from bflnode.node.operations import drafting
+from bflnode.node.operations.training_review import training_notes
+from bflnode.node.state.result_groups import joint_rounds_command
+from bflnode.node.studies.repeats.task_values import task_values
+from bflnode.node.tasks.publish import build_draft
+from bflnode.node.tasks.task_file import parse_settings
+from tests.consensus.economy.contract_harness import network
+from tests.node.stored_homes import home_of
+from tests.node.tasks.test_models import SCHEMA
+from tests.node.tasks.test_modules import CLASSIFIER, OWN_LOSS, RULES, described
+
+IMAGES = {"architecture": "mlp/1x8x8/2", "classes": ["well", "ill"]}
+CASES = {
+    "images": lambda: IMAGES,
+    "tuned": lambda: IMAGES | {"training": {"epochs": 2, "learning_rate": 0.003}, "momentum": 0, "screen": "off"},
+    "private": lambda: IMAGES | {"epsilon": 3, "clusters": 2},
+    "encoder": lambda: {"encoder": "resnet18", "classes": ["a", "b"]},
+    "private encoder": lambda: CASES["encoder"]() | {"epsilon": 3, "clusters": 2, "solver": "gradient"},
+    "text": lambda: {"encoder": "minilm", "classes": ["a", "b"], "text": "note", "target": "kind"},
+    "table": lambda: {"schema": SCHEMA, "epsilon": 0, "clusters": 2, "solver": "gradient"},
+    "own model": lambda: described(CLASSIFIER),
+    "own loss": lambda: described(OWN_LOSS) | {"clusters": 2},
+}
+
+
+def drafted(settings, rules=RULES):
+    return build_draft(parse_settings({"name": "task", "reward": 0.01, **settings}), Path(), rules)
+
+
+def stored(draft):
+    task, terms = draft.body.specification, terms_in_force(draft.body.terms, RULES)
+    return task_values(task, terms) | {"files": (task.initial_model, terms.manifest, terms.schema, terms.class_names)}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_the_printed_command_changes_only_what_it_names(case, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    first = drafted(CASES[case]())
+    task, terms = first.body.specification, terms_in_force(first.body.terms, RULES)
+    files = {bytes.fromhex(content_id(file)): file for file in first.files} | {NO_BLOB: b""}
+    description = ModelDescription(
+        id=task.initial_model.hex(),
+        architecture=task.architecture,
+        class_names=first.settings.classes,
+        schema=files[terms.schema].decode(),
+        manifest=files[terms.manifest].decode(),
+    )
+    Path("result").write_bytes(with_description(files[task.initial_model], description))
+    shown = {"specification": record_to_json(task), "terms": record_to_json(terms)}
+    monkeypatch.setattr(drafting, "_export_result", lambda *_: Path("result"))
+    monkeypatch.setattr(drafting, "open_reader", lambda _: nullcontext(SimpleNamespace(task=lambda **_: shown)))
+
+    home = home_of(tmp_path / "home", network(), 0)
+    assignments = [word for word in joint_rounds_command(SimpleNamespace(number=4)).split() if "=" in word]
+    settings = publish_settings(home, None, assignments, "joint")
+    joint = stored(build_draft(settings.model_copy(update={"initial": "result"}), Path(), RULES))
+
+    assert joint == stored(first) | {"clusters": 1, "rounds": 3, "label_check": False, "shared": joint["shared"]}
+
+
+@pytest.mark.parametrize(("edition", "more", "warns"), [(9, {}, True), (9, {"clusters": 1}, False), (10, {}, False)])
+def test_a_chain_without_stable_groups_warns(edition, more, warns):
+    notes = training_notes(drafted(IMAGES | more, rules_of(edition)), rules_of(edition))
+    assert any("before edition 10" in note for note in notes) is warns

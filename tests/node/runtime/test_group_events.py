@@ -1,0 +1,79 @@
+"""One task on real nodes has two groups, a late site, a site with one class and a long outage."""
+
+import re
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+
+from bflnode.consensus.rounds.cluster_choice import MAX_ABSENCE
+from bflnode.fl.models.networks import load_classifier
+from bflnode.fl.models.task_model import task_model
+from bflnode.fl.simulation.population import load_data
+from bflnode.fl.tensors.weights import parse
+from bflnode.node.queries.reader import open_reader
+from bflnode.node.testnets.homes import load_testnet
+from tests.compat.test_frozen_consortium import assert_reexecuted
+from tests.node.command_line import read
+from tests.node.nodes import by_program, client_of, is_included, running, settled_rounds, until, until_done
+
+pytestmark = pytest.mark.slow
+
+ROUNDS, PATIENCE_S = 30, 600
+
+
+def make_homes(folder, digits):
+    """Sites 0 and 1 validate, and have rotated images. Site 5 has one class, and site 6 is not awaited."""
+    (sites := folder / "sites").mkdir()
+    for site in range(7):
+        own = digits.take(np.flatnonzero(digits.labels[:900] == 3) if site == 5 else np.arange(site, 900, 7))
+        np.savez(sites / f"node{site}.npz", x=np.rot90(own.inputs, int(site < 2), (2, 3)), y=own.labels)
+    task = ("--architecture", "mlp", "--rounds", ROUNDS, "--min-participants", 2, "--set", "participants=6")
+    read("testnet", "init", "--sites", sites, "--clients", 5, *task, "--no-control", "-o", folder / "net")
+    return load_testnet(folder / "net").homes
+
+
+async def test_groups_and_result_survive_and_the_advised_joint_rounds_fit_both_groups(tmp_path):
+    digits = load_data("digits", None).train
+    homes = make_homes(tmp_path, digits)
+    accounts, place = [home.load_account() for home in homes], ("--home", homes[0].root)
+    async with running(homes[:2]) as (node, _):
+
+        async def reach(condition):
+            await until(node, lambda: condition(settled_rounds(node)), PATIENCE_S)
+
+        async with running(homes[2:6]):
+            await reach(lambda rounds: len(rounds) >= 4)
+            async with running(homes[6:]):
+                await reach(lambda rounds: sum(is_included(one, accounts[6]) for one in rounds) >= 2)
+        await reach(lambda rounds: sum(one.aggregation.keeps_result for one in rounds) > MAX_ABSENCE)
+        async with running(homes[2:]):
+            await until_done([node], PATIENCE_S)
+            result = await by_program(node, lambda: read("task", "result", 0, "-o", tmp_path / "result", *place))
+            joint = re.search(r"`bflnode (task publish .*?)`", " ".join(result["cautions"]))[1]
+            await by_program(node, lambda: read(*joint.split(), "--yes", *place))
+            await until_done([node], PATIENCE_S)
+        rounds = settled_rounds(node)
+
+    def accuracy(task, number, turns):
+        unseen = digits.take(np.arange(900, len(digits)))
+        with open_reader(homes[0]) as reader:
+            found = reader.result(str(task), str(number))
+        model = task_model(found["architecture"])
+        network = load_classifier(model.network, parse(Path(found["path"]).read_bytes(), model.table))
+        inputs = np.rot90(unseen.inputs, turns, (2, 3)).copy()
+        return np.mean(network.eval()(torch.from_numpy(inputs)).argmax(1).numpy() == unseen.labels)
+
+    for settled in rounds[3:]:
+        present = [(site, client_of(settled, one)) for site, one in enumerate(accounts) if is_included(settled, one)]
+        kinds = {(site < 2, client.cluster) for site, client in present}
+        assert len(kinds) == len(dict(kinds)) == len(settled.aggregation.centroids), settled.slot.number
+        assert settled.aggregation.result_clusters == tuple(cluster for is_rotated, cluster in kinds if not is_rotated)
+    assert all(any(is_included(one, account) for one in rounds[-3:]) for account in accounts)
+    kept = [one for one in rounds if one.aggregation.keeps_result]
+    before = rounds[kept[0].slot.number - 2]
+    assert {one.aggregation.outputs[-1] for one in kept} == {before.aggregation.outputs[-1]}
+    assert accuracy(0, ROUNDS, 0) > max(0.8, accuracy(0, before.slot.number, 0) - 0.05)
+    assert accuracy(1, 3, 1) > accuracy(0, ROUNDS, 1) + 0.1
+    assert_reexecuted(read("chain", "verify", "--reexecute", "--home", homes[1].root), 2)

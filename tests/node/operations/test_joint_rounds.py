@@ -18,7 +18,7 @@ from bflnode.node.state.result_groups import joint_rounds_command
 from bflnode.node.studies.repeats.task_values import task_values
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
-from tests.consensus.economy.contract_harness import network
+from tests.consensus.economy.contract_harness import ordered
 from tests.node.stored_homes import home_of
 from tests.node.tasks.test_models import SCHEMA
 from tests.node.tasks.test_modules import CLASSIFIER, OWN_LOSS, RULES, described
@@ -64,7 +64,7 @@ def test_the_printed_command_changes_only_what_it_names(case, tmp_path, monkeypa
     monkeypatch.setattr(drafting, "_export_result", lambda *_: Path("result"))
     monkeypatch.setattr(drafting, "open_reader", lambda _: nullcontext(SimpleNamespace(task=lambda **_: shown)))
 
-    home = home_of(tmp_path / "home", network(), 0)
+    home = home_of(tmp_path / "home", ordered(), 0)
     assignments = [word for word in joint_rounds_command(SimpleNamespace(number=4)).split() if "=" in word]
     settings = publish_settings(home, None, assignments, "joint")
     joint = stored(build_draft(settings.model_copy(update={"initial": "result"}), Path(), RULES))

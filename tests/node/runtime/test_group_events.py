@@ -15,7 +15,7 @@ from bflnode.fl.tensors.weights import parse
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.testnets.homes import load_testnet
 from tests.compat.test_frozen_consortium import assert_reexecuted
-from tests.node.command_line import read
+from tests.node.command_line import read, run
 from tests.node.nodes import by_program, client_of, is_included, running, settled_rounds, until, until_done
 
 pytestmark = pytest.mark.slow
@@ -30,7 +30,8 @@ def make_homes(folder, digits):
         own = digits.take(np.flatnonzero(digits.labels[:900] == 3) if site == 5 else np.arange(site, 900, 7))
         np.savez(sites / f"node{site}.npz", x=np.rot90(own.inputs, int(site < 2), (2, 3)), y=own.labels)
     task = ("--architecture", "mlp", "--rounds", ROUNDS, "--min-participants", 2, "--set", "participants=6")
-    read("testnet", "init", "--sites", sites, "--clients", 5, *task, "--no-control", "-o", folder / "net")
+    made = run("testnet", "init", "--sites", sites, "--clients", 5, *task, "--no-control", "-o", folder / "net")
+    assert made.exit_code == 0, made.output
     return load_testnet(folder / "net").homes
 
 

@@ -466,7 +466,7 @@ def task_leave(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
         own = reader.account()
         found = reader.task(reference=reference or _only_task(reader, own, is_joined=True))
         require_open(found)
-        if not _takes_part(found, own["account"]):
+        if not (_takes_part(found, own["account"]) or _still_counts(found, own["account"])):
             raise CommandError(f"this node does not take part in task {found['name']}")
         answer = send(reader, home, TaskLeave(_id(found)), own, wait=wait)
     emit_sent(answer, as_json)
@@ -482,6 +482,14 @@ def _only_task(reader: "Reader", own: "chain_types.Account", *, is_joined: bool)
     if len(found) > 1 and any(one["pay"] is not None for one in found):
         raise CommandError(f"several tasks are open: name one of {', '.join(short(one['id']) for one in found)}")
     return found[0]["id"] if len(found) == 1 else ""
+
+
+def _still_counts(found: "learning_types.Task", account: str) -> bool:
+    """With stable groups, a site that was dropped for missed rounds counts until it leaves."""
+    from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING
+
+    sites = found["participants"] if (found["terms"] or {}).get("has_stable_groups") else []
+    return any(one["account"] == account and one["misses"] == MISSES_BEFORE_LEAVING for one in sites)
 
 
 def _takes_part(found: "learning_types.Task", account: str) -> bool:

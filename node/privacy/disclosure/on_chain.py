@@ -142,7 +142,7 @@ ITEMS = (
         tasks="all",
         fields={
             "TaskRegister": "task",
-            "TaskLeave": "task",
+            "TaskLeave": "task is_temporary",
             "TaskAbstain": "task",
             "Abstention": "account",
             "Available": "bitmap",
@@ -249,7 +249,8 @@ ITEMS = (
         tasks="gradient training without secure aggregation",
         fields={
             "AggregateBody": "triangle",
-            "Aggregation": "triangle labels centroids",
+            "Aggregation": "triangle labels centroids result_clusters keeps_result",
+            "LearningRound": "dropped_bases",
             "SettledClient": "cluster",
             "ClusterHistory": "triangle groups",
             "ComparedSite": "account weight absence is_outlier",

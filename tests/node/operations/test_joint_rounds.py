@@ -18,20 +18,19 @@ from bflnode.node.state.result_groups import joint_rounds_command
 from bflnode.node.studies.repeats.task_values import task_values
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
-from tests.consensus.economy.contract_harness import ordered
-from tests.node.stored_homes import home_of
 from tests.node.tasks.test_models import SCHEMA
 from tests.node.tasks.test_modules import CLASSIFIER, OWN_LOSS, RULES, described
 
 IMAGES = {"architecture": "mlp/1x8x8/2", "classes": ["well", "ill"]}
+GROUPS = {"rule": "prior-rows", "clusters": 2, "similarity": "updates"}
 CASES = {
     "images": lambda: IMAGES,
     "tuned": lambda: IMAGES | {"training": {"epochs": 2, "learning_rate": 0.003}, "momentum": 0, "screen": "off"},
-    "private": lambda: IMAGES | {"epsilon": 3, "clusters": 2},
+    "private": lambda: IMAGES | GROUPS | {"epsilon": 3},
     "encoder": lambda: {"encoder": "resnet18", "classes": ["a", "b"]},
-    "private encoder": lambda: CASES["encoder"]() | {"epsilon": 3, "clusters": 2, "solver": "gradient"},
+    "private encoder": lambda: CASES["encoder"]() | GROUPS | {"epsilon": 3},
     "text": lambda: {"encoder": "minilm", "classes": ["a", "b"], "text": "note", "target": "kind"},
-    "table": lambda: {"schema": SCHEMA, "epsilon": 0, "clusters": 2, "solver": "gradient"},
+    "table": lambda: GROUPS | {"schema": SCHEMA, "epsilon": 0},
     "own model": lambda: described(CLASSIFIER),
     "own loss": lambda: described(OWN_LOSS) | {"clusters": 2},
 }
@@ -51,6 +50,7 @@ def test_the_printed_command_changes_only_what_it_names(case, tmp_path, monkeypa
     monkeypatch.chdir(tmp_path)
     first = drafted(CASES[case]())
     task, terms = first.body.specification, terms_in_force(first.body.terms, RULES)
+    assert terms.has_group_models
     files = {bytes.fromhex(content_id(file)): file for file in first.files} | {NO_BLOB: b""}
     description = ModelDescription(
         id=task.initial_model.hex(),
@@ -64,7 +64,7 @@ def test_the_printed_command_changes_only_what_it_names(case, tmp_path, monkeypa
     monkeypatch.setattr(drafting, "_export_result", lambda *_: Path("result"))
     monkeypatch.setattr(drafting, "open_reader", lambda _: nullcontext(SimpleNamespace(task=lambda **_: shown)))
 
-    home = home_of(tmp_path / "home", ordered(), 0)
+    home = SimpleNamespace(require=lambda: None)
     assignments = [word for word in joint_rounds_command(SimpleNamespace(number=4)).split() if "=" in word]
     settings = publish_settings(home, None, assignments, "joint")
     joint = stored(build_draft(settings.model_copy(update={"initial": "result"}), Path(), RULES))

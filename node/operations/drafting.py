@@ -101,7 +101,7 @@ def draft_task(
 
 
 def continued_settings(home: Home, reference: str) -> dict[str, Any]:
-    """The model, inputs, epsilon and training settings of a finished task with group models; empty for other tasks.
+    """The model, inputs and training settings of a finished task with group models; empty for other tasks.
 
     Raises:
         OperationError: there is no such task, or it has no result yet.
@@ -111,7 +111,9 @@ def continued_settings(home: Home, reference: str) -> dict[str, Any]:
     with open_reader(home) as reader:
         task = reader.task(reference=reference)
     terms = task["terms"] or {}
-    return inputs | _training_settings(task["specification"], terms) if terms.get("has_group_models") else {}
+    if not terms.get("has_group_models") or terms.get("epsilon_milli"):  # no task file gives both
+        return {}
+    return inputs | _training_settings(task["specification"], terms)
 
 
 def _training_settings(specification: Mapping[str, Any], terms: Mapping[str, Any]) -> dict[str, Any]:
@@ -119,15 +121,12 @@ def _training_settings(specification: Mapping[str, Any], terms: Mapping[str, Any
     training = {"epochs": specification["epochs"], "learning_rate": specification["learning_rate_micro"] / 1e6}
     settings: dict[str, Any] = {
         "rule": "prior-rows",
-        "epsilon": terms.get("epsilon_milli", 0) / PERMILLE,
-        "training": training,
+        "training": training | {"batch_size": specification["batch_size"]},
+        "min_steps": terms.get("min_steps", 0),
         "server_step": specification.get("step_permille", PERMILLE) / PERMILLE,
         "momentum": specification.get("momentum_permille", 0) / PERMILLE,
         "weighting": specification["weighting"],
     }
-    if not settings["epsilon"]:  # private training has full batches and no regularisation
-        training["batch_size"] = specification["batch_size"]
-        settings["min_steps"] = terms.get("min_steps", 0)
     choices = ("local_training", "image_shifts", "screen")
     return settings | {key: terms[key] for key in choices if terms.get(key, "auto") != "auto"}
 

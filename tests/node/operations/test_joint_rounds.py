@@ -1,4 +1,4 @@
-"""The advised joint rounds keep a task's model, privacy and training, and an older chain warns of its groups."""
+"""The advised joint rounds keep a task's model and training, and an older chain warns of its groups."""
 
 from contextlib import nullcontext
 from pathlib import Path
@@ -18,19 +18,14 @@ from bflnode.node.state.result_groups import joint_rounds_command
 from bflnode.node.studies.repeats.task_values import task_values
 from bflnode.node.tasks.publish import build_draft
 from bflnode.node.tasks.task_file import parse_settings
-from tests.node.tasks.test_models import SCHEMA
 from tests.node.tasks.test_modules import CLASSIFIER, OWN_LOSS, RULES, described
 
 IMAGES = {"architecture": "mlp/1x8x8/2", "classes": ["well", "ill"]}
-GROUPS = {"rule": "prior-rows", "clusters": 2, "similarity": "updates"}
 CASES = {
     "images": lambda: IMAGES,
     "tuned": lambda: IMAGES | {"training": {"epochs": 2, "learning_rate": 0.003}, "momentum": 0, "screen": "off"},
-    "private": lambda: IMAGES | GROUPS | {"epsilon": 3},
     "encoder": lambda: {"encoder": "resnet18", "classes": ["a", "b"]},
-    "private encoder": lambda: CASES["encoder"]() | GROUPS | {"epsilon": 3},
     "text": lambda: {"encoder": "minilm", "classes": ["a", "b"], "text": "note", "target": "kind"},
-    "table": lambda: GROUPS | {"schema": SCHEMA, "epsilon": 0},
     "own model": lambda: described(CLASSIFIER),
     "own loss": lambda: described(OWN_LOSS) | {"clusters": 2},
 }

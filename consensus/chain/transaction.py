@@ -91,6 +91,7 @@ class Kind(IntEnum):
     SKETCHED_AGGREGATE = 29
     ACCEPT_VOTE = 30
     CHOICE_COMMIT = 31
+    TASK_PAUSE = 32
 
 
 class Fault(IntEnum):
@@ -141,8 +142,11 @@ class TaskLeave(Record):
     """Stop taking part in a task after the current learning round."""
 
     task: Hash
-    is_temporary: bool = False
-    """With stable groups: the site still counts, as after missed rounds. Experiments sample their clients this way."""
+
+
+@dataclass(frozen=True, slots=True)
+class TaskPause(TaskLeave):
+    """Leave a task with stable groups, but still count, as after missed rounds. Experiments sample clients this way."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -538,6 +542,7 @@ BODIES: dict[Kind, type[Body]] = {
     Kind.SKETCHED_AGGREGATE: SketchedAggregate,
     Kind.ACCEPT_VOTE: AcceptVote,
     Kind.CHOICE_COMMIT: ChoiceCommit,
+    Kind.TASK_PAUSE: TaskPause,
 }
 KINDS = {body: kind for kind, body in BODIES.items()}
 ROUND_KINDS = frozenset(

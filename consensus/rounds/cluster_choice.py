@@ -4,7 +4,7 @@
 
 BFLN clusters each round's matrix into a fixed number, which splits sites that have one distribution at random. Here its
 spectral clustering only proposes partitions. This is a consensus rule, so all arithmetic is in integers. Similarities,
-gaps and weights are in units of 1e-4; `benchmarks.cluster_choice` measures the effect of the thresholds.
+gaps and weights are in units of 1e-4; `benchmarks.scorecard.grid` measures the effect of the thresholds.
 """
 
 from collections import Counter

@@ -23,7 +23,7 @@ from bflnode.consensus.chain.task import (
     class_bitmap,
 )
 from bflnode.consensus.chain.terms import NO_BLOB, has_group_models, has_solver_state, has_stable_groups
-from bflnode.consensus.chain.transaction import TaskLeave, TaskRegister
+from bflnode.consensus.chain.transaction import TaskLeave, TaskPause, TaskRegister
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, BlobId, Hash
 from bflnode.consensus.economy import valuation
@@ -131,14 +131,15 @@ def leave(work: Workspace, sender: AccountId, body: TaskLeave) -> None:
         raise Rejection(Reason.NOT_OPEN, task=body.task, status=task.status.name)
     key = participant_key(task.id, sender)
     participant = PARTICIPANTS.get(work.view, key)
-    if body.is_temporary and not has_stable_groups(task.terms):
+    is_pause = isinstance(body, TaskPause)
+    if is_pause and not has_stable_groups(task.terms):
         raise Rejection(Reason.UNSUPPORTED, task=body.task, fault="only a task with stable groups keeps absent sites")
-    if participant and has_stable_groups(task.terms) and _is_dropped(work.view, participant) and not body.is_temporary:
+    if participant and has_stable_groups(task.terms) and _is_dropped(work.view, participant) and not is_pause:
         PARTICIPANTS.put(work.view, key, replace(participant, misses=0))
         return
     if participant is None or participant.is_leaving:
         raise Rejection(Reason.NOT_PARTICIPANT, task=body.task, sender=sender)
-    misses = MISSES_BEFORE_LEAVING if body.is_temporary else participant.misses
+    misses = MISSES_BEFORE_LEAVING if is_pause else participant.misses
     PARTICIPANTS.put(work.view, key, replace(participant, is_leaving=True, misses=misses))
     left = replace(task, clients=task.clients - 1)
     # Its time was over long ago, maybe, while it only waited for its turn.

@@ -46,6 +46,7 @@ from bflnode.consensus.chain.transaction import (
     Slot,
     TaskJudge,
     TaskLeave,
+    TaskPause,
     TaskRegister,
     TaskUnseal,
     TaskValue,
@@ -378,7 +379,7 @@ class VirtualChain:
         present, wanted = ({client for client in group if not self._is_expelled(client)} for group in (now, later))
         if not later or present == wanted:
             return
-        leave = TaskLeave(self._task, is_temporary=self.has_stable_groups)
+        leave = TaskPause(self._task) if self.has_stable_groups else TaskLeave(self._task)
         leaving = [self._paid(client, leave) for client in sorted(present - wanted)]
         self._include([*leaving, *(self._register(client) for client in sorted(wanted - present))])
 

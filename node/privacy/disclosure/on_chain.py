@@ -142,7 +142,7 @@ ITEMS = (
         tasks="all",
         fields={
             "TaskRegister": "task",
-            "TaskLeave": "task is_temporary",
+            "TaskLeave": "task",
             "TaskAbstain": "task",
             "Abstention": "account",
             "Available": "bitmap",

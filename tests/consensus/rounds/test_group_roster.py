@@ -7,7 +7,7 @@ import pytest
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.task import Phase
 from bflnode.consensus.chain.terms import Screen, terms_in_force, unsupported_term
-from bflnode.consensus.chain.transaction import TaskLeave
+from bflnode.consensus.chain.transaction import TaskPause
 from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.rounds.cluster_choice import MAX_ABSENCE, cluster_history
 from bflnode.consensus.rounds.groups.roster import ResultSource, Roster, place_uncompared, result_source
@@ -31,7 +31,7 @@ def remembered(sites):
 
 
 def pause(harness, actor):
-    return harness.sign(actor, TaskLeave(harness.task_id, is_temporary=True), nonce=harness.nonce(actor))
+    return harness.sign(actor, TaskPause(harness.task_id), nonce=harness.nonce(actor))
 
 
 @pytest.mark.parametrize(

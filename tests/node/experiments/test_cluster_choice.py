@@ -4,6 +4,7 @@ from itertools import islice
 
 import pytest
 
+from bflnode.consensus.store.task_tables import CLUSTER_HISTORIES
 from bflnode.fl.simulation.population import make_population
 from bflnode.node.experiments.classifier_run import Run
 from bflnode.node.experiments.pool import SamePool
@@ -41,3 +42,15 @@ def test_the_number_of_clusters_in_the_first_round_and_after_a_resume(folder, te
     run(made)
     labels = [row["cluster"] for row in rows(made, "clients.csv")]
     assert (len(set(labels[:6])), len(set(labels[-6:]))) == (first, last)
+
+
+@pytest.mark.slow
+def test_clients_that_are_not_sampled_stay_in_the_history_of_a_ledger(folder):
+    made = folder(FILE + "sample = 4\ntask = {}")
+    (plan,) = made.plans
+    population = make_population(read_data(made), population_options(made.experiment, plan.alpha, plan.seed))
+    sampled = Run(made, plan, make_configured_method(plan.entry), population, SamePool(population))
+    next(sampled.rounds())
+    ((_, history),) = CLUSTER_HISTORIES.scan(sampled.chain.tree)
+    assert sampled._clients(1) != sampled._clients(2)
+    assert tuple(sampled.chain.number_of(site.account) for site in history.sites) == sampled._clients(1)

@@ -249,7 +249,8 @@ ITEMS = (
         tasks="gradient training without secure aggregation",
         fields={
             "AggregateBody": "triangle",
-            "Aggregation": "triangle labels centroids",
+            "Aggregation": "triangle labels centroids result_clusters keeps_result",
+            "LearningRound": "dropped_bases",
             "SettledClient": "cluster",
             "ClusterHistory": "triangle groups",
             "ComparedSite": "account weight absence is_outlier",
